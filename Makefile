@@ -3,6 +3,7 @@
 CARGO ?= cargo
 SEEDS ?= 10000
 EACH ?= 60
+LONG ?= 600
 PREFIX ?= /usr/local
 
 # Every test is built with the features that the whole workspace asks for: nothing is compiled twice.
@@ -57,10 +58,11 @@ differential: ## The same scenarios with Keepalived and with Standfast on either
 	$(TEST) --test any_program --test differential --test bfd --test snmp --test incidents --test page --test many_nodes $(AGAIN)
 	$(TEST) --test soak $(AGAIN)
 
-soak: ## Random faults against real daemons for ten minutes; SEED=N plays a run again
+soak: ## Random faults against each role for LONG=600 seconds; SEED=N plays a run again
 	$(PROGRAM)
-	$(TEST) --test soak -- --seconds 600 $(if $(SEED),--seed $(SEED))
-	$(TEST) --test proxy_soak -- --seconds 600 $(if $(SEED),--seed $(SEED))
+	$(TEST) --test soak -- --seconds $(LONG) $(if $(SEED),--seed $(SEED))
+	$(TEST) --test proxy_soak -- --seconds $(LONG) $(if $(SEED),--seed $(SEED))
+	STANDFAST_SOAK=$(LONG) STANDFAST_SEED=$(SEED) $(TEST) --test balancing -- soak::
 
 # The same in the machine that has IPVS.
 IN_VM = --config 'target."cfg(all())".runner = ["$(CURDIR)/tools/again", "$(CURDIR)/tools/vm", "--if-needed", "--memory", "2048"]'

@@ -12,6 +12,8 @@
 mod adopt;
 mod cases;
 mod checks;
+#[path = "../soak/dice.rs"]
+mod dice;
 mod drain;
 mod fifo;
 mod marks;
@@ -19,12 +21,15 @@ mod play;
 mod reload;
 mod server;
 mod snmp;
+mod soak;
 mod stop;
 mod strangers;
 mod syncd;
 mod table;
 mod traffic;
 mod transitions;
+#[path = "../soak/usage.rs"]
+mod usage;
 mod vrf;
 
 use std::cell::RefCell;
@@ -86,6 +91,8 @@ impl Scenario {
 
 fn scenarios() -> Vec<(&'static str, Vec<Scenario>)> {
     vec![
+        // The longest begins first.
+        ("soak", soak::scenarios()),
         ("adopt", adopt::scenarios()),
         ("checks", checks::scenarios()),
         ("drain", drain::scenarios()),
@@ -151,7 +158,8 @@ fn start() -> Journal<Told> {
     thread::spawn(move || {
         let words: Vec<String> = std::env::args().skip(1).collect();
         let mut last = Vec::new();
-        let status = vm::again(SIZE, &words, |line| {
+        let size = Size { limit: SIZE.limit + soak::duration(), ..SIZE };
+        let status = vm::again(size, &words, |line| {
             if std::env::var_os(NOTES).is_some() {
                 eprintln!("{line}");
             }
@@ -181,7 +189,7 @@ fn read(text: &str) -> Option<Told> {
 }
 
 fn await_result(results: &Journal<Told>, wanted: &str) -> Result<(), Failed> {
-    let answer = results.wait(PATIENCE, |all| {
+    let answer = results.wait(PATIENCE + soak::duration(), |all| {
         all.iter().find_map(|told| match told {
             Told::Result { name, failure } if name == wanted => Some(failure.clone()),
             Told::Ended(how) => Some(Some(how.clone())),

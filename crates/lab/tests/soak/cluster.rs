@@ -13,7 +13,8 @@ use standfast_lab::{Lab, LabError, Plan, heartbeat};
 use crate::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
 use crate::dice::Dice;
 use crate::fault::{Blow, Ill, Step};
-use crate::leftovers::{self, Usage};
+use crate::leftovers;
+use crate::usage::{self, Usage};
 
 /// What a service is allowed to go without exactly one holder after the last thing that happened:
 /// the check's interval (1 s), the longest down timer (0.8 s), a node that starts and waits for it
@@ -126,10 +127,10 @@ impl Cluster {
         self.at_home()?;
         let grown = wait_until(LIMIT, || {
             let now = self.use_of_all();
-            leftovers::growth(&self.usage, &now).is_none().then_some(())
+            usage::growth(&self.usage, &now).is_none().then_some(())
         });
         if grown.is_none() {
-            let text = leftovers::growth(&self.usage, &self.use_of_all());
+            let text = usage::growth(&self.usage, &self.use_of_all());
             return Err(format!("what the daemons use has grown: {}", text.unwrap_or_default()));
         }
         for number in 1..=3 {
@@ -373,7 +374,7 @@ impl Cluster {
     }
 
     fn use_of_all(&self) -> Vec<Vec<Usage>> {
-        self.ours().map(|number| leftovers::usage(self.lab.daemon(number))).collect()
+        self.ours().map(|number| usage::of(self.lab.daemon(number))).collect()
     }
 }
 

@@ -18,6 +18,7 @@ mod conf;
 mod dice;
 mod fault;
 mod leftovers;
+mod usage;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
