@@ -1,6 +1,6 @@
 //! A [`World`] from a configuration: what did not change is shared with the one before.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, RwLock};
@@ -29,11 +29,14 @@ impl World {
         generation: u64,
     ) -> Self {
         let fullconns = fullconns(&config, process.maxconn.load(Ordering::Relaxed));
+        let stuck_to = stuck_to(&config);
         let proxies: Vec<_> = config
             .proxies
             .iter()
             .zip(fullconns)
-            .map(|(proxy, fullconn)| state(&config, fullconn, proxy, &Heritage::of(proxy, before)))
+            .map(|(proxy, fullconn)| {
+                state(&stuck_to, fullconn, proxy, &Heritage::of(proxy, before))
+            })
             .collect();
         let places = |wanted: fn(&Proxy) -> bool| {
             let all = config.proxies.iter().enumerate().filter(move |(_, proxy)| wanted(proxy));
@@ -49,7 +52,7 @@ impl World {
             for (name, table) in &peers.tables {
                 let name: Arc<str> = format!("{}/{name}", peers.name).into();
                 let old = before.and_then(|before| before.tables.get(&name));
-                let settings = settings_of(&config, &name, table);
+                let settings = settings_of(&stuck_to, &name, table);
                 tables.insert(name, keep_table(&settings, old));
             }
         }
@@ -59,14 +62,9 @@ impl World {
             let cache = same.unwrap_or_else(|| Arc::new(Cache::new(Arc::clone(settings))));
             (Arc::clone(&settings.name), cache)
         });
-        let followers = config.proxies.iter().enumerate().flat_map(|(place, proxy)| {
-            let servers = proxy.servers.iter().enumerate();
-            let followers = servers.filter(|(_, server)| server.track.is_some());
-            followers.map(move |(server, _)| (place, server))
-        });
         Self {
             generation,
-            followers: followers.collect(),
+            followers: followers(&proxies, before),
             caches: caches.collect(),
             frontends: places(|proxy| proxy.kind.is_frontend()),
             backends: places(|proxy| proxy.kind.is_backend()),
@@ -76,6 +74,22 @@ impl World {
             config,
         }
     }
+}
+
+/// The places of servers that track others. Only proxies that `before` did not have are searched.
+fn followers(proxies: &[Arc<ProxyState>], before: Option<&World>) -> Vec<(usize, usize)> {
+    let is_known = |place: usize| {
+        before.zip(proxies.get(place)).is_some_and(|(before, proxy)| before.has_at(place, proxy))
+    };
+    let known = before.iter().flat_map(|before| &before.followers).copied();
+    let mut all: Vec<_> = known.filter(|(place, _)| is_known(*place)).collect();
+    for (place, proxy) in proxies.iter().enumerate().filter(|(place, _)| !is_known(*place)) {
+        let servers = proxy.servers.iter().enumerate();
+        let followers = servers.filter(|(_, server)| server.config.track.is_some());
+        all.extend(followers.map(|(server, _)| (place, server)));
+    }
+    all.sort_unstable();
+    all
 }
 
 /// What a proxy goes on with after a reload. A frontend and a backend may have the same name: each has a state of its
@@ -118,7 +132,7 @@ fn keep_table(settings: &balance::stick::Settings, old: Option<&Arc<Table>>) -> 
 }
 
 fn state(
-    config: &Config,
+    stuck_to: &HashSet<&str>,
     fullconn: u32,
     proxy: &Arc<Proxy>,
     heritage: &Heritage<'_>,
@@ -193,7 +207,7 @@ fn state(
         table: proxy
             .stick_table
             .as_ref()
-            .map(|settings| keep_table(&settings_of(config, &proxy.name, settings), table)),
+            .map(|settings| keep_table(&settings_of(stuck_to, &proxy.name, settings), table)),
         servers,
         config: Arc::clone(proxy),
     })
@@ -224,14 +238,23 @@ fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>
     .collect()
 }
 
+/// The names of the tables that `stick` rules use.
+fn stuck_to(config: &Config) -> HashSet<&str> {
+    let rules = config
+        .proxies
+        .iter()
+        .flat_map(|user| user.stick_rules.iter().map(move |rule| (user, rule)));
+    rules.map(|(user, rule)| rule.table.as_deref().unwrap_or(&user.name)).collect()
+}
+
 /// Where `stick` rules use a table, it stores servers without being told.
-fn settings_of(config: &Config, name: &str, table: &StickTable) -> balance::stick::Settings {
+fn settings_of(
+    stuck_to: &HashSet<&str>,
+    name: &str,
+    table: &StickTable,
+) -> balance::stick::Settings {
     let mut settings = table.settings.clone();
-    let uses = |user: &Proxy| {
-        let mut rules = user.stick_rules.iter();
-        rules.any(|rule| rule.table.as_deref().unwrap_or(&user.name) == name)
-    };
-    if config.proxies.iter().any(|user| uses(user)) {
+    if stuck_to.contains(name) {
         for data in [Data::ServerId, Data::ServerKey] {
             if settings.store.iter().all(|store| store.data != data) {
                 settings.store.push(Store { data, count: 1, period: Duration::ZERO });

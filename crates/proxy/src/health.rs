@@ -68,7 +68,11 @@ impl Checks {
     pub fn start() -> io::Result<Self> {
         let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
             let mut duties = Duties::new();
-            while let Some(world) = received.recv().await {
+            while let Some(mut world) = received.recv().await {
+                // Orders come one after the other: only the last one counts.
+                while let Ok(later) = received.try_recv() {
+                    world = later;
+                }
                 duties.arrange(&world);
             }
         };

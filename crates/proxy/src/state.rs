@@ -70,9 +70,25 @@ impl World {
 
     /// Closes connections that wait at servers which another configuration does not have.
     pub fn close_what_is_not_in(&self, other: &Self) {
-        let known: HashSet<_> = other.servers().map(|server| Arc::as_ptr(&server.idle)).collect();
-        let gone = self.servers().filter(|server| !known.contains(&Arc::as_ptr(&server.idle)));
+        let idle = |server: &ServerState| Arc::as_ptr(&server.idle);
+        let known: HashSet<_> = other.servers_apart_from(self).map(|it| idle(it)).collect();
+        let gone = self.servers_apart_from(other).filter(|it| !known.contains(&idle(it)));
         gone.for_each(|server| server.idle.close());
+    }
+
+    /// The servers of the proxies that `other` does not share. An order changes one proxy of thousands.
+    fn servers_apart_from<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a Arc<ServerState>> {
+        let all = self.proxies.iter().enumerate();
+        let own = all.filter(|(place, proxy)| !other.has_at(*place, proxy));
+        own.flat_map(|(_, proxy)| &proxy.servers)
+    }
+
+    /// Whether this very proxy stands at that place.
+    pub(crate) fn has_at(&self, place: usize, proxy: &Arc<ProxyState>) -> bool {
+        self.proxies.get(place).is_some_and(|own| Arc::ptr_eq(own, proxy))
     }
 }
 

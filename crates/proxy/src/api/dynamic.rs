@@ -49,7 +49,12 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     }
     let mut server = {
         let mut shelves = lock(&call.world.process.pem_files);
-        let mut library = pem_files::library(&call.world.config, &mut shelves);
+        // To collect the files of all lines takes time, and only these options name one.
+        let names_file = |word: &String| word == "crt" || word.ends_with("-file");
+        let mut library = match words.iter().any(names_file) {
+            true => pem_files::library(&call.world.config, &mut shelves),
+            false => Memory::new(),
+        };
         // No line of the file need have named them.
         if words.iter().any(|word| word == "@system-ca")
             && let Some(pem) = haproxy_cfg::system_authorities(&library)

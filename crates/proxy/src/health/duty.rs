@@ -63,9 +63,6 @@ impl Duties {
 
     /// Goes over to a configuration.
     pub(super) fn arrange(&mut self, world: &Arc<World>) {
-        // Orders came one after the other: only the last one counts.
-        let newer = world.process.newer(world);
-        let world = newer.as_ref().unwrap_or(world);
         follow_tracked(world);
         let mut kept = HashMap::with_capacity(self.tasks.len());
         let mut old = std::mem::take(&mut self.tasks);
@@ -160,15 +157,15 @@ impl Duties {
 
 /// Servers that track others are as these are.
 fn follow_tracked(world: &World) {
-    for proxy in &world.proxies {
-        for server in &proxy.servers {
-            let Some((backend, name)) = &server.config.track else { continue };
-            let backend = world.backends.get(backend).and_then(|at| world.proxies.get(*at));
-            let mut others = backend.iter().flat_map(|backend| &backend.servers);
-            if let Some(tracked) = others.find(|other| other.config.name == *name) {
-                let view = lock(&tracked.health).view();
-                happen(world, proxy, server, Event::Tracked(view), &Why::default());
-            }
+    for &(proxy, server) in &world.followers {
+        let proxy = &world.proxies[proxy];
+        let server = &proxy.servers[server];
+        let Some((backend, name)) = &server.config.track else { continue };
+        let backend = world.backends.get(backend).and_then(|at| world.proxies.get(*at));
+        let mut others = backend.iter().flat_map(|backend| &backend.servers);
+        if let Some(tracked) = others.find(|other| other.config.name == *name) {
+            let view = lock(&tracked.health).view();
+            happen(world, proxy, server, Event::Tracked(view), &Why::default());
         }
     }
 }
