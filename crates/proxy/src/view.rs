@@ -116,10 +116,13 @@ impl inputs::World for World {
         let waiting: usize =
             pool.queued() + places.clone().map(|place| pool.queued_at(place)).sum::<usize>();
         let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));
-        let places = |place: usize| {
-            let most = Some(proxy.servers[place].config.maxqueue).filter(|most| *most > 0)?;
-            Some(slots(place)? + most.saturating_sub(pool.queued_at(place) as u32))
-        };
+        // Backups and drained servers count too, and `maxconn` as it is written.
+        let members = (0..).map_while(|place| Some((place, pool.member(place)?)));
+        let places = members.filter(|(_, it)| it.usable != Usable::No).map(|(place, it)| {
+            let taken = pool.served(place) + pool.queued_at(place) as u32;
+            let most = it.maxconn.max(it.minconn);
+            (most > 0 && it.maxqueue > 0).then(|| (most + it.maxqueue).saturating_sub(taken))
+        });
         Some(ProxyStatus {
             frontend_id: front.config.id,
             backend_id: proxy.config.id,
@@ -131,7 +134,7 @@ impl inputs::World for World {
             usable_servers: pool.in_use().len() as u32,
             queued: waiting as u32,
             free_slots: pool.in_use().iter().map(|&place| slots(place)).sum(),
-            free_places: pool.in_use().iter().map(|&place| places(place)).sum(),
+            free_places: places.sum(),
             total_weight: pool.total_weight(),
             timeouts: {
                 let times = &proxy.config.timeouts;
