@@ -392,6 +392,9 @@ impl Session {
                 Halt::Server | Halt::ServerTimeout | Halt::BadServer => {
                     if phase == b'D' && halt != Halt::BadServer {
                         count(&counters.server_aborts);
+                        if halt == Halt::Server && !self.txn.record.http {
+                            count(&counters.response_errors);
+                        }
                     } else if self.txn.record.http {
                         count(&counters.response_errors);
                     }
