@@ -193,6 +193,13 @@ impl ProxyState {
         }
     }
 
+    /// Tells waiters that there is no server for them.
+    pub(crate) fn refuse(&self, tickets: &[Ticket]) {
+        for ticket in tickets {
+            lock(&self.waiters).remove(ticket);
+        }
+    }
+
     /// A slot is free again. Returns who has it now.
     fn release(&self, (place, server): &Seat) -> Next {
         let mut pool = lock(&self.pool);

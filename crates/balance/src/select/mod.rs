@@ -276,17 +276,27 @@ impl<T> Pool<T> {
 
     /// What a server can be used for. Who waits for one that cannot be used goes elsewhere, unless the
     /// client belongs to it and `redispatch` is off. Call [`Self::next`] afterwards.
-    pub fn set_usable(&mut self, server: usize, usable: Usable) {
+    ///
+    /// Returns those who wait no longer, because `redispatch` sends them elsewhere and no server is left.
+    pub fn set_usable(&mut self, server: usize, usable: Usable) -> Vec<Ticket> {
         if self.servers.get(server).is_none_or(|it| it.member.usable == usable) {
-            return;
+            return Vec::new();
         }
         self.change(server, |it| {
             it.member.usable = usable;
             it.turn = None;
         });
-        if usable == Usable::No {
-            self.queues.release(server, self.settings.redispatch);
+        if usable != Usable::No {
+            return Vec::new();
         }
+        let moved = self.queues.release(server, self.settings.redispatch);
+        if !(self.settings.redispatch && self.group.is_empty()) {
+            return Vec::new();
+        }
+        for ticket in &moved {
+            self.queues.leave(*ticket);
+        }
+        moved
     }
 
     /// `set weight`: 0 to 256. Call [`Self::next`] afterwards.

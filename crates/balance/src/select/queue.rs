@@ -116,15 +116,18 @@ impl Queues {
         }
     }
 
-    /// A server cannot be used any more: who can goes over to the backend's line.
-    pub(super) fn release(&mut self, server: usize, redispatch: bool) {
-        let Some(places) = self.lines.remove(&Line::Server(server)) else { return };
+    /// A server cannot be used any more: who can goes over to the backend's line, and is returned.
+    pub(super) fn release(&mut self, server: usize, redispatch: bool) -> Vec<Ticket> {
+        let mut moved = Vec::new();
+        let places = self.lines.remove(&Line::Server(server)).unwrap_or_default();
         for place in places {
             let Some(waiter) = self.waiters.get_mut(&place.ticket) else { continue };
             if !waiter.force && (redispatch || !waiter.returning) {
                 waiter.line = Line::Backend;
+                moved.push(place.ticket);
             }
             self.lines.entry(waiter.line).or_default().insert(place);
         }
+        moved
     }
 }

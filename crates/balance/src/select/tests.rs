@@ -126,8 +126,8 @@ fn a_ring_that_was_changed_leads_where_a_new_one_leads() {
         let number = crate::hash::avalanche(step) as usize;
         match number % 3 {
             0 => pool.set_weight(number / 3 % 6, step % 7),
-            1 => pool.set_usable(number / 3 % 6, Usable::No),
-            _ => pool.set_usable(number / 3 % 6, Usable::Yes),
+            1 => drop(pool.set_usable(number / 3 % 6, Usable::No)),
+            _ => drop(pool.set_usable(number / 3 % 6, Usable::Yes)),
         }
         let mut new = Pool::new(settings, (0..6).filter_map(|place| pool.member(place).copied()));
         // From one end of the ring to the other, and past the nearest server too.
@@ -288,7 +288,8 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
             }
             8 => {
                 let usable = [Usable::Yes, Usable::OnlyReturning, Usable::No][dice.below(3)];
-                pool.set_usable(dice.below(4), usable);
+                let refused = pool.set_usable(dice.below(4), usable);
+                waiting.retain(|ticket| !refused.contains(ticket));
                 while grant(pool.next(now), &mut taken, &mut waiting) {}
             }
             _ => {

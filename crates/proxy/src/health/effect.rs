@@ -242,7 +242,7 @@ fn follow(proxy: &ProxyState, server: &ServerState, changes: &[Change], now: Tim
         (health.usable(), health.throttle(now))
     };
     pool.set_throttle(place, throttle);
-    pool.set_usable(place, usable);
+    proxy.refuse(&pool.set_usable(place, usable));
     let (active, backups) = pool.usable();
     Some(Now {
         active,
