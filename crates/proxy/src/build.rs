@@ -147,15 +147,18 @@ fn state(
         .flat_map(|old| old.servers.iter().enumerate())
         .map(|(place, server)| (&*server.config.name, place))
         .collect();
+    // Who has a state file wants states to last, whatever a line says.
+    let lasts = !matches!(proxy.server_state, StateFile::None);
     let known = |server: &Server| {
         let place = *places.get(&*server.name)?;
         let before = old?.servers.get(place)?;
-        // Who has a state file wants states to last, whatever a line says.
-        let lasts = !matches!(proxy.server_state, StateFile::None);
         (lasts || goes_on(before, server)).then_some((place, before))
     };
-    let servers: Vec<_> =
-        proxy.servers.iter().map(|it| server_state(it, known(it).map(|(_, old)| old))).collect();
+    let servers: Vec<_> = proxy
+        .servers
+        .iter()
+        .map(|it| server_state(it, known(it).map(|(_, old)| old), lasts))
+        .collect();
     let settings = pool_settings(proxy, fullconn);
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
     let offered = if proxy.disabled { &[][..] } else { &servers };
@@ -279,7 +282,11 @@ fn goes_on(old: &ServerState, server: &Server) -> bool {
     is_same && old.config.added == server.added
 }
 
-fn server_state(server: &Arc<Server>, old: Option<&Arc<ServerState>>) -> Arc<ServerState> {
+fn server_state(
+    server: &Arc<Server>,
+    old: Option<&Arc<ServerState>>,
+    lasts: bool,
+) -> Arc<ServerState> {
     if let Some(same) = old.filter(|old| Arc::ptr_eq(&old.config, server)) {
         return Arc::clone(same);
     }
@@ -297,6 +304,9 @@ fn server_state(server: &Arc<Server>, old: Option<&Arc<ServerState>>) -> Arc<Ser
         Some(old) => {
             let mut health = lock(&old.health);
             health.reconfigure(settings, time());
+            if !lasts {
+                health.give_chance();
+            }
             // Without `slowstart` nobody else would end a slow start that is under way.
             health.handle(health::Event::Tick, time());
             Arc::clone(&old.health)

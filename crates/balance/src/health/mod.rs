@@ -43,6 +43,8 @@ pub struct Health {
     by_agent: bool,
     check: Counter,
     agent: Counter,
+    /// See [`Self::give_chance`].
+    has_chance: bool,
     tracked: Option<View>,
     /// Errors in traffic, one after the other.
     errors: u32,
@@ -59,6 +61,7 @@ impl Health {
             by_agent: false,
             check: Counter::new(settings.check && !settings.added, settings.rise, settings.fall),
             agent: Counter::new(settings.agent.is_some() && !settings.added, 1, 1),
+            has_chance: false,
             tracked: None,
             errors: 0,
             changed: now,
@@ -101,6 +104,17 @@ impl Health {
                 self.enter(State::Running, now);
             }
         }
+    }
+
+    /// A reload may have corrected the check that took the server down: if the next one passes, it is up without
+    /// `rise` further ones.
+    pub fn give_chance(&mut self) {
+        self.has_chance = !self.check.allows() && !self.is_maintained();
+    }
+
+    /// It was given a chance, and has not been checked since.
+    pub fn has_chance(&self) -> bool {
+        self.has_chance
     }
 
     /// What checks, an agent or a tracked server have said counts no longer when they are not asked any more: nobody
@@ -163,7 +177,11 @@ impl Health {
     }
 
     fn checked(&mut self, outcome: Outcome, now: Time, changes: &mut Vec<Change>) {
-        if self.check.count(outcome != Outcome::Failed) {
+        let passed = outcome != Outcome::Failed;
+        if std::mem::take(&mut self.has_chance) && passed {
+            self.check.doubt();
+        }
+        if self.check.count(passed) {
             changes.push(Change::Counted);
         }
         match outcome {

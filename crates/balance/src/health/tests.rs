@@ -287,6 +287,23 @@ fn a_reload_keeps_what_is_known() {
     assert_eq!(health.status(), "UP");
 }
 
+#[test]
+fn only_the_first_check_after_a_reload_brings_a_server_up_alone() {
+    let (passed, failed) = (Outcome::Passed, Outcome::Failed);
+    for (outcomes, expected) in
+        [(&[passed][..], State::Running), (&[failed, passed], State::Stopped)]
+    {
+        let mut health = Health::new(Settings { rise: 5, ..checked() }, START);
+        health.handle(Event::Check(failed), START);
+        health.give_chance();
+        assert_eq!(health.status(), "DOWN");
+        for outcome in outcomes {
+            health.handle(Event::Check(*outcome), START);
+        }
+        assert_eq!(health.state(), expected);
+    }
+}
+
 /// Who takes a wrong check out of the file wants the server back.
 #[test]
 fn a_server_is_not_down_for_those_who_are_not_asked_any_more() {

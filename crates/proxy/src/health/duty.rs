@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use balance::health::Event;
 use haproxy_cfg::model::section::Resolvers;
@@ -17,6 +18,9 @@ use super::names::{self, Group};
 use super::subject::Subject;
 use super::{follow_agent, follow_server, schedule, warm_up};
 use crate::state::{World, lock};
+
+/// Servers that are down are checked within this time after a reload, which may have corrected their check.
+const SOON: Duration = Duration::from_millis(250);
 
 /// What a task does.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -131,11 +135,16 @@ impl Duties {
         let intervals: Vec<_> = begun.iter().map(|it| interval(it).unwrap_or_default()).collect();
         let waits = schedule::first(&intervals, world.config.global.max_spread_checks);
         let now = Instant::now();
-        for (((about, subject), wait), interval) in begun.into_iter().zip(waits).zip(intervals) {
+        let times = waits.into_iter().zip(schedule::first(&intervals, Some(SOON))).zip(intervals);
+        for ((about, subject), ((wait, soon), interval)) in begun.into_iter().zip(times) {
             let checks = &subject.server.checks;
             let (known, longest) = match about {
                 About::Agent(..) => (*lock(&checks.next_question), interval),
-                _ => (*lock(&checks.next_check), lock(&subject.server.health).interval()),
+                _ => {
+                    let health = lock(&subject.server.health);
+                    let soon = health.has_chance().then(|| now + soon);
+                    (soon.or(*lock(&checks.next_check)), health.interval())
+                }
             };
             // The interval may be shorter than it was.
             let first = known.map_or(now + wait, |known| known.min(now + longest));
