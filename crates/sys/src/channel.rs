@@ -117,6 +117,18 @@ impl Channel {
     /// # Errors
     /// `InvalidData` for a message that is too long for [`Channel::send`].
     pub fn receive(&self) -> io::Result<Incoming> {
+        self.take(false)
+    }
+
+    /// The same for a process that may be at its limit: a message whose descriptors find no room comes without any.
+    ///
+    /// # Errors
+    /// See [`Self::receive`].
+    pub fn receive_at_limit(&self) -> io::Result<Incoming> {
+        self.take(true)
+    }
+
+    fn take(&self, may_be_bare: bool) -> io::Result<Incoming> {
         let mut buffer = vec![0; MAX_MESSAGE];
         let mut control = cmsg_space!([RawFd; MAX_DESCRIPTORS]);
         let flags = MsgFlags::MSG_CMSG_CLOEXEC | MsgFlags::MSG_DONTWAIT;
@@ -132,10 +144,16 @@ impl Channel {
                     Err(error) => return Err(error.into()),
                 }
             };
-            let descriptors = descriptors_of(&message)?;
-            let cut = MsgFlags::MSG_TRUNC | MsgFlags::MSG_CTRUNC;
-            (message.bytes, message.flags.intersects(cut), descriptors)
+            let descriptors = match may_be_bare && message.flags.contains(MsgFlags::MSG_CTRUNC) {
+                true => None,
+                false => Some(descriptors_of(&message)?),
+            };
+            (message.bytes, message.flags.contains(MsgFlags::MSG_TRUNC), descriptors)
         };
+        let descriptors = descriptors.unwrap_or_else(|| {
+            close_some(&control);
+            Vec::new()
+        });
         if truncated {
             return Err(io::Error::from(io::ErrorKind::InvalidData));
         }
@@ -180,6 +198,23 @@ fn descriptors_of(message: &RecvMsg<'_, '_, ()>) -> io::Result<Vec<OwnedFd>> {
         }
     }
     Ok(descriptors)
+}
+
+/// Closes the descriptors that found room, of a message that had more. `control` was all zeros before it came.
+fn close_some(control: &[u8]) {
+    let Some((head, numbers)) = control.split_at_checked(size_of::<libc::cmsghdr>()) else {
+        return;
+    };
+    // SAFETY: a struct of integers, and as many bytes as it has.
+    let head = unsafe { head.as_ptr().cast::<libc::cmsghdr>().read_unaligned() };
+    if (head.cmsg_level, head.cmsg_type) != (libc::SOL_SOCKET, libc::SCM_RIGHTS) {
+        return;
+    }
+    let length = (head.cmsg_len as u64).saturating_sub(size_of::<libc::cmsghdr>() as u64);
+    for number in numbers.as_chunks().0.iter().take(length as usize / size_of::<RawFd>()) {
+        // SAFETY: the kernel has just opened it for us with this message; it has no other owner.
+        drop(unsafe { OwnedFd::from_raw_fd(RawFd::from_ne_bytes(*number)) });
+    }
 }
 
 impl AsFd for Channel {

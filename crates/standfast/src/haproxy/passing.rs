@@ -176,6 +176,9 @@ pub(super) struct Inbox {
     sockets: Vec<OwnedFd>,
 }
 
+/// See [`Heard::NoRoom`].
+pub(super) const NO_ROOM: &str = "the worker has no file descriptors left for the configuration";
+
 /// What [`Inbox::read`] found.
 #[derive(Debug)]
 pub(super) enum Heard {
@@ -187,6 +190,8 @@ pub(super) enum Heard {
     Client(UnixStream),
     /// Why a reload changes nothing.
     Refusal(String),
+    /// A configuration is lost: the process has no descriptors left for it.
+    NoRoom,
     /// The master is gone.
     Closed,
 }
@@ -198,23 +203,33 @@ impl Inbox {
     /// The messages are not from a master of this version.
     pub(super) fn read(&mut self, channel: &Channel) -> io::Result<Heard> {
         loop {
-            match channel.receive()? {
+            match channel.receive_at_limit()? {
                 Incoming::Empty => return Ok(Heard::Nothing),
                 Incoming::Closed => return Ok(Heard::Closed),
                 Incoming::Message { bytes, descriptors } if bytes == b"c" => {
-                    let file = descriptors.into_iter().next().ok_or(io::ErrorKind::InvalidData)?;
+                    *self = Self::default();
+                    let Some(file) = descriptors.into_iter().next() else {
+                        return Ok(Heard::NoRoom);
+                    };
                     let bytes = sys::memfd::read_all(&file.into(), MOST_BYTES)?;
                     let generation = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
-                    *self = Self { generation: Some(generation), sockets: Vec::new() };
+                    self.generation = Some(generation);
                 }
                 Incoming::Message { bytes, descriptors } if bytes == CLIENT => {
-                    let client =
-                        descriptors.into_iter().next().ok_or(io::ErrorKind::InvalidData)?;
-                    return Ok(Heard::Client(client.into()));
+                    // The system has closed the connection of one that found no room.
+                    if let Some(client) = descriptors.into_iter().next() {
+                        return Ok(Heard::Client(client.into()));
+                    }
                 }
                 Incoming::Message { bytes, .. } if bytes.starts_with(REFUSAL.as_bytes()) => {
                     let reason = String::from_utf8_lossy(&bytes[REFUSAL.len()..]).into_owned();
                     return Ok(Heard::Refusal(reason));
+                }
+                // Sockets of a configuration that found no room.
+                Incoming::Message { .. } if self.generation.is_none() => {}
+                Incoming::Message { descriptors, .. } if descriptors.is_empty() => {
+                    *self = Self::default();
+                    return Ok(Heard::NoRoom);
                 }
                 Incoming::Message { descriptors, .. } => self.sockets.extend(descriptors),
             }

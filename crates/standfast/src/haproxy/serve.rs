@@ -295,6 +295,7 @@ impl Server {
                 Ok(Heard::Generation(generation, listeners)) => self.reload(&generation, listeners),
                 Ok(Heard::Client(client)) => self.proxy.answer(client),
                 Ok(Heard::Refusal(reason)) => self.proxy.remember_refusal(Some(reason)),
+                Ok(Heard::NoRoom) => self.report(Some(super::passing::NO_ROOM.to_owned())),
                 Ok(Heard::Closed) => return false,
                 Err(error) => {
                     log::error!("invalid message from the master: {error}");
@@ -307,6 +308,11 @@ impl Server {
     /// Applies another configuration, which the master has checked, and reports the result.
     fn reload(&mut self, generation: &Generation, sent: Listeners) {
         let refusal = self.renew(generation, sent).err();
+        self.report(refusal);
+    }
+
+    /// Tells the master what came of a reload.
+    fn report(&self, refusal: Option<String>) {
         if let Some(error) = &refusal {
             log::error!("{error}; the running configuration stays");
         }
