@@ -1,11 +1,15 @@
-//! `init-addr last`: where servers with names were when the process before ended. The files of
-//! `load-server-state-from-file` tell it, also while no name server answers.
+//! The files of `load-server-state-from-file`: how the process before left its servers. For `init-addr last` they tell
+//! where servers with names were, also while no name server answers.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::Environment;
+use crate::model::Config;
+use crate::model::check::ServerCheck;
+use crate::model::proxy::ServerState;
 
 /// Addresses in all files that were asked for.
 #[derive(Debug, Default)]
@@ -48,4 +52,96 @@ fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
         }
     }
     addresses
+}
+
+/// The lines of a state file by backend and server, cut into columns.
+#[derive(Debug, Default)]
+pub struct States<'a>(HashMap<[&'a str; 2], Vec<&'a str>>);
+
+impl<'a> States<'a> {
+    /// The version of the file that we know, and HAProxy since 1.6.
+    const VERSION: &'static str = "1";
+
+    /// A text of another version has no lines.
+    #[must_use]
+    pub fn parse(text: &'a str) -> Self {
+        let mut states = Self::default();
+        states.add(text, None);
+        states
+    }
+
+    /// Those that the backends of a configuration load.
+    #[must_use]
+    pub fn of(config: &'a Config) -> Self {
+        let global = config.global.server_state.as_ref().and_then(|(_, text)| text.as_deref());
+        let mut states = Self::parse(global.unwrap_or_default());
+        let loading = config.proxies.iter().filter(|it| it.kind.is_backend());
+        let loading = loading.filter(|it| matches!(it.server_state, ServerState::Global));
+        let loading: HashSet<&str> = loading.map(|proxy| &*proxy.name).collect();
+        states.0.retain(|[backend, _], _| loading.contains(backend));
+        for proxy in &config.proxies {
+            if let ServerState::Local(Some(text)) = &proxy.server_state {
+                states.add(text, Some(&proxy.name));
+            }
+        }
+        states
+    }
+
+    fn add(&mut self, text: &'a str, only: Option<&str>) {
+        let mut lines = text.lines();
+        if lines.next().map(str::trim) != Some(Self::VERSION) {
+            return;
+        }
+        for line in lines.filter(|line| !line.starts_with('#')) {
+            let columns: Vec<_> = line.split_ascii_whitespace().collect();
+            if let [_, backend, _, server, ..] = columns[..]
+                && only.is_none_or(|only| only == backend)
+            {
+                self.0.insert([backend, server], columns);
+            }
+        }
+    }
+
+    /// There are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The columns of one server.
+    #[must_use]
+    pub fn line<'b>(&'b self, backend: &'b str, server: &'b str) -> Option<&'b [&'b str]> {
+        let lines: &HashMap<[&str; 2], Vec<&str>> = &self.0;
+        lines.get(&[backend, server]).map(Vec::as_slice)
+    }
+}
+
+/// Checks and agents ask where the state file says: operators may have moved them (`set server … check-port`). What a
+/// server's line says goes first: the state file cannot tell an operator's value from one that has been edited since.
+pub(crate) fn restore_checks(config: &mut Config) {
+    let states = States::of(config);
+    let mut moved = Vec::new();
+    for (at, proxy) in config.proxies.iter().enumerate() {
+        for (place, server) in proxy.servers.iter().enumerate() {
+            let Some(line) = states.line(&proxy.name, &server.name) else { continue };
+            let port = |column: usize| line.get(column)?.parse().ok().filter(|port| *port > 0);
+            let ip = |column: usize| line.get(column)?.parse::<IpAddr>().ok();
+            let mut check = server.check.clone();
+            if check.enabled {
+                (check.port, check.address) = (check.port.or(port(21)), check.address.or(ip(22)));
+            }
+            if let Some(agent) = &mut check.agent {
+                agent.address = agent.address.or(ip(23));
+            }
+            let places = |it: &ServerCheck| {
+                (it.port, it.address, it.agent.as_ref().map(|agent| agent.address))
+            };
+            if places(&check) != places(&server.check) {
+                moved.push((at, place, check));
+            }
+        }
+    }
+    for (at, place, check) in moved {
+        Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]).check = check;
+    }
 }

@@ -6,14 +6,14 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use balance::health::Event;
-use haproxy_cfg::model::proxy::ServerState as Source;
+use haproxy_cfg::States;
 use haproxy_cfg::model::server::{Host, Server};
 
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::transaction::time;
 
-/// The version of the file that we know, and HAProxy since 1.6.
-const VERSION: &str = "1";
+/// Columns that time and the results of single checks do not change: state, orders, weight and port.
+const TELLING: [usize; 4] = [5, 6, 7, 18];
 
 /// The column behind those of HAProxy, which only masters see: [`configured`].
 const CONFIGURED: usize = 25;
@@ -26,38 +26,49 @@ pub(crate) fn configured(server: &Server) -> String {
 /// Gives the servers of a configuration that has just been built their old state: `states`, or what files say.
 /// Lines that do not fit are passed over.
 pub fn restore(world: &World, states: Option<&str>) {
-    let global = world.config.global.server_state.as_ref().and_then(|(_, text)| text.as_deref());
+    let states = states.map_or_else(|| States::of(&world.config), States::parse);
     for proxy in &world.proxies {
-        let text = match &proxy.config.server_state {
-            _ if states.is_some() => states,
-            Source::None => None,
-            Source::Global => global,
-            Source::Local(text) => text.as_deref(),
-        };
-        let mut lines = text.unwrap_or_default().lines();
-        if lines.next().map(str::trim) != Some(VERSION) {
-            continue;
-        }
-        for line in lines.filter(|line| !line.starts_with('#')) {
-            let fields: Vec<_> = line.split_ascii_whitespace().collect();
-            if fields.get(1) == Some(&&*proxy.config.name) {
-                let _ = server(proxy, &fields);
+        for it in &proxy.servers {
+            if let Some(line) = states.line(&proxy.config.name, &it.config.name) {
+                let _ = server(proxy, it, line);
             }
         }
     }
 }
 
-/// One line. `None`: it is cut, or its server is not there any more.
-fn server(proxy: &ProxyState, fields: &[&str]) -> Option<()> {
+/// The same at a reload, for servers that are new and for lines that somebody else has written. A line that is as it was
+/// at the last load is older than what we know; one that says what `running` says ([`crate::api::states`] before the
+/// reload) is our own.
+pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
+    let (states, last) = (States::of(&world.config), States::of(&before.config));
+    let running = States::parse(running);
+    for proxy in &world.proxies {
+        for it in &proxy.servers {
+            let (backend, name) = (&*proxy.config.name, &*it.config.name);
+            let Some(line) = states.line(backend, name) else { continue };
+            let is_same = |other: &[&str]| TELLING.iter().all(|&at| other.get(at) == line.get(at));
+            let is_known = running.line(backend, name).is_some_and(|running| {
+                is_same(running) || last.line(backend, name).is_some_and(is_same)
+            });
+            if !is_known {
+                let _ = server(proxy, it, line);
+                proxy.serve_queue();
+            }
+        }
+    }
+}
+
+/// One line. `None`: it is cut.
+fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
     let number = |place: usize| fields.get(place)?.parse::<u32>().ok();
-    let name = fields.get(3)?;
-    let server = proxy.servers.iter().find(|server| &*server.config.name == *name)?;
     lock(&server.health).restore(number(5)? as u8, number(6)? as u8, number(12)?, time());
     lock(&server.health).restore_switches(number(13).unwrap_or(0), number(14).unwrap_or(0));
     put_back(server, fields);
     let mut pool = lock(&proxy.pool);
     let place = proxy.place(&pool, server)?;
-    pool.set_usable(place, lock(&server.health).usable());
+    let usable = lock(&server.health).usable();
+    proxy.refuse(&pool.set_usable(place, usable));
+    pool.set_throttle(place, lock(&server.health).throttle(time()));
     // A weight that an operator had set counts until the file has another.
     if number(8)? == server.config.weight {
         pool.set_weight(place, number(7)?);

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
 use tokio::sync::oneshot;
@@ -131,7 +132,14 @@ impl Proxy {
     ) -> Result<(), String> {
         let before = self.world();
         unheeded::warn_anew(&before.config, &config);
+        let running = (!States::of(&config).is_empty()).then(|| api::states(&before));
         self.0.reload(config, listeners)?;
+        if let Some(running) = running {
+            let world = self.world();
+            restore::restore_news(&world, &before, &running);
+            // Servers that track others follow.
+            self.0.check(&world);
+        }
         lock(&self.0.retired).push(before);
         if let Some(maxconn) = maxconn {
             self.0.process.allow(maxconn.max(1));

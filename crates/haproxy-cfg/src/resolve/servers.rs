@@ -12,6 +12,7 @@ use crate::model::proxy::{ServerChoice, ServerState};
 use crate::model::server::{Host, Port, Server};
 use crate::model::{Config, Proxy};
 use crate::proxy::Draft;
+use crate::saved;
 
 /// Checks of servers without a port need one from somewhere else.
 pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
@@ -176,6 +177,7 @@ pub(super) fn state(context: &mut Context<'_>, config: &mut Config) {
             *text = read(&based(Path::new(&name)));
         }
     }
+    saved::restore_checks(config);
     context
         .findings
         .extend(missing.map(|message| Finding::warning(Consistency::Undefined, message)));
