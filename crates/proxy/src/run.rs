@@ -48,6 +48,22 @@ pub fn heed_panics() {
     sys::panics::end_the_process_unless(guarded::is_serving);
 }
 
+/// Descriptors that a configuration may need beside those of its connections.
+pub fn descriptors(config: &Config) -> u64 {
+    /// A listening socket, and its copy in the event loop.
+    const LISTENER: usize = 2;
+    /// An event loop.
+    const THREAD: usize = 3;
+    let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled);
+    let binds = proxies().flat_map(|proxy| &proxy.binds);
+    let listeners: usize = binds.map(|bind| bind.endpoints.len()).sum();
+    let questions = proxies().flat_map(|proxy| &proxy.servers).flat_map(|server| {
+        [server.check.enabled, server.check.agent.is_some(), server.resolvers.is_some()]
+    });
+    let questions = questions.filter(|is_asked| *is_asked).count();
+    (listeners * LISTENER + questions + threads(config) as usize * THREAD) as u64
+}
+
 /// The running proxy. It ends with the process.
 #[derive(Debug)]
 pub struct Proxy(Arc<Shared>);

@@ -89,7 +89,7 @@ pub(super) fn enter_directory(options: &Options) -> bool {
 
 /// Runs until the end; returns the exit status.
 pub(super) fn run(mut options: Options) -> u8 {
-    sys::limits::remember();
+    allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
     let mut predecessor = Predecessor::take();
     if let Some(predecessor) = &predecessor {
@@ -261,6 +261,14 @@ fn tell<'a>(pids: impl Iterator<Item = &'a u32>, signal: Signal) {
     }
 }
 
+/// Raises the soft limit of descriptors to the hard one; programs that we start get the old one. Listeners come before
+/// `maxconn` is known, a reload may bring more of them and of checks, and connections to servers wait beyond `maxconn`.
+pub(super) fn allow_descriptors() {
+    sys::limits::remember();
+    // `connections` tells if there are too few.
+    let _ = sys::limits::raise_descriptors(u64::MAX);
+}
+
 /// Raises the file descriptor limit; returns the maximum number of connections.
 ///
 /// # Errors
@@ -268,12 +276,15 @@ fn tell<'a>(pids: impl Iterator<Item = &'a u32>, signal: Signal) {
 pub(super) fn connections(options: &Options, config: &Config) -> Result<u32, String> {
     let global = &config.global;
     let connections = options.maxconn.or(global.maxconn);
-    let wanted = connections.map(outages::descriptors);
-    let (free, most) = (wanted.is_none(), global.most_descriptors.unwrap_or(u64::MAX));
+    let beside = proxy::run::descriptors(config);
+    let wanted = connections.map(|connections| outages::descriptors(connections) + beside);
+    let most = global.descriptors.or(global.most_descriptors).unwrap_or(u64::MAX);
+    let free = wanted.is_none();
     let wanted = global.descriptors.or(wanted).unwrap_or(most);
     let has = sys::limits::raise_descriptors(wanted).map_err(|error| error.to_string())?;
     let has = if free { has.min(most) } else { has };
-    let room = outages::connections(has);
+    // Checks are seldom all under way at once: they do not get everything.
+    let room = outages::connections(has - beside.min(has / 2));
     let fits = options.memory.map(|memory| outages::connections_within(memory, config));
     let most = connections.unwrap_or(room.min(fits.unwrap_or(room)));
     if outages::least_descriptors(most) > has {

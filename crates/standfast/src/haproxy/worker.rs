@@ -31,6 +31,7 @@ const MOST_STATES: u64 = 1 << 28;
 /// Serves; returns the exit status.
 pub(crate) fn run() -> u8 {
     sys::process::set_name(PROCESS_NAME);
+    start::allow_descriptors();
     say::start(false, false);
     proxy::run::heed_panics();
     match begin() {
