@@ -398,6 +398,7 @@ fn deal(
     let wanted = context.world.config.needs.contains(Needs::SOCKET);
     let cookie = wanted.then(|| sys::accept::cookie(&client).ok()).flatten();
     let descriptor = client.as_raw_fd();
+    context.world.process.reserve.taken(descriptor, &context.world);
     let id = cookie.map(|cookie| Box::new(SocketId { descriptor, cookie }));
     admit(context, Origin::Connection(client), (source, destination), id);
     Ok(())

@@ -184,7 +184,9 @@ impl Session {
                 && let Ok(spec) = ConnectSpec::new(&self.txn, back, self.txn.server.as_deref())
                 && let (server, visitor) =
                     (self.txn.server.as_deref(), Some(visitor(&self.txn, back)))
-                && let Ok(fresh) = link::connect(spec, back, server, visitor, &mut self.timer).await
+                && let Ok(fresh) =
+                    link::connect(spec, &self.txn.world, back, server, visitor, &mut self.timer)
+                        .await
             {
                 link = fresh;
                 let head = self.head_for(&mut link, back, form).await?;

@@ -244,8 +244,14 @@ impl Session {
                             server.idle.make_way(&spec);
                         }
                         let visitor = Some(link::visitor(&self.txn, back));
-                        let connecting =
-                            link::connect(spec, back, server, visitor, &mut self.timer);
+                        let connecting = link::connect(
+                            spec,
+                            &self.txn.world,
+                            back,
+                            server,
+                            visitor,
+                            &mut self.timer,
+                        );
                         let Some(made) =
                             unless_gone(client, self.txn.record.http, connecting).await
                         else {

@@ -2,13 +2,14 @@
 //! takes one of another thread's (`tune.idle-pool.shared`, `pool-low-conn`).
 
 use std::collections::VecDeque;
+use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol};
 use crate::link::Held;
-use crate::state::lock;
+use crate::state::{World, lock};
 use crate::worker::here;
 
 /// So many lists a server has; where there are more threads, some share one.
@@ -215,9 +216,47 @@ impl Idle {
     /// Closes all that wait now: the server is to get no requests over them any more.
     pub(crate) fn empty(&self) {
         self.emptied.fetch_add(1, Ordering::Relaxed);
+        self.close_waiting();
+    }
+
+    fn close_waiting(&self) {
         for list in self.lists.get().into_iter().flatten() {
             let links = std::mem::take(&mut *lock(&list.0));
             self.count.fetch_sub(links.len() as u32, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Connections that wait count for no `maxconn`. They give way before the process has no descriptors left for clients,
+/// checks and operators.
+#[derive(Debug, Default)]
+pub(crate) struct Reserve {
+    /// The first descriptor of the last eighth.
+    from: AtomicU64,
+    /// When they last gave way.
+    last: AtomicU64,
+}
+
+impl Reserve {
+    /// So seldom all servers are looked at.
+    const PAUSE: Millis = 10;
+
+    /// The limit of the process may have changed.
+    pub(crate) fn measure(&self) {
+        let limit = sys::limits::raise_descriptors(0).unwrap_or(u64::MAX);
+        self.from.store(limit - limit / 8, Ordering::Relaxed);
+    }
+
+    /// A connection has got this descriptor. The system gives the lowest one that is free: all below it are taken.
+    pub(crate) fn taken(&self, descriptor: RawFd, world: &World) {
+        if u64::from(descriptor.unsigned_abs()) < self.from.load(Ordering::Relaxed) {
+            return;
+        }
+        let now = clock::tick();
+        if now >= self.last.load(Ordering::Relaxed) + Self::PAUSE {
+            self.last.store(now, Ordering::Relaxed);
+            let servers = world.servers().filter(|server| server.idle.count() > 0);
+            servers.for_each(|server| server.idle.close_waiting());
         }
     }
 }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::ffi::OsStr;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Once};
@@ -23,7 +24,7 @@ use crate::h2::Codec;
 use crate::h2::upstream::{self, Visitor, Waits};
 use crate::socks;
 use crate::spoe::frame::Agreed;
-use crate::state::{ProxyState, ServerState, count};
+use crate::state::{ProxyState, ServerState, World, count};
 use crate::stream::{self, Socket, Stream};
 use crate::timer::Timer;
 use crate::tls;
@@ -180,17 +181,19 @@ impl Link {
 /// See [`NoLink`].
 pub(crate) async fn connect(
     spec: ConnectSpec,
+    world: &World,
     back: &ProxyState,
     server: Option<&ServerState>,
     visitor: Option<Visitor>,
     timer: &mut Timer,
 ) -> Result<Held, NoLink> {
     // On the heap: every session would hold the room for it as long as it lives.
-    Box::pin(make(spec, back, server, visitor, timer)).await
+    Box::pin(make(spec, world, back, server, visitor, timer)).await
 }
 
 async fn make(
     spec: ConnectSpec,
+    world: &World,
     back: &ProxyState,
     server: Option<&ServerState>,
     visitor: Option<Visitor>,
@@ -202,7 +205,7 @@ async fn make(
     }
     let deadline = clock::now().saturating_add(clock::span(back.config.timeouts.connect));
     let making = async {
-        let (socket, source) = open(&spec, back, server).await?;
+        let (socket, source) = open(&spec, world, back, server).await?;
         let mut stream = Stream::Plain(socket);
         stream.send(&spec.header).await?;
         Ok::<_, io::Error>(match (stream, &spec.tls) {
@@ -336,6 +339,7 @@ pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) 
 /// Opens the socket; with its own address.
 async fn open(
     spec: &ConnectSpec,
+    world: &World,
     back: &ProxyState,
     server: Option<&ServerState>,
 ) -> io::Result<(Socket, Option<SocketAddr>)> {
@@ -354,6 +358,7 @@ async fn open(
     let next = spec.via.unwrap_or(to);
     let new = || if next.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     let socket = sys::netns::within(spec.namespace.as_deref(), new)?;
+    world.process.reserve.taken(socket.as_raw_fd(), world);
     socket.set_nodelay(true)?;
     let raw = SockRef::from(&socket);
     prepare(&raw, spec, to)?;

@@ -438,8 +438,9 @@ async fn reach(
     }
     engine.connections.count();
     let deadline = clock::now().saturating_add(clock::span(config.timeouts[0]));
-    let mut link =
-        link::connect(spec, back, Some(server), None, timer).await.map_err(|_| Code::TIME)?;
+    let mut link = link::connect(spec, &txn.world, back, Some(server), None, timer)
+        .await
+        .map_err(|_| Code::TIME)?;
     link.agreed.largest = largest;
     let agreed = match timer.within(deadline, next(&mut link)).await {
         Err(_) => Err(Status::TIMEOUT),

@@ -165,6 +165,8 @@ pub struct Process {
     pub(crate) tails: crate::tail::Tails,
     /// When a connection could not be accepted for want of descriptors or memory.
     pub(crate) exhausted: Mutex<Option<Millis>>,
+    /// Descriptors that waiting connections to servers leave to others.
+    pub(crate) reserve: crate::idle::Reserve,
     /// Why the last reload was refused.
     pub(crate) refusal: Mutex<Option<String>>,
     /// What happens, for the journal.
@@ -188,6 +190,7 @@ impl Process {
     pub(crate) fn allow(&self, connections: u32) {
         self.hard_maxconn.store(connections, Ordering::Relaxed);
         self.maxconn.store(connections, Ordering::Relaxed);
+        self.reserve.measure();
     }
 
     /// More new connections than `maxconnrate` and its siblings allow came in the last second.
