@@ -22,7 +22,7 @@ use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{self, Name, RData};
 use sample::pattern::Net;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::duty::follows;
 use super::effect::tell;
@@ -440,19 +440,26 @@ async fn addresses(
     Err(last)
 }
 
-/// Asks the name servers of a section one after the other for an address (`do-resolve`).
+/// Asks the name servers of a section for an address (`do-resolve`).
 pub(crate) async fn look_up(section: &Resolvers, ipv4_first: bool, name: &str) -> Option<IpAddr> {
     look_up_all(section, ipv4_first, name).await.first().copied()
 }
 
-/// All addresses of a name; none if nobody has any.
+/// All addresses of a name; none if nobody has any. All are asked at once: a client waits, and one may be down.
 pub(crate) async fn look_up_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
+    let mut questions = JoinSet::new();
     for (_, server) in &section.servers {
-        let Ok(resolver) = resolver(section, *server) else { break };
-        match addresses(&resolver, ipv4_first, name).await {
-            Ok(found) => return found,
-            Err(Trouble::NoName) => break,
-            Err(_) => {}
+        let Ok(resolver) = resolver(section, *server) else { continue };
+        let name = name.to_owned();
+        questions.spawn(async move { addresses(&resolver, ipv4_first, &name).await });
+    }
+    let mut patience = Duration::MAX;
+    while let Ok(Some(answer)) = timeout(patience, questions.join_next()).await {
+        match answer {
+            Ok(Ok(found)) => return found,
+            // Another one may know it, but a silent one is not waited for to the end.
+            Ok(Err(Trouble::NoName)) => patience = section.timeout,
+            _ => {}
         }
     }
     Vec::new()
