@@ -1,7 +1,7 @@
 //! Servers whose names are followed, with a name server on loopback.
 
 use std::io::{self, Write as _};
-use std::net::{Ipv4Addr, Shutdown, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use standfast_proxy::run::{self, Proxy};
 type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 
 /// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
-/// the service `_told` comes another address of that host.
+/// the service `_told` comes another address of that host. Only `dual.example` has an address of IPv6.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -36,6 +36,9 @@ fn name_server(zone: Zone) -> u16 {
             let data = match query.query_type() {
                 RecordType::A => zone.lock().expect("not poisoned").map(|ip| RData::A(ip.into())),
                 RecordType::SRV => Some(RData::SRV(SRV::new(1, 1, 81, node))),
+                RecordType::AAAA if query.name().to_ascii().starts_with("dual.") => {
+                    Some(RData::AAAA(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()))
+                }
                 _ => None,
             };
             message.add_answers(data.map(|data| Record::from_rdata(query.name().clone(), 1, data)));
@@ -127,4 +130,13 @@ fn the_port_that_an_operator_has_set_stays_wherever_the_name_leads() {
 #[test]
 fn addresses_that_come_with_srv_records_count() {
     Stage::start(" server-template s 1 _told._tcp.example\n").expect(&["203.0.113.9:81"]);
+}
+
+#[test]
+fn servers_of_one_name_get_the_family_that_each_prefers() {
+    let stage = Stage::start(
+        " server a dual.example:80 resolve-prefer ipv6\n server b dual.example:80 resolve-prefer ipv4\n\
+         server c a.example:80 resolve-prefer ipv4\n server d a.example:80 resolve-prefer ipv6\n",
+    );
+    stage.expect(&["[2001:db8::1]:80", "203.0.113.1:80", "203.0.113.1:80", "-"]);
 }

@@ -29,8 +29,8 @@ enum About {
     Check(Arc<str>, Arc<str>),
     /// Asks its agent.
     Agent(Arc<str>, Arc<str>),
-    /// Follows the name of servers of this backend.
-    Name(Arc<str>, String),
+    /// Follows the name of servers of this backend, by this section.
+    Name(Arc<str>, String, String),
     /// `slowstart`
     Warming,
 }
@@ -108,7 +108,8 @@ impl Duties {
         }
         let groups = names::groups(world);
         let groups = groups.into_iter().filter_map(|group| {
-            let about = About::Name(group.backend(), group.name().to_owned());
+            let section = group.section().name.clone();
+            let about = About::Name(group.backend(), group.name().to_owned(), section);
             let by = By::Resolvers(Box::new(group.section().clone()));
             keep(&about, by.clone()).then_some((about, by, group))
         });

@@ -4,7 +4,7 @@
 //! Servers of a backend with the same name (`server-template`) share its addresses, one for each. A name
 //! that begins with `_` is one of SRV records, which give port and weight too.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -118,13 +118,29 @@ impl Trouble {
     }
 }
 
+/// What the servers of a name prefer (`resolve-prefer`).
+#[derive(Clone, Copy, Debug)]
+struct Families {
+    /// The first of them.
+    ipv4_first: bool,
+    /// Another one prefers the other family.
+    both: bool,
+}
+
+impl Families {
+    fn of(servers: &[Arc<ServerState>]) -> Self {
+        let mut wishes = servers.iter().map(|server| server.config.prefer_ipv4);
+        let ipv4_first = wishes.next().unwrap_or_default();
+        Self { ipv4_first, both: wishes.any(|ipv4| ipv4 != ipv4_first) }
+    }
+}
+
 /// Servers of one backend that share a name.
 pub(super) struct Group {
     world: Arc<World>,
     proxy: Arc<ProxyState>,
     name: String,
     section: Resolvers,
-    ipv4_first: bool,
     /// Answers of late, and when they last came: `hold obsolete` keeps them for a while.
     seen: Vec<(Answer, Instant)>,
     targets: Targets,
@@ -134,22 +150,21 @@ pub(super) struct Group {
 pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
     let mut all = Vec::new();
     for proxy in &world.proxies {
-        let mut known: BTreeMap<(&str, &str), bool> = BTreeMap::new();
+        let mut known: BTreeSet<(&str, &str)> = BTreeSet::new();
         for server in &proxy.servers {
             if let (Some(section), Host::Name(name, _)) =
                 (&server.config.resolvers, &server.config.address.host)
             {
-                known.entry((section, name)).or_insert(server.config.prefer_ipv4);
+                known.insert((section, name));
             }
         }
-        for ((section, name), ipv4_first) in known {
+        for (section, name) in known {
             let known = world.config.resolvers.iter().find(|known| known.name == section);
             all.extend(known.map(|section| Group {
                 world: Arc::clone(world),
                 proxy: Arc::clone(proxy),
                 name: name.to_owned(),
                 section: section.clone(),
-                ipv4_first,
                 seen: Vec::new(),
                 targets: Targets::default(),
             }));
@@ -230,7 +245,8 @@ impl Group {
         };
         let mut good = clock::tick();
         loop {
-            let answers = self.ask(&sources).await;
+            let families = Families::of(&self.servers());
+            let answers = self.ask(&sources, families).await;
             let servers = self.servers();
             match answers {
                 Ok(records) => {
@@ -263,14 +279,10 @@ impl Group {
     }
 
     /// Asks all name servers at once; the first good answer counts.
-    async fn ask(&self, sources: &[Source]) -> Result<Vec<Record>, Trouble> {
+    async fn ask(&self, sources: &[Source], families: Families) -> Result<Vec<Record>, Trouble> {
         let mut questions = JoinSet::new();
         for source in sources {
-            let question = Question {
-                name: self.name.clone(),
-                ipv4_first: self.ipv4_first,
-                source: source.clone(),
-            };
+            let question = Question { name: self.name.clone(), families, source: source.clone() };
             questions.spawn_local(async move {
                 Tally::count(&question.source.tally.sent);
                 let answer = question.ask().await;
@@ -292,7 +304,8 @@ impl Group {
     /// Gives each server a place.
     fn assign(&self, servers: &[Arc<ServerState>], answers: &[Answer]) {
         let now: Vec<_> = servers.iter().map(|server| server.address()).collect();
-        let wishes: Vec<_> = servers.iter().map(|server| Wish::of(&server.config)).collect();
+        let both = Families::of(servers).both;
+        let wishes: Vec<_> = servers.iter().map(|server| Wish::of(&server.config, both)).collect();
         for (server, answer) in servers.iter().zip(share(&now, &wishes, answers)) {
             match answer {
                 Some(answer) => self.move_to(server, answer),
@@ -346,15 +359,21 @@ impl Group {
 /// A name that one name server is asked for.
 struct Question {
     name: String,
-    ipv4_first: bool,
+    families: Families,
     source: Source,
 }
 
 impl Question {
     async fn ask(&self) -> Result<Vec<Record>, Trouble> {
+        let Families { ipv4_first, both } = self.families;
         if !is_service(&self.name) {
             let resolver = &self.source.resolver;
-            let found = addresses(resolver, self.ipv4_first, &self.name).await?;
+            let mut found = addresses(resolver, ipv4_first, &self.name).await?;
+            if both {
+                let mut others = addresses(resolver, !ipv4_first, &self.name).await?;
+                others.retain(|ip| !found.contains(ip));
+                found.extend(others);
+            }
             let record = |ip| Record { target: String::new(), ip: Ok(ip), service: None };
             return Ok(found.into_iter().map(record).collect());
         }
@@ -372,9 +391,9 @@ impl Question {
             for (place, service) in some.iter().enumerate() {
                 // 0 takes a service out, unless all have it: then there are no weights.
                 let weight = if weighs { u32::from(service.weight).div_ceil(256) } else { 1 };
-                let told = told_address(found.additionals(), &service.target, self.ipv4_first);
+                let told = told_address(found.additionals(), &service.target, ipv4_first);
                 let service = (service.port, weight, service.target.to_ascii());
-                let (resolver, ipv4_first) = (Rc::clone(resolver), self.ipv4_first);
+                let resolver = Rc::clone(resolver);
                 lookups.spawn_local(async move {
                     let (port, weight, target) = service;
                     let found = match told {
@@ -505,20 +524,24 @@ struct Wish<'a> {
     nets: &'a [Net],
     /// `resolve-opts allow-dup-ip`
     shares: bool,
+    /// `resolve-prefer`, where the answers may be of both families.
+    ipv4: Option<bool>,
 }
 
 impl<'a> Wish<'a> {
-    fn of(server: &'a Server) -> Self {
-        Self { nets: &server.prefer_nets, shares: server.shares_address }
+    fn of(server: &'a Server, both_families: bool) -> Self {
+        let ipv4 = both_families.then_some(server.prefer_ipv4);
+        Self { nets: &server.prefer_nets, shares: server.shares_address, ipv4 }
     }
 
     fn prefers(&self, answer: &Answer) -> bool {
-        self.nets.is_empty() || self.nets.iter().any(|net| net.contains(answer.ip))
+        self.ipv4.is_none_or(|ipv4| ipv4 == answer.ip.is_ipv4())
+            && (self.nets.is_empty() || self.nets.iter().any(|net| net.contains(answer.ip)))
     }
 }
 
 /// Servers keep what is still answered; the others get what nobody has. `None`: nothing is left. Who prefers a
-/// network leaves any other for it.
+/// network or a family leaves any other for it.
 fn share(
     now: &[Option<SocketAddr>],
     wishes: &[Wish<'_>],
@@ -532,7 +555,7 @@ fn share(
     // What they have, as they prefer it; what they prefer; what they have; anything.
     for (keep, preferred) in [(true, true), (false, true), (true, false), (false, false)] {
         for ((given, at), wish) in given.iter_mut().zip(now).zip(wishes) {
-            let is_picky = !wish.nets.is_empty();
+            let is_picky = !wish.nets.is_empty() || wish.ipv4.is_some();
             if given.is_some() || !keep && preferred && !is_picky {
                 continue;
             }
@@ -623,11 +646,11 @@ mod tests {
         let answer = |text: &str| Answer { ip: text.parse().expect("an address"), service: None };
         let answers = ["203.0.113.1", "198.51.100.1", "198.51.100.2"].map(answer);
         let nets = ["198.51.100.0/24".parse().expect("a network")];
-        let picky = Wish { nets: &nets, shares: false };
+        let picky = Wish { nets: &nets, ..Wish::default() };
         let now = [at("203.0.113.1"), None];
         let given = share(&now, &[picky, Wish::default()], &answers);
         assert_eq!(given, [Some(answers[1]), Some(answers[0])]);
-        let shares = Wish { nets: &[], shares: true };
+        let shares = Wish { shares: true, ..Wish::default() };
         let given = share(&[None, None, None], &[shares; 3], &answers[..1]);
         assert_eq!(given, [Some(answers[0]); 3]);
     }
