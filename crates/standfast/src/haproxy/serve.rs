@@ -27,6 +27,8 @@ const MASTER: Token = Token(2);
 const LOOK: u64 = 20_000_000;
 /// Interval for checking whether an earlier configuration is still in use.
 const RETIREMENT: u64 = 2_000_000_000;
+/// Descriptors that a reload needs beside one for each new listener.
+const SPARE: usize = 16;
 /// The worker's message when it serves a new configuration.
 pub(super) const SERVING: &[u8] = b"serving";
 /// The worker's message when it cannot, and keeps the previous one.
@@ -325,6 +327,10 @@ impl Server {
     }
 
     fn renew(&mut self, generation: &Generation, sent: Listeners) -> Result<(), String> {
+        // New listeners and the runtime API begin when nothing can be refused any more, and would stay deaf.
+        let spare =
+            (0..SPARE + sent.iter().count()).map(|_| self.signals.as_fd().try_clone_to_owned());
+        spare.collect::<Result<Vec<_>, _>>().map_err(|_| super::passing::NO_ROOM)?;
         let loaded = start::load(&generation.options, &generation.record, generation.record.size());
         let config = loaded.config.ok_or("the new configuration could not be read again")?;
         if config.administers_network
