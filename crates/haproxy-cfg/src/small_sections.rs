@@ -83,7 +83,10 @@ pub(crate) fn lines<T>(
 pub(crate) static RESOLVERS: &[&[Keyword<Resolvers>]] = &[&[
     key("nameserver", "<id> <address>[:<port>]", ANY, |context, it, args| {
         let name = args.text("<id> and <addr>[:<port>] as arguments")?;
+        let prefix = args.peek().and_then(|word| word.split_once('@'));
+        let by_tcp = matches!(prefix, Some(("tcp" | "tcp4" | "tcp6", _)));
         let address = socket(context, args, Some(53))?;
+        it.by_tcp.extend(by_tcp.then_some(address));
         it.servers.push((name, address));
         Ok(())
     }),
@@ -133,6 +136,7 @@ pub(crate) fn resolvers(name: &str) -> Resolvers {
     Resolvers {
         name: name.to_owned(),
         servers: Vec::new(),
+        by_tcp: Vec::new(),
         retries: 3,
         interval: Duration::from_secs(1),
         timeout: Duration::from_secs(1),

@@ -1,7 +1,7 @@
 //! Servers whose names are followed, with a name server on loopback.
 
-use std::io::{self, Write as _};
-use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, UdpSocket};
+use std::io::{self, Read as _, Write as _};
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, TcpListener, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -56,10 +56,15 @@ struct Stage {
 
 impl Stage {
     fn start(servers: &str) -> Self {
+        Self::asking(|port| format!("nameserver n 127.0.0.1:{port}"), servers)
+    }
+
+    /// `lines` makes those of the `resolvers` section from the port of the name server.
+    fn asking(lines: impl FnOnce(u16) -> String, servers: &str) -> Self {
         let zone = Arc::new(Mutex::new(Some(Ipv4Addr::new(203, 0, 113, 1))));
-        let port = name_server(Arc::clone(&zone));
+        let lines = lines(name_server(Arc::clone(&zone)));
         let text = format!(
-            "global\n nbthread 1\nresolvers r\n nameserver n 127.0.0.1:{port}\n timeout resolve 10ms\n \
+            "global\n nbthread 1\nresolvers r\n {lines}\n timeout resolve 10ms\n \
              hold nx 10ms\nbackend be\n default-server resolvers r init-addr none\n{servers}"
         );
         let file = PathBuf::from("/haproxy.cfg");
@@ -139,4 +144,40 @@ fn servers_of_one_name_get_the_family_that_each_prefers() {
          server c a.example:80 resolve-prefer ipv4\n server d a.example:80 resolve-prefer ipv6\n",
     );
     stage.expect(&["[2001:db8::1]:80", "203.0.113.1:80", "203.0.113.1:80", "-"]);
+}
+
+#[test]
+fn that_a_name_is_gone_counts_although_another_name_server_is_silent() {
+    let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    let at = silent.local_addr().expect("an address");
+    let lines =
+        |port| format!("nameserver n 127.0.0.1:{port}\n nameserver down {at}\n timeout retry 50ms");
+    let stage = Stage::asking(lines, " server s a.example:80\n");
+    stage.expect(&["203.0.113.1:80"]);
+    *stage.zone.lock().expect("not poisoned") = None;
+    stage.expect(&["-"]);
+}
+
+#[test]
+fn a_name_server_may_speak_tcp_alone() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let at = listener.local_addr().expect("an address");
+    let relay = move |port: u16| -> io::Result<()> {
+        let (mut client, _) = listener.accept()?;
+        let server = UdpSocket::bind("127.0.0.1:0")?;
+        let (mut length, mut message) = ([0; 2], [0; 4096]);
+        loop {
+            client.read_exact(&mut length)?;
+            let question = &mut message[..u16::from_be_bytes(length).into()];
+            client.read_exact(question)?;
+            server.send_to(question, ("127.0.0.1", port))?;
+            let length = server.recv(&mut message)?;
+            client.write_all(&[&(length as u16).to_be_bytes(), &message[..length]].concat())?;
+        }
+    };
+    let lines = |port| {
+        std::thread::spawn(move || relay(port));
+        format!("nameserver n tcp@{at}")
+    };
+    Stage::asking(lines, " server s a.example:80\n").expect(&["203.0.113.1:80"]);
 }

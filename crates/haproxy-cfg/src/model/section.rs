@@ -32,6 +32,8 @@ pub struct Resolvers {
     pub name: String,
     /// `nameserver` lines and those of `parse-resolv-conf`.
     pub servers: Vec<(String, SocketAddr)>,
+    /// Those of them that are asked by TCP alone (`tcp@`).
+    pub by_tcp: Vec<SocketAddr>,
     /// `resolve_retries`
     pub retries: u32,
     /// `timeout resolve`: between two questions for a name.

@@ -175,7 +175,10 @@ pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
 
 /// Asks one name server, without a cache: who asks again wants to know.
 fn resolver(section: &Resolvers, address: SocketAddr) -> Result<TokioResolver, NetError> {
-    let mut connections = vec![ConnectionConfig::udp(), ConnectionConfig::tcp()];
+    let mut connections = match section.by_tcp.contains(&address) {
+        true => vec![ConnectionConfig::tcp()],
+        false => vec![ConnectionConfig::udp(), ConnectionConfig::tcp()],
+    };
     connections.iter_mut().for_each(|connection| connection.port = address.port());
     let server = NameServerConfig::new(address.ip(), true, connections);
     let config = ResolverConfig::from_name_servers(vec![server]);
@@ -294,6 +297,8 @@ impl Group {
         while let Some(answer) = questions.join_next().await {
             match answer {
                 Ok(Ok(answers)) => return Ok(answers),
+                // What another one has answered says more.
+                Ok(Err(Trouble::Timeout)) => {}
                 Ok(Err(why)) => trouble = why,
                 Err(_) => trouble = Trouble::Other,
             }
