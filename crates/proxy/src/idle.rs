@@ -249,12 +249,14 @@ impl Reserve {
 
     /// A connection has got this descriptor. The system gives the lowest one that is free: all below it are taken.
     pub(crate) fn taken(&self, descriptor: RawFd, world: &World) {
-        if u64::from(descriptor.unsigned_abs()) < self.from.load(Ordering::Relaxed) {
+        let is_late = || u64::from(descriptor.unsigned_abs()) >= self.from.load(Ordering::Relaxed);
+        if !is_late() || clock::tick() < self.last.load(Ordering::Relaxed) + Self::PAUSE {
             return;
         }
-        let now = clock::tick();
-        if now >= self.last.load(Ordering::Relaxed) + Self::PAUSE {
-            self.last.store(now, Ordering::Relaxed);
+        self.last.store(clock::now(), Ordering::Relaxed);
+        // An administrator may have raised the limit from outside (`prlimit`).
+        self.measure();
+        if is_late() {
             let servers = world.servers().filter(|server| server.idle.count() > 0);
             servers.for_each(|server| server.idle.close_waiting());
         }
