@@ -45,7 +45,7 @@ use notify::mail::Mailer;
 use status::control::{Address, Launch, Reason};
 use status::{Record, Records, Timestamp};
 use sys::channel::Channel;
-use sys::signals::{Signal, Signals};
+use sys::signals::Signals;
 
 use crate::clients::Clients;
 use crate::journal::Journal;
@@ -112,7 +112,7 @@ impl Frame {
             channel,
             orphaned: false,
             // Exporters and scripts send signals to this process too.
-            signals: Signals::block(&Signal::ALL)?,
+            signals: Signals::block_as_keepalived()?,
             bell,
             worker: None,
             proxy_reports: Vec::new(),

@@ -12,6 +12,21 @@ use nix::sys::signal::{SigHandler, Signal as NixSignal, signal};
 
 use crate::ffi::{check, check_size, zeroed};
 
+/// Signals that mean nothing to Keepalived, besides the real-time ones.
+const IGNORED: [c_int; 11] = [
+    libc::SIGQUIT,
+    libc::SIGALRM,
+    libc::SIGSTKFLT,
+    libc::SIGTSTP,
+    libc::SIGTTIN,
+    libc::SIGTTOU,
+    libc::SIGXFSZ,
+    libc::SIGVTALRM,
+    libc::SIGPROF,
+    libc::SIGIO,
+    libc::SIGPWR,
+];
+
 /// The signals that we handle, with their meaning in Keepalived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Signal {
@@ -119,7 +134,21 @@ impl Signals {
     /// # Errors
     /// Out of descriptors or memory.
     pub fn block(signals: &[Signal]) -> io::Result<Self> {
-        let set = set_of(signals);
+        Self::block_set(set_of(signals.iter().map(|signal| signal.number())))
+    }
+
+    /// Blocks [`Signal::ALL`], and all others that would end or stop the process without being the
+    /// sign of a defect: Keepalived ignores those.
+    ///
+    /// # Errors
+    /// As [`Signals::block`].
+    pub fn block_as_keepalived() -> io::Result<Self> {
+        let handled = Signal::ALL.into_iter().map(Signal::number);
+        let real_time = libc::SIGRTMIN()..=libc::SIGRTMAX();
+        Self::block_set(set_of(handled.chain(IGNORED).chain(real_time)))
+    }
+
+    fn block_set(set: libc::sigset_t) -> io::Result<Self> {
         // SAFETY: `set` is a live, initialised set; the old mask is not asked for.
         let result =
             unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, std::ptr::null_mut()) };
@@ -178,8 +207,7 @@ pub fn ignore_broken_pipes() -> io::Result<()> {
     Ok(())
 }
 
-fn set_of(signals: &[Signal]) -> libc::sigset_t {
-    let numbers: Vec<c_int> = signals.iter().map(|signal| signal.number()).collect();
+fn set_of(numbers: impl Iterator<Item = c_int>) -> libc::sigset_t {
     // SAFETY: a set of integers, which sigemptyset initialises anyway.
     let mut set: libc::sigset_t = unsafe { zeroed() };
     // SAFETY: `set` is a live local. The numbers are valid signals, therefore sigaddset succeeds.

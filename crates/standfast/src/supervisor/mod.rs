@@ -303,7 +303,7 @@ impl Supervisor {
         let earlier = predecessor.as_ref().and_then(|it| it.core_pattern.clone());
         let core_pattern =
             options.core_pattern.as_ref().and_then(|pattern| CorePattern::set(pattern, earlier));
-        let mut signals = Signals::block(&Signal::ALL).map_err(|e| fatal("signals", &e))?;
+        let mut signals = Signals::block_as_keepalived().map_err(|e| fatal("signals", &e))?;
         let mut events = EventLoop::new(Clock::Monotonic).map_err(|e| fatal("event loop", &e))?;
         events.register(&signals, SIGNALS, Interest::Readable).map_err(|e| fatal("signals", &e))?;
         let ignore = options.ignore_sigint;

@@ -51,6 +51,10 @@ fn start_and_stop(stage: &mut Stage) {
 
 fn interrupt(stage: &mut Stage) {
     stage.start(CONFIG);
+    // Keepalived ignores these.
+    for signal in [Signal::SIGQUIT, Signal::SIGALRM, Signal::SIGPWR, Signal::SIGTSTP] {
+        stage.daemon().signal(signal);
+    }
     stage.daemon().signal(Signal::SIGINT);
     assert_eq!(stage.exit_status(), 0);
     stage.wait_no_vip();
