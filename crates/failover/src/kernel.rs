@@ -81,6 +81,10 @@ pub(crate) struct KernelState {
     removals: BTreeMap<u64, Removal>,
     last_removal: u64,
     goals: Goals,
+    /// An owner that holds has got other objects since the last batch.
+    redefined: bool,
+    /// The result of [`Self::router_addresses`] may have changed.
+    moved: bool,
     /// Interfaces were added, removed or renamed.
     renamed: bool,
     /// Changes that may have removed routes implicitly.
@@ -122,6 +126,8 @@ impl KernelState {
             removals: BTreeMap::new(),
             last_removal: 0,
             goals: Goals::default(),
+            redefined: false,
+            moved: false,
             renamed: false,
             disrupted: BTreeSet::new(),
             overtaken: BTreeSet::new(),

@@ -80,6 +80,8 @@ impl KernelState {
         self.stop_asking(owner);
         let old = self.slots.insert(owner, Slot::new(holding));
         let Some(mut old) = old.filter(|old| old.held) else { return };
+        self.redefined = true;
+        self.moved = true;
         self.resolve(owner);
         let mut additions = Vec::new();
         if let Some(slot) = self.slots.get_mut(&owner) {

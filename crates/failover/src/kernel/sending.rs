@@ -20,6 +20,16 @@ pub(super) struct Job {
     goal: Goal,
 }
 
+impl Job {
+    /// Whether it adds something that cannot stand beside an older form of itself. Only an IPv4 address can.
+    fn needs_room(&self) -> bool {
+        match &self.request {
+            Request::AddAddress { address, .. } => address.ip.is_ipv6(),
+            _ => matches!(self.goal, Goal::Present(..)),
+        }
+    }
+}
+
 /// An object that must be removed.
 #[derive(Debug)]
 pub(super) struct Removal {

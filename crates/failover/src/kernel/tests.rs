@@ -482,6 +482,30 @@ fn an_address_that_gets_another_prefix_never_blinks() {
 }
 
 #[test]
+fn what_changes_its_owner_and_its_form_at_once_is_there() {
+    let objects = |prefix: u8, mtu: u32| {
+        holding(&format!(
+            " virtual_ipaddress {{\n 2001:db8::7/{prefix}\n }}
+ virtual_routes {{\n 203.0.113.0/24 dev eth0 mtu {mtu}\n }}"
+        ))
+    };
+    for (from, to) in [(A, B), (B, A)] {
+        let mut bench = Bench::new();
+        for form in [
+            [(from, objects(64, 1400)), (to, vips(&[]))],
+            [(to, objects(112, 1300)), (from, vips(&[]))],
+        ] {
+            for (owner, holding) in form {
+                bench.state.define(owner, holding);
+                bench.state.hold(owner);
+            }
+            bench.settle(at(1));
+        }
+        assert_eq!((bench.addresses(), bench.routes()), (set(&["2001:db8::7/112@1"]), 1));
+    }
+}
+
+#[test]
 fn a_label_takes_the_address_away_first() {
     let mut bench = Bench::new();
     bench.state.define(A, vips(&["198.51.100.7/24"]));
