@@ -11,6 +11,8 @@ use super::{KernelNotice, KernelState, Owner};
 
 /// Requests per batch: small enough that timers are checked in between.
 const BATCH: usize = 512;
+/// An IPv6 address counts as so many requests: the kernel takes up to half a millisecond for one.
+const IPV6_ADDRESS: usize = 16;
 
 /// A queued request.
 #[derive(Debug)]
@@ -21,6 +23,18 @@ pub(super) struct Job {
 }
 
 impl Job {
+    /// Its share of a batch.
+    fn cost(&self) -> usize {
+        match &self.request {
+            Request::AddAddress { address, .. } | Request::DelAddress(address)
+                if address.ip.is_ipv6() =>
+            {
+                IPV6_ADDRESS
+            }
+            _ => 1,
+        }
+    }
+
     /// Whether it adds something that cannot stand beside an older form of itself. Only an IPv4 address can.
     fn needs_room(&self) -> bool {
         match &self.request {
@@ -113,7 +127,17 @@ impl KernelState {
     /// Sends one batch. Call this again while [`Self::has_work`].
     pub(crate) fn flush(&mut self, now: Time) {
         self.catch_up(now);
-        let count = self.queue.len().min(BATCH);
+        if std::mem::take(&mut self.redefined) {
+            // An object may have gone to another owner in another form. The kernel would take the new form for
+            // the old one, and remove it.
+            self.queue.make_contiguous().sort_by_key(Job::needs_room);
+        }
+        let mut cost = 0;
+        let fits = |job: &&Job| {
+            cost += job.cost();
+            cost <= BATCH
+        };
+        let count = self.queue.iter().take_while(fits).count();
         if count == 0 {
             return;
         }

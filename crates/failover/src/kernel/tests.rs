@@ -676,3 +676,15 @@ fn a_forgotten_owner_leaves_nothing() {
     assert!(bench.addresses().is_empty());
     assert!(bench.state.held.is_empty());
 }
+
+#[test]
+fn timers_have_their_turn_after_a_few_ipv6_addresses() {
+    let mut bench = Bench::new();
+    let all: Vec<String> = (1..=40).map(|last| format!("2001:db8::{last}")).collect();
+    bench.state.define(A, vips(&[&all.join("\n")]));
+    bench.state.hold(A);
+    for there in [32, 40] {
+        bench.state.flush(at(1));
+        assert_eq!(bench.addresses().len(), there);
+    }
+}
