@@ -1,8 +1,8 @@
 //! Firewall rules: drop traffic to virtual addresses that do not accept any (`no_accept`, strict
 //! mode), and send a VMAC's membership reports through its parent interface.
 //!
-//! The rules exist from start to stop, whether the addresses are held or not: while another node
-//! holds them, no traffic for them passes here anyway, and a takeover needs no rule change.
+//! The tables exist from start to stop. An address is closed from before a router adds it until it is
+//! removed again: a BACKUP may serve it from `lo`, as a real server of direct routing does.
 
 use keepalived_conf::model::{Family, Instance, Model};
 use netlink::KernelError;
@@ -20,6 +20,8 @@ pub(crate) struct Firewall {
     /// The last error, so that it is logged once.
     complaint: Option<String>,
     told_iptables: bool,
+    /// The configuration has addresses that are closed while they are held.
+    closes: bool,
     /// Rules of an earlier process were removed or replaced.
     has_begun: bool,
 }
@@ -29,6 +31,7 @@ impl Firewall {
     /// succeeded.
     pub(crate) fn sync(&mut self, model: &Model, kernel: &KernelState) -> bool {
         let wanted = wanted(model, kernel);
+        self.closes = !wanted.prepared.is_empty();
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         if wanted == Wanted::default() {
             if is_first {
@@ -50,7 +53,7 @@ impl Firewall {
             let error = error.to_string();
             if self.complaint.as_ref() != Some(&error) {
                 log::error!("packet filter (nftables): {error}");
-                if !wanted.closed.is_empty() {
+                if self.closes {
                     log::error!("  traffic to addresses with no_accept is not dropped");
                 }
                 self.complaint = Some(error);
@@ -59,6 +62,11 @@ impl Firewall {
             self.complaint = None;
         }
         applied.is_ok()
+    }
+
+    /// Whether the rules depend on which addresses are held.
+    pub(crate) fn closes(&self) -> bool {
+        self.closes
     }
 
     /// The last error, for `status`.
@@ -156,10 +164,13 @@ fn options(model: &Model) -> NftablesOptions {
 /// The rules for the configuration and the existing interfaces.
 fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
     let mut out = Wanted::default();
-    for instance in &model.vrrp {
-        if !instance.accept && !instance.is_owner() {
-            out.closed.extend(closed(instance, kernel));
-        }
+    for instance in model.vrrp.iter().filter(|it| !it.accept && !it.is_owner()) {
+        out.prepared.extend(instance.all_addresses().map(|it| Family::of(&it.ip())));
+        out.closed.extend(closed(instance, kernel));
+    }
+    if !out.closed.is_empty() {
+        let here = kernel.router_addresses();
+        out.closed.retain(|closed| here.contains(&closed.ip));
     }
     for device in vmac::wanted(model).iter().filter(|device| device.is_vmac()) {
         let indexes = (kernel.index_of(device.name), kernel.index_of(device.parent));
@@ -200,6 +211,8 @@ mod tests {
     use netlink::{FakeKernel, Kernel as _, Request};
 
     use super::*;
+    use crate::kernel::Owner;
+    use crate::plan::Holding;
 
     fn kernel() -> KernelState {
         let mut kernel = FakeKernel::with_links(2);
@@ -223,9 +236,13 @@ mod tests {
     }
 
     fn closed_addresses(model: &Model) -> Vec<(IpAddr, Option<u32>)> {
-        wanted(model, &kernel()).closed.iter().map(|c| (c.ip, c.ifindex)).collect()
+        let mut kernel = kernel();
+        kernel.define(ROUTER, Holding::of(&model.vrrp[0]));
+        kernel.hold(ROUTER);
+        wanted(model, &kernel).closed.iter().map(|c| (c.ip, c.ifindex)).collect()
     }
 
+    const ROUTER: Owner = Owner::Router(vrrp::RouterId(1));
     const VIPS: &str = " virtual_ipaddress {\n fe80::51/64\n 2001:db8::51/64\n }\n";
 
     #[test]

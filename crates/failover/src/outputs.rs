@@ -208,14 +208,23 @@ impl Role {
 
     /// Sends one batch of kernel changes; the next turn continues.
     pub(crate) fn flush_kernel(&mut self) {
+        // Addresses with `no_accept` are closed before they come, and opened when they are gone.
+        self.follow_addresses();
         if self.kernel.has_work() {
             let now = self.now().mono;
             self.kernel.flush(now);
+            self.follow_addresses();
         }
         if let Some(unmarked) = self.kernel.unmarked() {
             self.store.update(|kept| kept.unmarked = unmarked);
         }
         self.tell_kernel_troubles();
+    }
+
+    fn follow_addresses(&mut self) {
+        if self.kernel.addresses_moved() && self.firewall.closes() {
+            self.sync_firewall();
+        }
     }
 
     /// Reports an engine event to the log, records and clients.

@@ -69,7 +69,6 @@ impl Role {
         self.promote_secondaries();
         self.tell_missing_interfaces();
         self.sync_devices();
-        self.sync_firewall();
         self.kernel.hold(Owner::Static);
         for (place, &router) in self.routers.ids.iter().enumerate() {
             let owner = Owner::Router(router);
@@ -83,6 +82,8 @@ impl Role {
                 self.kernel.sweep(owner);
             }
         }
+        // Now that it is known what is held: the rules of an earlier process are replaced.
+        self.sync_firewall();
         self.begin_anycast();
         self.flush_kernel();
         self.open_sockets();

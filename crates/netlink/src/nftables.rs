@@ -76,6 +76,9 @@ impl Default for NftablesOptions {
 pub struct Firewall {
     /// Addresses that do not accept traffic (`no_accept`).
     pub closed: BTreeSet<Closed>,
+    /// Families that have their table also without an address: to make or remove one takes longer than
+    /// a takeover may.
+    pub prepared: BTreeSet<Family>,
     /// VMAC interfaces.
     pub vmacs: BTreeSet<Vmac>,
 }

@@ -31,7 +31,8 @@ fn closed_on(text: &str, ifindex: u32) -> Closed {
 }
 
 fn firewall(closed: &[Closed], vmacs: &[Vmac]) -> Firewall {
-    Firewall { closed: closed.iter().copied().collect(), vmacs: vmacs.iter().copied().collect() }
+    let (closed, vmacs) = (closed.iter().copied().collect(), vmacs.iter().copied().collect());
+    Firewall { closed, vmacs, ..Firewall::default() }
 }
 
 fn nftables() -> Nftables {

@@ -1,6 +1,7 @@
 //! Desired objects of each owner, and the requests that add and remove them.
 
 use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
 
 use super::form::{Form, Key};
 use super::goals::Goal;
@@ -153,6 +154,7 @@ impl KernelState {
         self.resolve(owner);
         let Some(slot) = self.slots.get_mut(&owner) else { return };
         slot.held = true;
+        self.moved = true;
         for piece in &mut slot.pieces {
             piece.budget = Budget::default();
             piece.given_up = false;
@@ -176,7 +178,7 @@ impl KernelState {
         // Additions that are still queued must not be sent after the removal.
         self.stop_asking(owner);
         let Some(slot) = self.slots.get_mut(&owner) else { return };
-        slot.held = false;
+        self.moved |= std::mem::take(&mut slot.held);
         let mut gone = Vec::new();
         // Rules and routes first, because they depend on the addresses.
         for piece in slot.pieces.iter_mut().rev() {
@@ -358,6 +360,23 @@ impl KernelState {
             .flat_map(|slot| &slot.pieces)
             .filter(|piece| !piece.set && !piece.given_up)
             .map(|piece| (piece.text.as_str(), piece.complaint.as_deref()))
+    }
+
+    /// The addresses that routers hold, or have let go and that are not removed yet.
+    pub(crate) fn router_addresses(&self) -> HashSet<IpAddr> {
+        let is_router = |owner: &Owner| matches!(owner, Owner::Router(_));
+        let held = self.slots.iter().filter(|(owner, slot)| slot.held && is_router(owner));
+        let held = held.flat_map(|(_, slot)| &slot.holding.addresses).map(|it| it.kernel.ip);
+        let leaving = self.removals.values().filter_map(|removal| match &removal.form {
+            Form::Address(address) if is_router(&removal.owner) => Some(address.ip),
+            _ => None,
+        });
+        held.chain(leaving).collect()
+    }
+
+    /// Whether [`Self::router_addresses`] may have changed since the last call.
+    pub(crate) fn addresses_moved(&mut self) -> bool {
+        std::mem::take(&mut self.moved)
     }
 
     /// The addresses that an owner holds.

@@ -47,7 +47,7 @@ impl Job {
 /// An object that must be removed.
 #[derive(Debug)]
 pub(super) struct Removal {
-    owner: Owner,
+    pub(super) owner: Owner,
     text: String,
     pub(super) form: Form,
     /// Why the removal failed.
@@ -94,6 +94,7 @@ impl KernelState {
         let form = removal.form.clone();
         if self.transfer(&form) {
             self.removals.remove(&id);
+            self.moved = true;
             return self.goals.met(goal);
         }
         self.queue.push_back(Job { request: form.delete(), goal });
@@ -227,6 +228,7 @@ impl KernelState {
             answer => {
                 self.goals.met(Goal::Absent(id));
                 let Some(removal) = self.removals.remove(&id) else { return };
+                self.moved |= matches!(removal.form, Form::Address(_));
                 if answer.is_ok() {
                     let key = removal.form.key();
                     self.expect_removal(key, now);

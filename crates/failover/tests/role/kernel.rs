@@ -185,3 +185,31 @@ pub(crate) fn a_flushed_packet_filter_is_put_back() {
         await_rules();
     }
 }
+
+/// A real server of direct routing has the address on `lo`, and serves it as a BACKUP.
+pub(crate) fn no_accept_holds_for_a_master_alone() {
+    ip("address add 198.51.100.100/32 dev lo");
+    ip("link add side type veth peer name other");
+    ip("link set side up");
+    let socket = std::net::UdpSocket::bind("198.51.100.100:0").unwrap();
+    // The packet filter on output refuses what comes from a closed address.
+    let is_open = || socket.send_to(b"", "127.0.0.1:9").is_ok();
+    let text = instance("A", 51, "198.51.100.100/24\n }\n no_accept\n track_interface {\n side");
+    let mut watch = Watch::open().unwrap();
+    let mut node = Node::start(&text);
+    node.await_word(&FromRole::Ready);
+    for _ in 0..2 {
+        let deadline = Instant::now() + PATIENCE;
+        while !is_open() {
+            wait(watch.as_fd(), deadline);
+            watch.saw_removal("");
+        }
+        ip("link set other up");
+        node.await_that(|node| {
+            let is_vip = |it: &netlink::Address| it.is_ours() && it.prefix_len == 24;
+            node.kernel.addresses().unwrap().iter().any(is_vip)
+        });
+        assert!(!is_open());
+        ip("link set other down");
+    }
+}

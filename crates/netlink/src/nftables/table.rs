@@ -373,7 +373,8 @@ impl Element {
 
 impl Rules for Firewall {
     fn concern(&self, family: Family) -> bool {
-        self.closed.iter().any(|closed| Family::of(&closed.ip) == family)
+        self.prepared.contains(&family)
+            || self.closed.iter().any(|closed| Family::of(&closed.ip) == family)
             || self.vmacs.iter().any(|vmac| vmac.family == family)
     }
 
