@@ -142,6 +142,7 @@ impl Balancer {
         if balancer.frame.launch.release {
             return Ok(balancer);
         }
+        balancer.frame.backlog = found.backlog;
         let made = &balancer.store.kept().fifos;
         balancer.frame.start_worker(worker, KnownTrackers::new(), made);
         balancer.frame.set_up_mail(MailConfig::of(&balancer.global), true);
@@ -254,6 +255,7 @@ impl Balancer {
         // Scripts that run longer are killed.
         let _ = tokio::time::timeout(LAST_CHECKS, self.checks.checkers.end()).await;
         self.finish();
+        self.store.put_backlog(&mut self.frame.backlog);
         Ok(())
     }
 

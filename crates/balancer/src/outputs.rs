@@ -46,7 +46,7 @@ impl Balancer {
         }
     }
 
-    fn notify(&self, notice: &Notice) {
+    fn notify(&mut self, notice: &Notice) {
         let script = notice.script.and_then(|id| self.scripts.get(id));
         if script.is_some() || notice.fifo {
             self.frame.notify(Notification::of_server(
@@ -63,6 +63,7 @@ impl Balancer {
 
     /// Saves changed state for the next process.
     fn keep(&mut self) {
+        self.store.put_backlog(&mut self.frame.backlog);
         let count = self.core.count();
         let generation = self.frame.launch.generation;
         let is_new = self.store.kept().generation != generation;

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io;
 
 use netlink::ipvs::{HeldServices, ServiceKey};
+use role::Backlog;
 use role::store::Section;
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +58,8 @@ pub(crate) struct PreviousData {
     pub(crate) kept: GeneralData,
     /// The virtual servers, in configuration order.
     pub(crate) services: Vec<SavedService>,
+    /// Scripts that were not started.
+    pub(crate) backlog: Backlog,
 }
 
 /// The store.
@@ -79,8 +82,9 @@ impl Store {
         let (store, earlier) = role::Store::open(file)?;
         let kept = earlier.section(KEPT).next().and_then(|it| record::read(it).ok());
         let services = earlier.section(SERVICES).map(record::read).collect();
-        let found =
-            kept.zip(Result::ok(services)).map(|(kept, services)| PreviousData { kept, services });
+        let backlog = Backlog::of(&earlier);
+        let found = kept.zip(Result::ok(services));
+        let found = found.map(|(kept, services)| PreviousData { kept, services, backlog });
         let resumed = found.is_some();
         let found = found.unwrap_or_default();
         let (kept, count) = (found.kept.clone(), found.services.len());
@@ -105,6 +109,13 @@ impl Store {
         self.store.put(KEPT, 0, &record::write(&kept).map_err(io::Error::other)?)?;
         self.kept = kept;
         self.store.commit()
+    }
+
+    /// Saves the scripts that wait.
+    pub(crate) fn put_backlog(&mut self, backlog: &mut Backlog) {
+        if let Err(error) = backlog.save(&mut self.store) {
+            log::error!("state store: {error}");
+        }
     }
 
     /// The number of saved virtual servers.

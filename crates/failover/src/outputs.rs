@@ -94,6 +94,7 @@ impl Role {
         for notification in notifications {
             self.notify(&notification);
         }
+        self.store.put_backlog(&mut self.frame.backlog);
         for router in removed {
             self.kernel.forget(Owner::Router(router));
         }

@@ -131,6 +131,10 @@ impl Role {
         let mut frame = Frame::new(launch, channel, Arc::new(move || waker.wake()))
             .map_err(failed("signals"))?;
         frame.reload_refused.clone_from(&store.kept().reload_refused);
+        // After a release, scripts are told of the stop alone.
+        if !frame.launch.release {
+            frame.backlog = found.backlog;
+        }
         events.register(frame.channel(), CHANNEL, Interest::Readable).map_err(failed("channel"))?;
         events.register(frame.signals(), SIGNALS, Interest::Readable).map_err(failed("signals"))?;
         // Open the monitor first, so that changes during the dump are not lost.

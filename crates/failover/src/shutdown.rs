@@ -50,6 +50,7 @@ impl Role {
         self.clear_kernel();
         self.sync_daemons.stop();
         self.frame.end_threads();
+        self.store.put_backlog(&mut self.frame.backlog);
     }
 
     /// The role crashed too often: removes its addresses from the kernel, so that only the next

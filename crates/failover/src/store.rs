@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
+use role::Backlog;
 use role::store::{Earlier, Section};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,7 @@ pub(crate) struct PreviousData {
     pub(crate) routers: Vec<SavedRouter>,
     pub(crate) trackers: SavedTrackers,
     pub(crate) sessions: Vec<SavedSession>,
+    pub(crate) backlog: Backlog,
 }
 
 /// The store.
@@ -87,6 +89,7 @@ impl Store {
             routers: routers_of(&earlier),
             trackers: all(&earlier, TRACKERS).next().unwrap_or_default(),
             sessions: all(&earlier, SESSIONS).next().unwrap_or_default(),
+            backlog: Backlog::of(&earlier),
         };
         let kept = kept.unwrap_or_default();
         Ok((Self { store, kept, earlier, unsaved_adverts: 0 }, found))
@@ -156,6 +159,13 @@ impl Store {
     /// Saves the BFD sessions: the next process goes on with them.
     pub(crate) fn put_sessions(&mut self, sessions: &[SavedSession]) {
         self.put(SESSIONS, [(0, sessions)]);
+    }
+
+    /// Saves the scripts that wait.
+    pub(crate) fn put_backlog(&mut self, backlog: &mut Backlog) {
+        if let Err(error) = backlog.save(&mut self.store) {
+            log::warn!("state store: {error}");
+        }
     }
 
     /// Keeps more records.

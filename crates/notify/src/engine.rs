@@ -204,18 +204,14 @@ impl Engine {
         if notification.fifo {
             self.channels.tell(notification, &mut self.outbox, Instant::now());
         }
-        for script in &notification.scripts {
-            let command = if script.with_arguments {
-                script.command.clone().with_args(notification.arguments())
-            } else {
-                script.command.clone()
-            };
+        for command in notification.commands() {
             let most = self.config.limits.queue;
             if let Some((subject, dropped)) =
                 self.delivery.push(&notification.subject, command, most)
             {
                 let reason = DropReason::QueueFull;
                 let program = dropped.program;
+                self.outbox.put(Report::ScriptDequeued(subject.clone()));
                 self.outbox.put(Report::ScriptDropped { subject, program, reason });
             }
         }
@@ -279,7 +275,7 @@ impl Engine {
             heard: false,
         };
         match self.jobs.start(&command, terms, purpose, now) {
-            Ok(_) => {}
+            Ok(_) => self.outbox.put(Report::ScriptDequeued(subject)),
             Err(error) if error.is_shortage => {
                 log::error!("{}; it is tried again", error.reason);
                 self.delivery.put_back(&subject, command);
@@ -287,6 +283,7 @@ impl Engine {
             }
             Err(error) => {
                 self.delivery.finished(&subject);
+                self.outbox.put(Report::ScriptDequeued(subject.clone()));
                 self.outbox.put(Report::ScriptFinished {
                     subject,
                     program: command.program,
@@ -327,6 +324,7 @@ impl Engine {
         let mut count = waiting.len();
         for (subject, command) in waiting {
             let reason = DropReason::Deadline;
+            self.outbox.put(Report::ScriptDequeued(subject.clone()));
             self.outbox.put(Report::ScriptDropped { subject, program: command.program, reason });
         }
         let running: Vec<(JobId, bool)> = self

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 pub use sys::script::Outcome;
 pub use vrrp::{NotifyKind, TrackKind, TrackerState};
 
@@ -12,7 +13,7 @@ use crate::settings::ScriptCommand;
 
 /// The subject of a notification. Notifications of one subject are delivered in order, those of
 /// different subjects in parallel.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Subject {
     /// `vrrp_instance`, by its name in the configuration.
     Instance(String),
@@ -136,6 +137,14 @@ impl Notification {
             }
             Subject::VirtualServer(_) | Subject::RealServer { .. } => format!("{subject} {word}\n"),
         }
+    }
+
+    /// Its scripts as they are run.
+    pub fn commands(&self) -> impl Iterator<Item = ScriptCommand> {
+        self.scripts.iter().map(|script| match script.with_arguments {
+            true => script.command.clone().with_args(self.arguments()),
+            false => script.command.clone(),
+        })
     }
 
     /// The arguments for scripts [with arguments](NotifyScript::with_arguments):
@@ -286,6 +295,9 @@ impl fmt::Display for FileContent {
 pub enum Report {
     /// A tracked object's state.
     Tracker(TrackerReport),
+    /// The oldest of this subject's scripts that waited does not wait any more: it was started, cannot
+    /// be, or was dropped.
+    ScriptDequeued(Subject),
     /// A notification script ended, could not be started, or was dropped.
     ScriptFinished {
         /// On whose behalf.

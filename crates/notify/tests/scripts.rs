@@ -89,7 +89,7 @@ fn different_subjects_run_side_by_side_up_to_the_bound() {
     }
     let running = || std::fs::read_dir(dir.path()).unwrap().count();
     await_true("three run", || running() == 3);
-    assert!(harness.worker.try_report().is_none());
+    assert!(harness.report_within(Duration::ZERO).is_none());
     std::fs::write(go, "").unwrap();
     assert_eq!(harness.stop(PATIENCE), CLEAN);
     assert_eq!(running(), 6);

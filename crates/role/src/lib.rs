@@ -12,6 +12,7 @@
 //! [`Bell`], after which it calls [`Frame::tracker_reports`] and [`Frame::next_call`].
 #![forbid(unsafe_code)]
 
+mod backlog;
 mod clients;
 pub mod dump;
 mod inherited;
@@ -24,6 +25,7 @@ pub mod store;
 mod tests;
 mod threads;
 
+pub use backlog::Backlog;
 pub use clients::{Asked, Call};
 pub use inherited::Inherited;
 pub use journal::Routers;
@@ -61,6 +63,8 @@ pub struct Frame {
     pub records: Records,
     /// Records that are not in the state store yet, if the role saves them.
     pub unsaved_records: Option<Vec<Record>>,
+    /// Scripts that wait. A role that notifies sets it before it starts the worker, and saves it.
+    pub backlog: Backlog,
     /// Why the last reload was refused, if it was.
     pub reload_refused: Option<String>,
     /// FIFOs that this process or an earlier one created: the next process must know that they are
@@ -104,6 +108,7 @@ impl Frame {
             launch,
             records: Records::starting(now),
             unsaved_records: None,
+            backlog: Backlog::default(),
             reload_refused: None,
             created_fifos: Vec::new(),
             sockets: Vec::new(),

@@ -30,6 +30,9 @@ impl Frame {
             Ok(worker) => self.worker = Some(worker),
             Err(error) => log::error!("scripts, FIFOs and trackers cannot run: {error}"),
         }
+        for notification in self.backlog.take_left() {
+            self.notify(notification);
+        }
     }
 
     /// Passes a new configuration to the worker.
@@ -40,8 +43,9 @@ impl Frame {
     }
 
     /// Sends a notification to scripts and FIFOs.
-    pub fn notify(&self, notification: Notification) {
+    pub fn notify(&mut self, notification: Notification) {
         if let Some(worker) = &self.worker {
+            self.backlog.push(&notification);
             worker.notify(notification);
         }
     }
@@ -98,6 +102,7 @@ impl Frame {
     fn worker_report(&mut self, report: Report) {
         match report {
             Report::Tracker(_) | Report::ProxyLeaves { .. } | Report::ProxyLeft => {}
+            Report::ScriptDequeued(subject) => self.backlog.pop(&subject),
             Report::ScriptFinished { subject, program, outcome, took } => {
                 if outcome.is_success() {
                     log::debug!("{subject}: {} done in {took:.1?}", program.display());
@@ -164,6 +169,7 @@ impl Frame {
         if let Some(worker) = self.worker.take() {
             worker.stop(left);
             worker.join();
+            self.backlog.clear();
         }
         for report in self.mailer.take().map(Mailer::join).unwrap_or_default() {
             if report != (MailReport::Stopped { unsent: 0 }) {

@@ -213,3 +213,26 @@ pub(crate) fn no_accept_holds_for_a_master_alone() {
         ip("link set other down");
     }
 }
+
+/// The role dies while `notify_backup` holds up `notify_master`.
+pub(crate) fn scripts_that_wait_outlive_the_role() {
+    let directory = tempfile::tempdir().unwrap();
+    let told = directory.path().join("told");
+    let script = |then: &str| format!("\"/bin/sh -c 'echo {then} >> {}'\"", told.display());
+    let scripts = format!(
+        " notify_backup \"/bin/sleep 4\"\n notify_master {}\n notify_stop {}\n version 3",
+        script("master"),
+        script("stop")
+    );
+    let text = instance("A", 51, "198.51.100.100/24").replace(" version 3", &scripts);
+    let mut node = Node::start(&text);
+    node.await_address("198.51.100.100", true);
+    // The answer comes in a later turn than the takeover.
+    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
+    node.await_word(&FromRole::RefusalNoted);
+    node.crash(&text);
+    node.await_word(&FromRole::Ready);
+    node.order(&ToRole::Stop, &[]);
+    node.await_end();
+    assert_eq!(std::fs::read_to_string(told).unwrap(), "master\nstop\n");
+}

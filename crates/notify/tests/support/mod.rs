@@ -39,8 +39,10 @@ impl Harness {
     pub(crate) fn report_within(&self, patience: Duration) -> Option<Report> {
         let until = Instant::now() + patience;
         loop {
-            if let Some(report) = self.worker.try_report() {
-                return Some(report);
+            match self.worker.try_report() {
+                Some(Report::ScriptDequeued(_)) => continue,
+                Some(report) => return Some(report),
+                None => {}
             }
             let left = until.saturating_duration_since(Instant::now());
             self.woken.recv_timeout(left).ok()?;
