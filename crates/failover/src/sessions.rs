@@ -23,7 +23,7 @@ use role::timestamp;
 use status::Severity;
 use status::control::FromRole;
 use status::snapshot::Session;
-use vrrp::{Now, TrackKind, TrackerState};
+use vrrp::{Input, Now, TrackKind, TrackerState};
 
 use self::sockets::Sockets;
 use self::standing::Standing;
@@ -124,6 +124,12 @@ impl Role {
                 let unheard = || format!("{} was not heard yet", instance.neighbor);
                 self.session_is(&instance, standing.works, waits.unwrap_or_else(unheard));
             } else {
+                // The engine has forgotten it if no router tracked it before.
+                let (id, state) = (
+                    self.ids.tracker(TrackKind::Bfd, &instance.name),
+                    tracker_state(standing.works),
+                );
+                self.engine.handle(Input::Tracker { id, state }, self.now());
                 self.pass_session_on(&instance, standing.works);
             }
         }

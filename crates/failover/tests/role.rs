@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 25] = [
+    let tests: [(&str, fn()); 26] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -69,6 +69,10 @@ fn main() -> ExitCode {
         ("a_flushed_packet_filter_is_put_back", kernel::a_flushed_packet_filter_is_put_back),
         ("no_accept_holds_for_a_master_alone", kernel::no_accept_holds_for_a_master_alone),
         ("scripts_that_wait_outlive_the_role", kernel::scripts_that_wait_outlive_the_role),
+        (
+            "a_dead_session_counts_once_tracked",
+            kernel::a_session_that_is_down_counts_once_it_is_tracked,
+        ),
     ];
     let trials = tests
         .into_iter()

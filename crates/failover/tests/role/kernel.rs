@@ -9,7 +9,7 @@ use netlink::Kernel as _;
 use netlink::nftables::Watch;
 use status::control::{FromRole, ToRole};
 
-use crate::{Ear, Node, PATIENCE, instance, ip, wait};
+use crate::{Ear, Node, PATIENCE, instance, ip, passed, wait};
 
 /// An owner's address is the interface's own, and so is the default route. Neither a link without
 /// carrier nor a crash nor the end takes them away.
@@ -235,4 +235,24 @@ pub(crate) fn scripts_that_wait_outlive_the_role() {
     node.order(&ToRole::Stop, &[]);
     node.await_end();
     assert_eq!(std::fs::read_to_string(told).unwrap(), "master\nstop\n");
+}
+
+/// The session has been down since the start, and a reload makes the master track it.
+pub(crate) fn a_session_that_is_down_counts_once_it_is_tracked() {
+    let text = |vips| {
+        "bfd_instance path {\n neighbor_ip 198.51.100.2\n}\n".to_owned() + &instance("A", 51, vips)
+    };
+    let mut node = Node::start(&text("198.51.100.100/24"));
+    node.await_address("198.51.100.100", true);
+    for generation in [2, 3] {
+        let tracks = if generation == 3 {
+            "198.51.100.100/24\n }\n track_bfd {\n path"
+        } else {
+            "198.51.100.100/24"
+        };
+        let file = sys::memfd::sealed("configuration", &passed(&text(tracks))).unwrap();
+        node.order(&ToRole::Reload { generation }, &[file.as_fd()]);
+        node.await_word(&FromRole::Reloaded { generation });
+    }
+    node.await_address("198.51.100.100", false);
 }
