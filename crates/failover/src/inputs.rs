@@ -352,7 +352,13 @@ impl Role {
         Reply::Done(format!("the addresses that {instance} holds are announced"))
     }
 
-    fn router_called(&self, instance: &str) -> Result<RouterId, String> {
-        self.engine.find(instance).ok_or_else(|| format!("there is no vrrp_instance {instance}"))
+    /// The router of this name. A sync group follows any of its members.
+    fn router_called(&self, name: &str) -> Result<RouterId, String> {
+        let member = || {
+            let groups = self.engine.snapshot(self.now()).groups;
+            groups.iter().find(|group| group.name == name)?.members.first().copied()
+        };
+        let found = self.engine.find(name).or_else(member);
+        found.ok_or_else(|| format!("there is no vrrp_instance {name}"))
     }
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::balancing::{RealServer, VirtualServer};
 use crate::proxy::{ProxyConfiguration, ProxyStatus};
-use crate::snapshot::{Announcement, Instance};
+use crate::snapshot::{Announcement, Group, Instance};
 use crate::{Balancing, Record, Snapshot, Timestamp};
 
 /// Everything in one document: `GET /v1/status`, `standfast status --json`. The failover role's state
@@ -32,6 +32,8 @@ pub enum Found<'a> {
     Instance(&'a Instance),
     /// Addresses that all nodes have.
     Announcement(&'a Announcement),
+    /// A sync group.
+    Group(&'a Group),
     /// Servers.
     Servers {
         /// Virtual servers of that name.
@@ -55,7 +57,7 @@ pub struct RealOf<'a> {
 const LISTED: usize = 20;
 
 impl Status {
-    /// The virtual router, or the servers, of this name.
+    /// The virtual router, the sync group or the servers of this name.
     ///
     /// # Errors
     /// There is none: a sentence with the existing names.
@@ -67,6 +69,10 @@ impl Status {
         let mut announcements = self.failover.iter().flat_map(|snapshot| &snapshot.announcements);
         if let Some(found) = announcements.clone().find(|it| it.name == name) {
             return Ok(Found::Announcement(found));
+        }
+        let groups = self.failover.iter().flat_map(|snapshot| &snapshot.groups);
+        if let Some(found) = groups.clone().find(|it| it.name == name) {
+            return Ok(Found::Group(found));
         }
         let all = || self.balancing.iter().flat_map(|all| &all.virtual_servers);
         let virtual_servers: Vec<_> = all().filter(|v| v.answers_to(name)).collect();
@@ -85,6 +91,7 @@ impl Status {
         };
         let known = instances.by_ref().map(|it| it.name.as_str());
         let known = known.chain(announcements.by_ref().map(|it| it.name.as_str()));
+        let known = known.chain(groups.map(|it| it.name.as_str()));
         let known = known.chain(all().map(|it| &*it.name));
         Err(format!(
             "there is no {wanted} {name}; there are: {}",

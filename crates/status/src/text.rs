@@ -153,7 +153,8 @@ pub fn explain(
     local_time: &dyn Fn(Timestamp) -> String,
 ) -> Option<String> {
     let Some(i) = snapshot.instances.iter().find(|i| i.name == name) else {
-        return announcements::explain(snapshot, name, local_time);
+        return announcements::explain(snapshot, name, local_time)
+            .or_else(|| explain_group(snapshot, name, local_time));
     };
     let mut out = String::new();
     let _ = writeln!(
@@ -246,6 +247,19 @@ pub fn explain(
         _ => record.message.clone(),
     });
     Some(out)
+}
+
+/// A sync group is as it is because of its members.
+fn explain_group(
+    snapshot: &Snapshot,
+    name: &str,
+    local_time: &dyn Fn(Timestamp) -> String,
+) -> Option<String> {
+    let group = snapshot.groups.iter().find(|group| group.name == name)?;
+    let head = format!("{name} is {}: a sync group of {}\n", group.state, group.members.join(", "));
+    let members = snapshot.instances.iter().filter(|i| group.members.contains(&i.name));
+    let members = members.filter_map(|i| explain(snapshot, &i.name, local_time));
+    Some(members.fold(head, |all, member| all + "\n" + &member))
 }
 
 fn takeover_text(takeover: &Takeover) -> String {

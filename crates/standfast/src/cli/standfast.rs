@@ -76,8 +76,8 @@ pub(crate) enum Command {
     /// Examples: standfast explain VI_1; standfast explain sC--; standfast explain 'a whole log
     /// line'
     Explain {
-        /// A vrrp_instance or its virtual IP, a server such as 198.51.100.1:80, the termination state in a proxy's
-        /// log line, or the whole line
+        /// A vrrp_instance or its virtual IP, a sync group, a server such as 198.51.100.1:80, the termination state
+        /// in a proxy's log line, or the whole line
         #[arg(allow_hyphen_values = true)]
         name: String,
         #[command(flatten)]
@@ -118,7 +118,7 @@ pub(crate) enum Command {
     ///
     /// Prints the new master. If no node takes over, the command fails and this node stays MASTER.
     Handover {
-        /// The vrrp_instance
+        /// The vrrp_instance, or its sync group
         instance: String,
         /// Take part in elections again after a handover
         #[arg(long)]

@@ -237,7 +237,7 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
     let holder = instances.find(|it| it.addresses.iter().any(|item| item.address() == name));
     let name = holder.filter(|_| status.find(name).is_err()).map_or(name, |it| &it.name);
     let text = match status.find(name) {
-        Ok(Found::Instance(_) | Found::Announcement(_)) => {
+        Ok(Found::Instance(_) | Found::Announcement(_) | Found::Group(_)) => {
             status.failover.as_ref().and_then(|it| status::text::explain(it, name, &local_time))
         }
         Ok(Found::Servers { .. }) => {

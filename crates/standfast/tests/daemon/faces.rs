@@ -288,7 +288,7 @@ fn questions(stage: &mut Stage) {
 }
 
 fn handover(stage: &mut Stage) {
-    stage.start(CONFIG);
+    stage.start(&format!("{CONFIG}vrrp_sync_group G {{\n group {{\n A\n }}\n}}\n"));
     // Nobody is there to take over.
     stage.wait_advert();
     let output = stage.run("standfast", &["handover", "A"]);
@@ -297,6 +297,11 @@ fn handover(stage: &mut Stage) {
     assert!(told.contains("nobody took over within") && told.contains("A stays MASTER"), "{told}");
     stage.wait_line("handover failed");
     assert_eq!(stage.removals(), 0);
+    // A sync group stands for its members.
+    let told = text(&stage.run("standfast", &["handover", "G"]).stderr);
+    assert!(told.contains("A stays MASTER"), "{told}");
+    let told = text(&stage.run("standfast", &["explain", "G"]).stdout);
+    assert!(told.starts_with("G is MASTER: a sync group of A\n\nA is MASTER since"), "{told}");
 
     stage.start_second(&CONFIG.replace("200", "100"));
     // It is BACKUP for certain once it has heard us.
