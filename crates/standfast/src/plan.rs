@@ -359,6 +359,16 @@ mod tests {
     }
 
     #[test]
+    fn the_last_weight_that_becomes_0_interrupts() {
+        let drained = |count| BEFORE.replacen("80 {\n }", "80 {\n weight 0\n }", count);
+        let one = "~ virtual_server 198.51.100.1:80: real_server 10.0.0.1:80: weight 1 → 0";
+        assert_eq!(told(&drained(1), State::Master), [one]);
+        let all =
+            "! virtual_server 198.51.100.1:80: no real server is left that takes new connections";
+        assert_eq!(told(&drained(2), State::Master).last().unwrap(), all);
+    }
+
+    #[test]
     fn addresses_and_servers_that_go_are_named() {
         let moved = BEFORE.replace(" 198.51.100.2\n", "")
             + "vrrp_instance B {\n interface eth0\n virtual_router_id 52\n virtual_ipaddress {\n 198.51.100.2\n }\n}\n";

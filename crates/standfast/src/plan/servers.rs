@@ -86,8 +86,9 @@ fn differences(
         if next.weight != server.weight {
             let weight = |it: &RealServer| it.weight.unwrap_or(1);
             let what = format!("real_server {name}: weight {} → {}", weight(server), weight(next));
-            changes.push(Change::changed(subject, what));
-        } else if next != server {
+            changes.push(Change::changed(&subject, what));
+        }
+        if (RealServer { weight: server.weight, ..next.clone() }) != *server {
             changes.push(Change::unjudged(subject, format!("real_server {name}: settings change")));
         }
     }
@@ -95,6 +96,11 @@ fn differences(
     for server in after.real_servers.iter().filter(|it| !known(it)) {
         let what = format!("real_server {} is new", real_name(server));
         changes.push(Change::added(subject(after), what));
+    }
+    let serves = |it: &VirtualServer| it.real_servers.iter().any(|it| it.weight != Some(0));
+    if serves(before) && !serves(after) {
+        let what = "no real server is left that takes new connections";
+        changes.push(Change::changed(subject(after), what).interrupts_if(true));
     }
     let rest = VirtualServer { real_servers: before.real_servers.clone(), ..after.clone() };
     if rest != *before {
