@@ -490,7 +490,7 @@ fn weights_of_references() {
     let lowered = read(&text);
     let tracks = &lowered.model.vrrp[0].tracks;
     let script = tracks.scripts[0].weight;
-    assert_eq!((script.value, script.reverse), (-9, false));
+    assert_eq!((script.value, script.reverse), (-9, true));
     let names: Vec<_> = tracks.interfaces.iter().map(|t| (&*t.name, t.weight.value)).collect();
     assert_eq!(names, [("eth1", 0), ("eth2", 4)]);
     assert_eq!(

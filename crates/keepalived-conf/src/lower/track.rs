@@ -375,10 +375,9 @@ impl Context<'_> {
             }
         }
         let span = value.map(|(_, span)| span).or(reverse.map(|(_, span)| span));
-        // A weight of its own is not reversed unless it says so.
         let weight = Weight {
             value: value.and_then(|(v, _)| i16::try_from(v).ok()).unwrap_or(inherited.value),
-            reverse: reverse.map_or(value.is_none() && inherited.reverse, |(reverse, _)| reverse),
+            reverse: reverse.map_or(inherited.reverse, |(reverse, _)| reverse),
         };
         Some((weight, span))
     }
