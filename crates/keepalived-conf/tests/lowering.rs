@@ -482,6 +482,19 @@ fn definition_before_use() {
 }
 
 #[test]
+fn a_takeover_that_a_script_tells_to_a_cloud_is_not_hurried() {
+    let is_fast = |before: &str, lines: &str| {
+        read(&(before.to_owned() + &router(lines))).model.vrrp[0].fast_takeover
+    };
+    let (peer, script) = ("unicast_peer {\n 192.0.2.9\n }\n", "notify_master /bin/true\n");
+    let both = format!("{peer}{script}");
+    assert!(is_fast("", peer) && is_fast("", script) && !is_fast("", &both));
+    assert!(!is_fast("vrrp_sync_group G {\n group {\n V\n }\n notify /bin/true\n}\n", peer));
+    assert!(is_fast("", &format!("{both}fast_takeover")));
+    assert!(is_fast("global_defs {\n vrrp_fast_takeover on\n}\n", &both));
+}
+
+#[test]
 fn weights_of_references() {
     let text = "vrrp_script a {\n script /bin/true\n weight 5 reverse\n}\n".to_owned()
         + &router(

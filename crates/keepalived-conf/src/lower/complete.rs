@@ -62,6 +62,9 @@ impl Context<'_> {
         self.ah_start(i);
         self.addresses(i);
         self.own_tracks(i);
+        if let Some(script) = i.notify.of_takeover() {
+            i.wait_for_adverts(script);
+        }
         Some(instance)
     }
 

@@ -135,6 +135,16 @@ impl Instance {
         self
     }
 
+    /// The script at `span` runs when it becomes MASTER. With unicast that is how a cloud is told where the
+    /// address is. A master that has only stood still would not run its own script again, and the cloud would go
+    /// on leading to the backup: so that waits for three adverts, unless `fast_takeover` is written.
+    pub(crate) fn wait_for_adverts(&mut self, span: Span) {
+        let is_unicast = matches!(self.transport, Transport::Unicast { .. });
+        if is_unicast && self.origin("fast_takeover").is_default() {
+            self.force("fast_takeover", span).fast_takeover = false;
+        }
+    }
+
     /// VIPs and excluded addresses.
     pub fn all_addresses(&self) -> impl Iterator<Item = &Address> {
         self.vips.iter().chain(&self.excluded)
@@ -254,6 +264,13 @@ pub struct NotifyScripts {
     pub deleted: Option<Command>,
     /// `notify_master_rx_lower_pri`.
     pub master_rx_lower_pri: Option<Command>,
+}
+
+impl NotifyScripts {
+    /// Where a script is written that runs at a change to MASTER.
+    pub(crate) fn of_takeover(&self) -> Option<Span> {
+        self.master.as_ref().or(self.any.as_ref()).map(|command| command.span)
+    }
 }
 
 impl NotifyScripts {
