@@ -89,8 +89,10 @@ impl Watch {
 impl Router {
     /// The path that a BFD session can watch with profit.
     fn path_to_master(&self) -> Option<MasterPath> {
-        let (master, _) = self.master?;
+        let (master, priority) = self.master?;
+        // A master is asked with a priority below its own, and 0 would be a resignation.
         let useful = self.state == State::Backup
+            && priority > 1
             && self.config.fast_takeover
             && self.down_time() >= SOON
             && !self.stopped;

@@ -150,6 +150,22 @@ fn a_filter_that_drops_bfd_alone_changes_no_state() {
     }
 }
 
+/// Weights can bring a master down to it, which stays with `nopreempt`.
+#[test]
+fn a_master_of_priority_1_is_not_asked() {
+    let mut routers = routers(&[1, 100], Version::V2);
+    routers.iter_mut().for_each(|router| router.preempt = false);
+    let mut lan = lan(routers);
+    lan.bfd.answers = true;
+    for node in [0, 1] {
+        lan.boot(node);
+        lan.run(ms(10_000));
+    }
+    lan.faults[0].no_bfd = true;
+    lan.run(ms(10_000));
+    assert_eq!(states(&lan), [Master, Backup]);
+}
+
 #[test]
 fn a_question_soon_after_an_election_is_no_second_master() {
     let mut lan = lan(routers(&[150, 100], Version::V2));
