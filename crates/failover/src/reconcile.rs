@@ -49,10 +49,13 @@ impl Role {
     /// Creates missing interfaces and removes those that are no longer configured.
     pub(crate) fn sync_devices(&mut self) {
         let created = self.devices.create(&self.model, &mut self.kernel);
-        let retired = self.devices.retire(&self.model, &mut self.kernel);
+        let left = self.devices.retire(&self.model, &mut self.kernel);
         self.keep_devices();
         let now = self.now().mono;
-        self.kernel.was_done(Goal::Devices, created && retired, now);
+        match left {
+            Some(1..) => self.kernel.go_on_with(Goal::Devices, now),
+            _ => self.kernel.was_done(Goal::Devices, created && left.is_some(), now),
+        }
     }
 
     pub(crate) fn sync_firewall(&mut self) {

@@ -281,12 +281,14 @@ impl Devices {
         self.created.contains(name)
     }
 
-    /// Removes interfaces that are no longer configured; `false` if the kernel refuses.
-    pub(crate) fn retire(&mut self, model: &Model, kernel: &mut KernelState) -> bool {
+    /// Removes one interface that is no longer configured: the kernel takes some 20 ms for it, in which no packet is
+    /// sent. Returns how many are left; `None` if the kernel refuses all.
+    pub(crate) fn retire(&mut self, model: &Model, kernel: &mut KernelState) -> Option<usize> {
         let wanted = wanted(model);
         let is_stale = |name: &&String| wanted.iter().all(|device| device.name != **name);
         let stale: Vec<_> = self.created.iter().filter(is_stale).cloned().collect();
-        self.delete_all(kernel, stale)
+        let Some(left) = stale.len().checked_sub(1) else { return Some(0) };
+        stale.into_iter().any(|name| self.delete_all(kernel, vec![name])).then_some(left)
     }
 
     /// Leaves the interfaces, and the kernel settings that they need, to the next daemon.
@@ -341,4 +343,29 @@ impl Devices {
 fn has_lost_ipv6(link: &Link, parent: &Link) -> bool {
     const IPV6_MIN_MTU: u32 = 1280;
     link.mtu < IPV6_MIN_MTU && parent.mtu >= IPV6_MIN_MTU
+}
+
+#[cfg(test)]
+mod tests {
+    use netlink::{FakeKernel, Kernel as _};
+
+    use super::*;
+
+    #[test]
+    fn interfaces_are_retired_one_at_a_time() {
+        let mut kernel = FakeKernel::with_links(1);
+        let names = ["v1", "v2"].map(str::to_owned);
+        for (last, name) in (1..).zip(names.clone()) {
+            let mac = [2, 0, 0, 0, 1, last];
+            let vmac = Request::CreateMacvlan { parent: 1, name, mac, group: None };
+            assert_eq!(kernel.apply(&[vmac]), [Ok(())]);
+        }
+        let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
+        let mut devices = Devices::default();
+        devices.inherit(&names, Vec::new());
+        for left in [1, 0, 0] {
+            assert_eq!(devices.retire(&Model::default(), &mut kernel), Some(left));
+            assert_eq!(kernel.links().count(), 1 + left);
+        }
+    }
 }

@@ -17,6 +17,8 @@ const REFILL: Duration = Duration::from_secs(10);
 /// Delay of a repair when the burst is used up, so that a conflict with another program does not
 /// cause high load.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Pause between two parts of slow work.
+const BREATH: Duration = Duration::from_millis(10);
 /// Of the delayed repairs, one in this many is logged.
 const TELL_EVERY: u32 = 60;
 /// How long the notification of our own removal may take.
@@ -271,6 +273,11 @@ impl KernelState {
             }
         }
         others
+    }
+
+    /// The role has done a part, and does the next one after packets and timers had their turn.
+    pub(crate) fn go_on_with(&mut self, goal: Goal, now: Time) {
+        self.goals.put_off(goal, now, BREATH);
     }
 
     /// Reports the result of a retry by the role; if it failed, it is repeated later.
