@@ -363,7 +363,7 @@ fn settings(checker: &Checker, target: &str) -> Vec<(String, String)> {
         CheckerKind::Smtp(smtp) => put("helo", smtp.helo.clone()),
         CheckerKind::Dns(dns) => put("Name", dns.name.clone()),
         CheckerKind::Misc(misc) => {
-            let words: Vec<_> = misc.command.words.iter().map(|w| format!("'{w}'")).collect();
+            let words: Vec<_> = misc.command.shown().iter().map(|w| format!("'{w}'")).collect();
             put("script", words.join(" "));
             put("timeout", misc.timeout.as_secs().to_string());
             put("dynamic", if misc.dynamic { "YES" } else { "NO" }.to_owned());

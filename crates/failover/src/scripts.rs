@@ -43,7 +43,7 @@ impl Scripts {
             let what = format!("({subject}) notify{suffix} {}", command.program());
             let resolved = resolver.resolve(&what, command, notices);
             out.commands.extend(resolved.map(|command| (kind, command)));
-            out.listed.push((format!("script{suffix}"), command.words.join(" ")));
+            out.listed.push((format!("script{suffix}"), command.shown().join(" ")));
         }
         out
     }

@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 pub mod adverts;
+mod arguments;
 mod checker;
 pub mod checks;
 pub mod diagnostic;

@@ -135,7 +135,7 @@ fn block(vs: &VirtualServer, p: usize) -> out::RealServer {
     let commands = [&settings.notify_up, &settings.notify_down];
     let keywords = ["notify_up", "notify_down"].into_iter().zip(commands);
     let script = |(keyword, command): (&str, &Option<Box<Command>>)| {
-        Some((keyword.to_owned(), command.as_ref()?.words.join(" ")))
+        Some((keyword.to_owned(), command.as_ref()?.shown().join(" ")))
     };
     out::RealServer {
         forwarding: method(settings.forwarding).to_owned(),
@@ -232,7 +232,7 @@ fn settings(plan: &VsPlan) -> out::Settings {
     ];
     let flags = flags.into_iter().filter(|(flag, _)| model.scheduler_flags.contains(*flag));
     let script = |keyword: &str, command: Option<&Command>| {
-        command.map(|command| (keyword.to_owned(), command.words.join(" ")))
+        command.map(|command| (keyword.to_owned(), command.shown().join(" ")))
     };
     let scripts = [
         script("quorum_up", model.quorum_up.as_deref()),

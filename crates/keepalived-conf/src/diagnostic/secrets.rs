@@ -2,15 +2,22 @@
 
 use std::borrow::Cow;
 use std::collections::HashSet;
+use std::ops::Range;
 
 use findings::render::names_secret;
+
+use crate::arguments;
+
+/// Parts of the keywords that a command stands behind. A definition may hold one too.
+const BEFORE_COMMANDS: [&str; 5] = ["script", "notify", "misc_path", "quorum_", "$"];
 
 /// The text with passwords and keys blotted out, byte for byte as long as before: findings end up
 /// in logs. What can be the cause of a finding (quotes, comment signs, spaces) stays, and so does a
 /// comment that stands apart.
 pub(super) fn masked(text: &str) -> Cow<'_, str> {
-    if !["auth", "AUTH", "password", "key", "smtp_login", "webhook", "$"]
+    if !["auth", "AUTH", "password", "key", "smtp_login", "webhook"]
         .iter()
+        .chain(&BEFORE_COMMANDS)
         .any(|word| text.contains(word))
     {
         return Cow::Borrowed(text);
@@ -21,7 +28,8 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
     loop {
         let found = lines().flat_map(|line| {
             let rest = &line[secret_start(line, &definitions)..];
-            used(&rest[..secret_length(rest)])
+            let of_commands = in_command(line).into_iter().flat_map(|secret| used(&line[secret]));
+            used(&rest[..secret_length(rest)]).chain(of_commands)
         });
         let more = found.filter(|name| !definitions.contains(name)).collect::<Vec<_>>();
         if more.is_empty() {
@@ -44,8 +52,23 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
             }
         }
         result.push_str(after);
+        let start = result.len() - line.len();
+        for secret in in_command(line) {
+            // Braces stay, so that the text has the same blocks.
+            let blot = |byte: u8| if matches!(byte, b'{' | b'}') { char::from(byte) } else { '*' };
+            let stars: String = line[secret.clone()].bytes().map(blot).collect();
+            result.replace_range(start + secret.start..start + secret.end, &stars);
+        }
     }
     Cow::Owned(result)
+}
+
+/// Where a line has passwords in the arguments of a command.
+fn in_command(line: &str) -> Vec<Range<usize>> {
+    if !BEFORE_COMMANDS.iter().any(|word| line.contains(word)) {
+        return Vec::new();
+    }
+    arguments::secrets(line)
 }
 
 /// The definitions that a text uses: `$NAME`, `${NAME}`.

@@ -69,7 +69,7 @@ pub(super) fn micros(time: Duration) -> Shown {
 
 /// A command with its arguments, each in quotes as Keepalived shows them.
 pub(super) fn command(command: Option<&Command>) -> Shown {
-    let words: Vec<_> = command?.words.iter().map(|word| format!("'{word}'")).collect();
+    let words: Vec<_> = command?.shown().iter().map(|word| format!("'{word}'")).collect();
     text(&words.join(" "))
 }
 

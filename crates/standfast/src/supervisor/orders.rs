@@ -297,5 +297,7 @@ mod tests {
         let files = masked(&[file("$A=geheim\n$B=x$A"), file("a\n auth_pass $B\nc")]);
         assert_eq!(files[0].text, "$A=******\n$B=***\n");
         assert_eq!(files[1].text, "a\n auth_pass **\nc\n");
+        let files = masked(&[file("$P=geheim\n script \"mysqladmin -p${P} --password=x ping\"")]);
+        assert_eq!(files[0].text, "$P=******\n script \"mysqladmin -p*{*} --password=* ping\"\n");
     }
 }

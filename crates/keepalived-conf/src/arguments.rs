@@ -1,0 +1,118 @@
+//! Passwords in the arguments of scripts: where the usual programs take them.
+
+use std::ops::Range;
+
+use findings::render::names_secret;
+
+/// Programs by the start of their names, and the option that they take a password with.
+const OPTIONS: &[(&str, &str)] = &[
+    ("sshpass", "-p"),
+    ("check_mysql", "-p"),
+    ("mongo", "-p"),
+    ("redis-cli", "-a"),
+    ("valkey-cli", "-a"),
+    ("ldap", "-w"),
+    ("ipmitool", "-P"),
+    ("mosquitto_", "-P"),
+];
+
+/// The command line with its passwords blotted out, byte for byte as long as before.
+pub(crate) fn masked(line: &str) -> String {
+    let mut out = line.to_owned();
+    for secret in secrets(line) {
+        out.replace_range(secret.clone(), &"*".repeat(secret.len()));
+    }
+    out
+}
+
+/// Where the passwords of a command line are.
+pub(crate) fn secrets(line: &str) -> Vec<Range<usize>> {
+    let words = line.split(is_border).filter(|word| !word.is_empty());
+    let words: Vec<&str> = words.collect();
+    let mut found = Vec::new();
+    let mut program = "";
+    for (at, &word) in words.iter().enumerate() {
+        let next = |ahead: usize| words.get(at + ahead).copied();
+        let name = word.rsplit('/').next().unwrap_or(word);
+        let is_mysql = |name: &str| name.starts_with("mysql") || name.starts_with("mariadb");
+        let option = |name: &str| OPTIONS.iter().find(|it| name.starts_with(it.0)).map(|it| it.1);
+        // A user or a host may be called like the program.
+        let is_value = !program.is_empty() && words[at - 1].starts_with('-');
+        if !is_value && (is_mysql(name) || option(name).is_some()) {
+            program = name;
+        }
+        let option = if is_mysql(program) { Some("-p") } else { option(program) };
+        let secret = match option.and_then(|option| word.strip_prefix(option)) {
+            // Behind a bare `-p` of MySQL stands the database, unless a quote has parted them.
+            Some("") if is_mysql(program) => {
+                next(1).filter(|_| !line[end(line, word)..].starts_with(char::is_whitespace))
+            }
+            Some("") => next(1),
+            Some(attached) => Some(attached),
+            None if matches!(word, "-u" | "--user") => {
+                next(1).and_then(|it| it.split_once(':')).map(|(_, password)| password)
+            }
+            None if announces_secret(word) => match next(1) {
+                Some("Bearer" | "Basic") => next(2),
+                value => value.filter(|it| !it.starts_with(['-', '/'])),
+            },
+            None => None,
+        };
+        let within = word.split(['?', '&']).filter_map(assigned).chain(before_host(word));
+        let all = secret.into_iter().chain(within);
+        found.extend(all.map(|it| end(line, it) - it.len()..end(line, it)));
+    }
+    found
+}
+
+fn is_border(c: char) -> bool {
+    c.is_whitespace() || matches!(c, '"' | '\'' | '\\')
+}
+
+/// Where a part of the line ends.
+fn end(line: &str, part: &str) -> usize {
+    part.as_ptr() as usize - line.as_ptr() as usize + part.len()
+}
+
+/// `--password`, `PGPASSWORD=` before a quote, the name of a header such as `X-Auth-Token:`.
+fn announces_secret(word: &str) -> bool {
+    let is_option = word.starts_with("--") && !word.contains('=');
+    (is_option || word.ends_with([':', '='])) && names_secret(word)
+}
+
+/// The value of `--password=X` or `PGPASSWORD=X`, unless it is a path.
+fn assigned(text: &str) -> Option<&str> {
+    let (name, value) = text.split_once('=')?;
+    (names_secret(name) && !value.starts_with('/')).then_some(value)
+}
+
+/// The password of `user:password@host`.
+fn before_host(word: &str) -> Option<&str> {
+    let (user, _) = word.split_once("://").map_or(word, |(_, rest)| rest).rsplit_once('@')?;
+    let (name, password) = user.split_once(':')?;
+    let is_port = password.split_once('/').is_some_and(|(port, _)| port.parse::<u16>().is_ok());
+    (!name.contains('/') && name != "mailto" && !is_port).then_some(password)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_of_the_usual_programs_are_found() {
+        for line in [
+            "/usr/bin/mysqladmin -u root -pXX -P3306 ping",
+            "mysql -u mongo -p'XX' -e 'select 1'",
+            "mysql -p shop",
+            "/bin/sh -c \"PGPASSWORD=XX psql -p 5432\"",
+            "check --password=XX --token XX --password='XX' --key /a --key=/a --no-password -q",
+            "redis-cli -p 6379 -a XX ping",
+            "sshpass -p XX ssh root@host",
+            "curl -u me:XX https://me:XX@host:8443/a?b=c&token=XX http://host:80/@me",
+            "curl -H 'Authorization: Bearer XX' -H \"X-Api-Key: XX\" -H 'Host: a'",
+            "/bin/mkdir -p /run/mysql",
+        ] {
+            assert_eq!(masked(&line.replace("XX", "sé1")), line.replace("XX", "****"));
+        }
+    }
+}
