@@ -9,13 +9,18 @@ use vrrp::{Input, RouterId};
 
 use crate::announce::InterfaceAddress;
 use crate::kernel::{KernelState, Owner};
-use crate::plan;
 use crate::role::Role;
 use crate::routers::Routers;
+use crate::{plan, vmac};
 
 impl Role {
     pub(crate) fn take_over(&mut self, generation: u64, file: &File) -> Result<(), String> {
         let mut model = crate::load::model(file)?;
+        // Interfaces that others replace must go at once, and we send nothing while the kernel removes them.
+        if vmac::gone(&self.model, &model) > 1 {
+            self.dismiss_watchers();
+            self.carry_out_sessions();
+        }
         self.devices.settle(&mut model, &mut self.kernel);
         self.devices.create(&model, &mut self.kernel);
         self.kernel.clear_virtual();

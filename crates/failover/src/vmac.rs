@@ -338,6 +338,12 @@ impl Devices {
     }
 }
 
+/// How many interfaces of the old configuration the new one does not have like this.
+pub(crate) fn gone(old: &Model, new: &Model) -> usize {
+    let new = wanted(new);
+    wanted(old).iter().filter(|device| !new.contains(device)).count()
+}
+
 /// An interface follows its parent's MTU down, but not up. Below 1280 the kernel removes IPv6 and its settings; a
 /// new interface has them.
 fn has_lost_ipv6(link: &Link, parent: &Link) -> bool {

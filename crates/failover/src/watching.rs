@@ -38,7 +38,7 @@ impl Role {
         }
     }
 
-    /// Nobody is to take over because this process is replaced.
+    /// Nobody is to take over because this process is replaced, or will be silent for a moment.
     pub(crate) fn dismiss_watchers(&mut self) {
         let now = self.now().mono;
         let sessions = &mut self.sessions;

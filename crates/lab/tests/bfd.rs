@@ -43,6 +43,7 @@ fn main() -> ExitCode {
         let (second, name) = (keepalived.clone(), format!("cut_path_with_{first}"));
         trials.push(trial(name, move || cut(&first, &second)));
     }
+    trials.push(trial("reload_replaces_vmacs".to_owned(), move || replace_vmacs(&standfast)));
     let mut arguments = Arguments::from_args();
     // 30 ms are little when others work beside.
     arguments.test_threads.get_or_insert(1);
@@ -179,6 +180,34 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
     let early = Duration::from_millis(28);
     if farewell - silent < early || taken - silent > Duration::from_secs(1) {
         return Err(lab.story().into());
+    }
+    Ok(())
+}
+
+/// The kernel takes longer to remove the interfaces than a backup waits for a master that it watches.
+fn replace_vmacs(ours: &Subject) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let watched = |priority| router(priority, "").replace("int 0.2", "int 0.4");
+    let with_vmacs = |name: &str| {
+        let other = |vrid: u8| {
+            format!(
+                "vrrp_instance I{vrid} {{\n  interface eth1\n  virtual_router_id {vrid}\n  \
+                 use_vmac {name}{vrid}\n  virtual_ipaddress {{\n    203.0.113.{vrid}\n  }}\n}}\n"
+            )
+        };
+        (101..=120).map(other).fold(watched(200), |all, it| all + &it)
+    };
+    lab.start(1, ours, &with_vmacs("old"))?;
+    lab.wait_address(1, VIP.into(), true, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
+    lab.start(2, ours, &watched(100))?;
+    let explained = || lab.node(2).command("/run/lab/standfast explain A").ok();
+    wait_until(LIMIT, || explained()?.contains("BFD misses it").then_some(()))
+        .ok_or_else(|| lab.story())?;
+    let changed = lab.now();
+    lab.write(1, &ours.config, &with_vmacs("new"))?;
+    lab.node(1).command("/run/lab/standfast reload")?;
+    if !lab.adverts(2, changed).is_empty() {
+        return Err(format!("the backup has missed its master\n{}", lab.story()).into());
     }
     Ok(())
 }
