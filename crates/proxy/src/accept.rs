@@ -312,10 +312,8 @@ async fn room(shared: &SharedContext) {
 }
 
 fn listen(socket: &SockRef<'_>, bind: &Bind, front: &ProxyState) {
-    // Without a word of the file `net.core.somaxconn` decides, which large sites raise.
-    let backlog = bind.backlog.or(front.config.backlog).unwrap_or(u32::MAX);
     // One that cannot listen is noticed when it accepts.
-    let _ = socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX));
+    let _ = socket.listen(crate::listen::queue(bind, front.config.backlog));
 }
 
 /// Makes the system refuse connections to a frontend, or take them again. `false`: it did so before.

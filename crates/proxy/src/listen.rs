@@ -242,9 +242,9 @@ fn set_transparent(socket: &Socket, address: SocketAddr, on: bool) -> io::Result
     }
 }
 
-/// How many connections may wait for us.
-fn queue(bind: &Bind, backlog: Option<u32>) -> i32 {
-    bind.backlog.or(backlog).unwrap_or(4096).min(i32::MAX as u32) as i32
+/// How many connections may wait for us. Without a word of the file `net.core.somaxconn` decides, which large sites raise.
+pub(crate) fn queue(bind: &Bind, backlog: Option<u32>) -> i32 {
+    bind.backlog.or(backlog).and_then(|it| i32::try_from(it).ok()).unwrap_or(i32::MAX)
 }
 
 impl Listeners {

@@ -150,8 +150,9 @@ fn servers_of_one_name_get_the_family_that_each_prefers() {
 fn that_a_name_is_gone_counts_although_another_name_server_is_silent() {
     let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let at = silent.local_addr().expect("an address");
-    let lines =
-        |port| format!("nameserver n 127.0.0.1:{port}\n nameserver down {at}\n timeout retry 50ms");
+    // Nobody waits until it has been asked so often.
+    let patience = "timeout retry 200ms\n resolve_retries 1000";
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n nameserver down {at}\n {patience}");
     let stage = Stage::asking(lines, " server s a.example:80\n");
     stage.expect(&["203.0.113.1:80"]);
     *stage.zone.lock().expect("not poisoned") = None;

@@ -190,7 +190,8 @@ fn resolver(section: &Resolvers, address: SocketAddr) -> Result<TokioResolver, N
     options.edns0 = true;
     options.edns_payload_len = section.payload.clamp(PAYLOADS.0, PAYLOADS.1);
     options.timeout = section.timeout;
-    options.attempts = section.retries.max(1) as usize;
+    // `resolve_retries` counts the first question too.
+    options.attempts = section.retries.saturating_sub(1) as usize;
     builder.build()
 }
 
@@ -293,17 +294,7 @@ impl Group {
                 answer
             });
         }
-        let mut trouble = Trouble::Timeout;
-        while let Some(answer) = questions.join_next().await {
-            match answer {
-                Ok(Ok(answers)) => return Ok(answers),
-                // What another one has answered says more.
-                Ok(Err(Trouble::Timeout)) => {}
-                Ok(Err(why)) => trouble = why,
-                Err(_) => trouble = Trouble::Other,
-            }
-        }
-        Err(trouble)
+        first_answer(questions, self.section.timeout).await
     }
 
     /// Gives each server a place.
@@ -477,16 +468,28 @@ pub(crate) async fn look_up_all(section: &Resolvers, ipv4_first: bool, name: &st
         let name = name.to_owned();
         questions.spawn(async move { addresses(&resolver, ipv4_first, &name).await });
     }
-    let mut patience = Duration::MAX;
-    while let Ok(Some(answer)) = timeout(patience, questions.join_next()).await {
-        match answer {
-            Ok(Ok(found)) => return found,
-            // Another one may know it, but a silent one is not waited for to the end.
-            Ok(Err(Trouble::NoName)) => patience = section.timeout,
-            _ => {}
+    first_answer(questions, section.timeout).await.unwrap_or_default()
+}
+
+/// The first good answer of name servers that were asked at once. When one has said that there is no such name, the
+/// others have `patience` to know better: a silent one is not waited for to the end.
+async fn first_answer<T: 'static>(
+    mut questions: JoinSet<Result<T, Trouble>>,
+    patience: Duration,
+) -> Result<T, Trouble> {
+    let (mut trouble, mut limit) = (Trouble::Timeout, Duration::MAX);
+    while let Ok(Some(answer)) = timeout(limit, questions.join_next()).await {
+        match answer.unwrap_or(Err(Trouble::Other)) {
+            Ok(found) => return Ok(found),
+            // What another one has answered says more.
+            Err(Trouble::Timeout) => {}
+            Err(why) => trouble = why,
+        }
+        if trouble == Trouble::NoName {
+            limit = patience;
         }
     }
-    Vec::new()
+    Err(trouble)
 }
 
 /// TXT records of a name, from the first name server of a section that answers.
