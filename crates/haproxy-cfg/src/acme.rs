@@ -113,7 +113,7 @@ static SECTION: Table<Draft> = &[&[
     field("curves", CHOICE, |it| &mut it.curve),
     key("map", "<map>", ANY, |context, it, args| {
         let word = args.need("a map")?;
-        set(&mut it.map, context.reference(word, true))
+        set(&mut it.map, context.map(word))
     }),
     key("nodes", "<address>[:<port>]…", ANY, |context, it, args| {
         it.nodes.push(socket(context, args, Some(80))?);

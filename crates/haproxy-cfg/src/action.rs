@@ -5,7 +5,7 @@
 mod counters;
 mod edit;
 pub(crate) mod headers;
-mod patterns;
+pub(crate) mod patterns;
 mod settings;
 mod start_line;
 

@@ -10,6 +10,7 @@ use findings::source::Span;
 use sample::variables::Scope;
 use sample::{Condition, Expression, Format, Makes, Mention, Needs, pattern, variables};
 
+use crate::action::patterns::Target;
 use crate::arguments::{Args, Fault, bad};
 use crate::certificate_chain::ExtraFiles;
 use crate::crt_store::Stored;
@@ -63,6 +64,8 @@ pub(crate) struct Context<'a> {
     pub(crate) mentions: Vec<(Span, Mention)>,
     /// Where lists of patterns and maps are first used.
     pub(crate) list_places: Vec<Span>,
+    /// Files that rules change, to be looked for at the end.
+    pub(crate) changed_lists: Vec<Arc<Target>>,
     /// `server-state-base`
     pub(crate) state_base: Option<PathBuf>,
     /// `server-state-file-name` by proxy.
@@ -128,6 +131,7 @@ impl<'a> Context<'a> {
             tables: Vec::new(),
             mentions: Vec::new(),
             list_places: Vec::new(),
+            changed_lists: Vec::new(),
             state_base: None,
             state_files: BTreeMap::new(),
             saved: SavedAddresses::default(),
@@ -415,13 +419,9 @@ impl<'a> Context<'a> {
         pattern::Patterns::new(found, ignore_case, &[&word.text]).map_err(|error| bad(word, error))
     }
 
-    /// The map or the list of a file, for actions that change it.
-    pub(crate) fn reference(
-        &mut self,
-        word: &Word,
-        map: bool,
-    ) -> Result<Arc<pattern::Reference>, Fault> {
-        self.compiler.list(&word.text, map).map_err(|error| bad(word, error))
+    /// The map of a file.
+    pub(crate) fn map(&mut self, word: &Word) -> Result<Arc<pattern::Reference>, Fault> {
+        self.compiler.list(&word.text, true).map_err(|error| bad(word, error))
     }
 
     pub(crate) fn net(&mut self, word: &Word) -> Result<pattern::Net, Fault> {

@@ -91,6 +91,7 @@ pub(crate) fn configuration(
     resolve::all(drafts, &mut context, &mut config);
     acme::finish(&mut context, &mut config);
     lua_files::initialize(&mut context, &config);
+    crate::action::patterns::find_lists(&mut context);
     context.compiler.number_lists();
     config.lists = context.compiler.lists().to_vec();
     config.list_places = std::mem::take(&mut context.list_places);

@@ -376,6 +376,7 @@ impl<'a> Compiler<'a> {
         for (file, place) in files {
             let list = self.load(file, as_map, resolve && method == Method::Ip && !as_map);
             let list = list.map_err(|e| Error::new(0..file.len(), e).in_word(place))?;
+            list.serve_acl();
             lists.push(list);
             origins.push(vec![place]);
         }
@@ -457,8 +458,9 @@ impl<'a> Compiler<'a> {
 
     /// The same; `resolve`: it has addresses, and names of hosts stand for theirs.
     fn load(&mut self, path: &str, is_map: bool, resolve: bool) -> Result<Arc<Reference>, String> {
-        let same = |list: &&Arc<Reference>| list.file.as_deref() == Some(path);
-        if let Some(list) = self.lists.iter().find(|list| same(list) && list.is_map == is_map) {
+        if let Some(list) =
+            self.lists.iter().find(|list| list.is_from(path) && list.is_map == is_map)
+        {
             return Ok(Arc::clone(list));
         }
         let text = self.files.read(path)?;

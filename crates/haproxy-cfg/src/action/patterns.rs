@@ -1,46 +1,91 @@
 //! Actions on maps and ACLs that were read from files.
 
-use sample::pattern::Which;
+use std::sync::{Arc, OnceLock};
+
+use findings::Severity;
+use sample::pattern::{Reference, Which};
 
 use super::edit::edit;
 use super::{Action, Row, action};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
+use crate::diagnostics::{Consistency, Finding, HaproxyLevel};
+use crate::lexer::Word;
 use crate::rule::inside;
 use crate::rule::list::BOTH;
 
 pub(super) static ROWS: &[Row] = &[
     action!("set-map", "<key> <value>", BOTH, |context, args| {
-        let file = context.reference(&inside(args)?, true)?;
+        let target = Target::new(context, args)?;
         let key = context.format(args.need("a key")?)?;
         let value = context.format(args.need("a value")?)?;
         edit(move |message| {
             let (key, value) = (message.text(&key), message.text(&value));
             let (key, value) = (String::from_utf8_lossy(&key), String::from_utf8_lossy(&value));
-            // What the list's method cannot use is not added.
-            let _ = file.ensure(&key, Some(&value));
+            for list in target.lists() {
+                // What the list's method cannot use is not added.
+                let _ = list.ensure(&key, Some(&value));
+            }
             Ok(())
         })
     }),
-    action!("del-map", "<key>", BOTH, |context, args| delete(context, args, true)),
+    action!("del-map", "<key>", BOTH, delete),
     action!("add-acl", "<key>", BOTH, |context, args| {
-        let file = context.reference(&inside(args)?, false)?;
+        let target = Target::new(context, args)?;
         let key = context.format(args.need("a key")?)?;
         edit(move |message| {
-            let _ = file.ensure(&String::from_utf8_lossy(&message.text(&key)), None);
+            let key = message.text(&key);
+            for list in target.lists() {
+                let _ = list.ensure(&String::from_utf8_lossy(&key), None);
+            }
             Ok(())
         })
     }),
-    action!("del-acl", "<key>", BOTH, |context, args| delete(context, args, false)),
+    action!("del-acl", "<key>", BOTH, delete),
 ];
 
+/// The file that a rule changes. The rule does not read it: ACLs and maps do, also in later lines.
+pub(crate) struct Target {
+    name: Word,
+    lists: OnceLock<Vec<Arc<Reference>>>,
+}
+
+impl Target {
+    fn new(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Arc<Self>, Fault> {
+        let target = Arc::new(Self { name: inside(args)?, lists: OnceLock::new() });
+        context.changed_lists.push(Arc::clone(&target));
+        Ok(target)
+    }
+
+    fn lists(&self) -> &[Arc<Reference>] {
+        self.lists.get().map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Gives the rules their lists, when all are read.
+pub(crate) fn find_lists(context: &mut Context<'_>) {
+    for target in std::mem::take(&mut context.changed_lists) {
+        let Target { name, lists } = &*target;
+        let named = context.compiler.lists().iter().filter(|list| list.is_from(&name.text));
+        if lists.get_or_init(|| named.cloned().collect()).is_empty() {
+            let message =
+                format!("no ACL or map reads the file '{}': the rule changes nothing", name.text);
+            // No warning: HAProxy has none, and `zero-warning` would refuse the file.
+            let finding = Finding::new(Severity::Advice, Consistency::Undefined, message);
+            context.findings.push(finding.class(HaproxyLevel::Notice).at(name.place, ""));
+        }
+    }
+}
+
 /// `del-map` and `del-acl`
-fn delete(context: &mut Context<'_>, args: &mut Args<'_>, map: bool) -> Result<Action, Fault> {
-    let file = context.reference(&inside(args)?, map)?;
+fn delete(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Action, Fault> {
+    let target = Target::new(context, args)?;
     let key = context.format(args.need("a key")?)?;
     edit(move |message| {
         let key = message.text(&key);
-        file.remove(Which::Key(&String::from_utf8_lossy(&key)));
+        for list in target.lists() {
+            list.remove(Which::Key(&String::from_utf8_lossy(&key)));
+        }
         Ok(())
     })
 }

@@ -56,12 +56,19 @@ struct Named<'a> {
     drafts: &'a Drafts,
 }
 
-/// `[@version] <file or #number> …`
+fn unknown(map: bool) -> String {
+    let kind = if map { "map" } else { "ACL" };
+    format!("Unknown {kind} identifier. Please use #<id> or <file>.\n")
+}
+
+/// `[@version] <file or #number> …`, of a map or of an ACL.
 fn find<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
-    let unknown = || {
-        let kind = if map { "map" } else { "ACL" };
-        format!("Unknown {kind} identifier. Please use #<id> or <file>.\n")
-    };
+    let named = find_any(call, map)?;
+    if named.list.is_among(map) { Ok(named) } else { Err(unknown(map)) }
+}
+
+/// Likewise for `add`, `get` and `set`, which also take a list of the other kind, as in HAProxy.
+fn find_any<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
     let (version, words) = match call.words {
         [first, rest @ ..] if first.starts_with('@') => match first[1..].parse::<u32>() {
             Ok(version) => (Some(version), rest),
@@ -69,14 +76,13 @@ fn find<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
         },
         words => (None, words),
     };
-    let [name, words @ ..] = words else { return Err(unknown()) };
+    let [name, words @ ..] = words else { return Err(unknown(map)) };
     let number = name.strip_prefix('#').and_then(|number| number.parse::<u32>().ok());
-    let is_named = |it: &&Arc<Reference>| {
-        (number.is_some() && number == it.id())
-            || it.file.as_deref().is_some_and(|file| file == name)
-    };
-    let list = call.world.config.lists.iter().filter(|it| it.is_map == map).find(is_named).cloned();
-    let list = list.ok_or_else(unknown)?;
+    let is_named =
+        |it: &&Arc<Reference>| (number.is_some() && number == it.id()) || it.is_from(name);
+    let named = call.world.config.lists.iter().filter(is_named);
+    let list = named.min_by_key(|it| it.is_map != map).cloned();
+    let list = list.ok_or_else(|| unknown(map))?;
     let drafts = &call.world.process.drafts;
     let (current, next) = drafts.with(&list, |it| (it.current, it.next));
     match version {
@@ -102,7 +108,7 @@ fn show(call: &Call<'_>, map: bool) -> Answer {
     if call.words.is_empty() {
         out.push_str("# id (file) description\n");
         let config = &call.world.config;
-        for (at, list) in config.lists.iter().enumerate().filter(|(_, it)| it.is_map == map) {
+        for (at, list) in config.lists.iter().enumerate().filter(|(_, it)| it.is_among(map)) {
             let (current, next) = call.world.process.drafts.with(list, |it| (it.current, it.next));
             let (file, count) = (list.file.as_deref().unwrap_or_default(), list.entries().len());
             // Writing to a string cannot fail.
@@ -152,7 +158,12 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
     if call.words.is_empty() {
         return Err(usage().to_owned());
     }
-    let named = find(call, map)?;
+    let named = find_any(call, map)?;
+    if named.list.is_map && !map {
+        let answer = "This ACL is shared with a map containing samples. You must use the command \
+                      'add map' to add values.\n";
+        return Err(answer.to_owned());
+    }
     // As in HAProxy, what stands before a key without a value is added.
     let mut incomplete = None;
     let pairs: Pairs = match (call.payload, named.words) {
@@ -281,7 +292,7 @@ fn get(call: &Call<'_>, map: bool) -> Answer {
     if call.words.len() < 2 {
         return Err(format!("Missing {kind} identifier and/or key.\n"));
     }
-    let named = find(call, map)?;
+    let named = find_any(call, map)?;
     let text = named.words.first().map_or("", String::as_str);
     let mut out = String::new();
     for (method, ignores_case, entry) in named.list.look(text) {
@@ -316,7 +327,7 @@ pub(super) fn set_map(call: &mut Call<'_>) -> Answer {
             "'set map' expects three parameters: map identifier, key and value.\n".to_owned()
         );
     }
-    match find(call, true) {
+    match find_any(call, true) {
         Ok(named) => match named.words {
             [key, value @ ..] if named.list.set(&value.join(" "), meant(key)) > 0 => {
                 Ok(String::new())

@@ -253,7 +253,7 @@ impl Stage<'_> {
     fn patterns(&self, args: &Args) -> Answer {
         let (what, file, key) = (args.text(0)?, args.text(1)?, args.text(2)?);
         let all = self.world.config.lists.iter();
-        let mut found = all.filter(|list| list.file.as_deref() == Some(&file)).peekable();
+        let mut found = all.filter(|list| list.is_from(&file)).peekable();
         if found.peek().is_none() {
             return Err(format!("unknown map or acl file '{file}'"));
         }

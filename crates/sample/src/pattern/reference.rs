@@ -20,6 +20,8 @@ pub struct Reference {
     pub about: String,
     /// It is a map: its entries have values.
     pub is_map: bool,
+    /// An ACL reads it: it is no map, or one that `-M -f` names.
+    is_acl: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -98,12 +100,27 @@ impl Reference {
             state.entries.push(entry);
         }
         let number = number.map(OnceLock::from).unwrap_or_default();
-        Self { number, file, about, is_map, state: Mutex::new(state) }
+        let is_acl = AtomicBool::new(!is_map);
+        Self { number, file, about, is_map, is_acl, state: Mutex::new(state) }
     }
 
     /// Its number in the runtime API (`#3`): `-u` gives one, and others get theirs when the configuration is complete.
     pub fn id(&self) -> Option<u32> {
         self.number.get().copied()
+    }
+
+    /// Whether it came from the file of this name.
+    pub fn is_from(&self, name: &str) -> bool {
+        self.file.as_deref() == Some(name)
+    }
+
+    /// Whether the runtime API shows it among the maps, or among the ACLs.
+    pub fn is_among(&self, maps: bool) -> bool {
+        if maps { self.is_map } else { self.is_acl.load(Ordering::Relaxed) }
+    }
+
+    pub(crate) fn serve_acl(&self) {
+        self.is_acl.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn set_id(&self, number: u32) {
@@ -164,7 +181,8 @@ impl Reference {
         let mut state = self.state();
         let known = state.entries.find(Which::Key(key));
         if known.is_empty() {
-            return state.add(key, value);
+            // Each entry of a map has a value that `set-map` can change.
+            return state.add(key, value.or(self.is_map.then_some("")));
         }
         if let Some(value) = value {
             known.iter().for_each(|entry| entry.set(value));
