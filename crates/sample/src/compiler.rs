@@ -372,6 +372,8 @@ impl<'a> Compiler<'a> {
                 return Err(Error::new(0..criterion.len(), message).help("for text add '-m str'"));
             }
         };
+        // Addresses have no case, and so one index.
+        fold &= method != Method::Ip;
         let (mut lists, mut origins) = (Vec::new(), Vec::new());
         for (file, place) in files {
             let list = self.load(file, as_map, resolve && method == Method::Ip && !as_map);
@@ -466,23 +468,31 @@ impl<'a> Compiler<'a> {
         let text = self.files.read(path)?;
         let lines = text.lines().map(|line| line.trim_end_matches('\r').trim_start());
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let mut patterns = Vec::new();
-        for line in lines {
-            if is_map {
+        let kind = if is_map { "map" } else { "acl" };
+        let about = format!("pattern loaded from file '{path}' used by {kind}");
+        let list_of = |patterns: Vec<(String, Option<String>)>| {
+            Reference::new(None, Some(path.to_owned()), about.clone(), is_map, patterns)
+        };
+        let pattern = |line: &str| match is_map {
+            true => {
                 let (key, value) = line.split_once([' ', '\t']).unwrap_or((line, ""));
-                patterns.push((key.to_owned(), Some(value.trim_matches([' ', '\t']).to_owned())));
-            } else if resolve {
+                (key.to_owned(), Some(value.trim_matches([' ', '\t']).to_owned()))
+            }
+            false => (line.to_owned(), None),
+        };
+        let mut list = list_of(lines.clone().map(pattern).collect());
+        // Few files have names of hosts. The index of all others is made here, and the ACL finds it.
+        if resolve && !list.has_only_addresses() {
+            let mut patterns = Vec::new();
+            for line in lines {
                 let wrong =
                     || format!("'{line}' is not a valid IPv4 or IPv6 address (in file '{path}')");
                 let nets = self.nets(line).ok_or_else(wrong)?;
                 patterns.extend(nets.into_iter().map(|net| (net, None)));
-            } else {
-                patterns.push((line.to_owned(), None));
             }
+            list = list_of(patterns);
         }
-        let kind = if is_map { "map" } else { "acl" };
-        let about = format!("pattern loaded from file '{path}' used by {kind}");
-        let list = Arc::new(Reference::new(None, Some(path.to_owned()), about, is_map, patterns));
+        let list = Arc::new(list);
         self.lists.push(Arc::clone(&list));
         Ok(list)
     }

@@ -146,6 +146,11 @@ impl Reference {
         Ok(view)
     }
 
+    /// Whether each pattern is an address or a network. If so, their index is ready.
+    pub(crate) fn has_only_addresses(&self) -> bool {
+        self.view(Method::Ip, false).is_ok()
+    }
+
     /// All entries, in order.
     pub fn entries(&self) -> Vec<Arc<Entry>> {
         self.state().entries.all().to_vec()
