@@ -9,7 +9,7 @@ use crate::condition::{Acl, Condition, Inner, Term, Test};
 use crate::error::{Error, Result};
 use crate::expression::{Expression, Needs};
 use crate::format::{Format, Makes};
-use crate::pattern::{Method, Net, Patterns, Reference};
+use crate::pattern::{Method, Net, Patterns, Reference, path_in};
 use crate::script;
 use crate::users::UserList;
 use crate::value::Type;
@@ -459,13 +459,17 @@ impl<'a> Compiler<'a> {
     }
 
     /// The same; `resolve`: it has addresses, and names of hosts stand for theirs.
-    fn load(&mut self, path: &str, is_map: bool, resolve: bool) -> Result<Arc<Reference>, String> {
+    fn load(&mut self, name: &str, is_map: bool, resolve: bool) -> Result<Arc<Reference>, String> {
+        let path = path_in(name);
         if let Some(list) =
             self.lists.iter().find(|list| list.is_from(path) && list.is_map == is_map)
         {
             return Ok(Arc::clone(list));
         }
-        let text = self.files.read(path)?;
+        let text = match self.files.read(path) {
+            Err(_) if name.starts_with("opt@") => String::new(),
+            read => read?,
+        };
         let lines = text.lines().map(|line| line.trim_end_matches('\r').trim_start());
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         let kind = if is_map { "map" } else { "acl" };

@@ -18,6 +18,7 @@ pub use net::Net;
 pub(crate) use net::{mask4, mask6};
 pub use reference::Reference;
 use reference::View;
+pub(crate) use reference::path_in;
 pub use regex::Regex;
 
 use crate::value::{Type, Value};

@@ -111,7 +111,7 @@ impl Reference {
 
     /// Whether it came from the file of this name.
     pub fn is_from(&self, name: &str) -> bool {
-        self.file.as_deref() == Some(name)
+        self.file.as_deref() == Some(path_in(name))
     }
 
     /// Whether the runtime API shows it among the maps, or among the ACLs.
@@ -241,6 +241,11 @@ impl Reference {
         state.entries = Entries::new(entries);
         Ok(())
     }
+}
+
+/// The path in the name of a list: `file@` says that it is one, `opt@` that the file may be missing.
+pub(crate) fn path_in(name: &str) -> &str {
+    name.strip_prefix("file@").or_else(|| name.strip_prefix("opt@")).unwrap_or(name)
 }
 
 impl State {
