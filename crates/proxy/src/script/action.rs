@@ -84,14 +84,15 @@ pub(crate) async fn run(
         };
         let response = txn.response.status() != 0;
         let (status, denied) = match code {
-            1 => return Verdict::Pass,
+            // `act.STOP` and `act.DONE` end the list of rules, not the request.
+            1 | 4 => return Verdict::Pass,
             // The same rule once more.
             2 => {
                 timer.until(clock::now() + wakes.unwrap_or(AGAIN)).await;
                 continue;
             }
             3 => (if response { 502 } else { 500 }, false),
-            4 | 6 => return Verdict::Answer { body: None, denied: false },
+            6 => return Verdict::Answer { body: None, denied: false },
             5 => (if response { 502 } else { 403 }, true),
             7 => (if response { 502 } else { 400 }, false),
             _ => return Verdict::Go,
