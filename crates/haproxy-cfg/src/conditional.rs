@@ -34,6 +34,9 @@ const ALL: &[&str] = &[
 /// What `enabled()` knows.
 const ENABLED: &[&str] = &["EPOLL", "GETADDRINFO", "REUSEPORT"];
 
+/// What Debian's HAProxy is built with: a file takes the same branches here as there.
+const OPENSSL: &str = "3.0.0";
+
 /// The deepest nesting of parentheses and `!`.
 const DEEPEST: u32 = 64;
 
@@ -160,9 +163,10 @@ impl Parser<'_> {
             "strstr" => first.contains(second),
             "version_atleast" => version(VERSION) >= version(first),
             "version_before" => version(VERSION) < version(first),
-            // The TLS library speaks OpenSSL 1.1.1's language.
-            "openssl_version_atleast" | "awslc_api_atleast" => version("1.1.1") >= version(first),
-            "openssl_version_before" | "awslc_api_before" => version("1.1.1") < version(first),
+            "openssl_version_atleast" => version(OPENSSL) >= version(first),
+            "openssl_version_before" => version(OPENSSL) < version(first),
+            "awslc_api_atleast" => version("1.1.1") >= version(first),
+            "awslc_api_before" => version("1.1.1") < version(first),
             "ssllib_name_startswith" => "AWS-LC".starts_with(first),
             "fips_mode" => false,
             _ => return None,
@@ -200,6 +204,7 @@ mod tests {
             ("!defined(HOME) || strneq(a,b)", true),
             ("version_atleast(2.6-dev0) && version_before(99.1)", true),
             ("version_before(2.6.0)", false),
+            ("openssl_version_atleast(3.0.0) && openssl_version_before(3.1.0)", true),
             ("streq(\"a b\",'a b')", true),
             ("! feature(WURFL)", true),
             ("-1000 && 200", true),
