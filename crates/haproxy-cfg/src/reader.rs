@@ -43,9 +43,9 @@ pub(crate) struct Section {
 }
 
 /// A branch of `.if`.
-struct Branch {
+pub(crate) struct Branch {
     /// The lines count.
-    active: bool,
+    pub(crate) active: bool,
     /// One of its branches has counted, or must not.
     decided: bool,
     /// `.else` was there.
@@ -236,7 +236,7 @@ fn span(file: FileId, start: usize, end: usize) -> Span {
 }
 
 /// A line that begins with `.`: what is to be said about it.
-fn directive(
+pub(crate) fn directive(
     keyword: &str,
     rest: &str,
     place: Span,

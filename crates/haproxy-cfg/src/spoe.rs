@@ -10,14 +10,14 @@ use sample::variables::{Name, Scope};
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
-use crate::diagnostics::{Consistency, Finding};
+use crate::diagnostics::{Consistency, Finding, HaproxyLevel};
 use crate::keyword::{Keyword, SectionInfo, apply, done, field, key, place::ANY};
 use crate::lexer::{self, Word};
-use crate::log;
 use crate::model::Name as Named;
 use crate::model::spoe::{Engine, Event, Message};
-use crate::reader::{Line, Prefix};
+use crate::reader::{Branch, Line, Prefix, directive};
 use crate::value::{LIMIT, SWITCH, TIMEOUT, put, range, text};
+use crate::{conditional, log};
 
 /// A `filter spoe` line.
 #[derive(Clone, Debug)]
@@ -237,7 +237,12 @@ fn sections(context: &Context<'_>, filter: &Filter) -> Result<Vec<Section>, Faul
     let text = context.file(file, &file.text)?;
     let wanted = filter.engine.as_ref().map(|engine| engine.text.as_str());
     let (mut scope, mut sections) = (None, Vec::<Section>::new());
+    let mut branches: Vec<Branch> = Vec::new();
     for (at, line) in String::from_utf8_lossy(&text).lines().enumerate() {
+        let is_directive = line.trim_start().starts_with('.');
+        if !is_directive && !branches.iter().all(|branch| branch.active) {
+            continue;
+        }
         let wrong = |message: &str| bad(file, format!("[{}:{}] {message}", file.text, at + 1));
         let variable = |name: &str| context.environment.variable(name);
         let mut words: Vec<Word> = lexer::split(line, Span::NOWHERE, &variable)
@@ -246,6 +251,16 @@ fn sections(context: &Context<'_>, filter: &Filter) -> Result<Vec<Section>, Faul
             .map(|word| file.with_text(&*word.text))
             .collect();
         let Some(first) = words.first() else { continue };
+        if is_directive {
+            let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
+            let holds = |text: &str| conditional::holds(text, &variable);
+            match directive(&first.text, &rest.join(" "), file.place, &mut branches, &holds) {
+                Some(said) if said.class == HaproxyLevel::Alert => {
+                    return Err(wrong(&said.message));
+                }
+                _ => continue,
+            }
+        }
         if let Some(name) = first.text.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
             scope = Some(name.to_owned());
             continue;
@@ -269,6 +284,9 @@ fn sections(context: &Context<'_>, filter: &Filter) -> Result<Vec<Section>, Faul
                 sections.last_mut().ok_or_else(|| wrong("a line before the first section"))?;
             section.lines.push(line);
         }
+    }
+    if !branches.is_empty() {
+        return Err(bad(file, format!("[{}] '.if' without '.endif'", file.text)));
     }
     Ok(sections)
 }

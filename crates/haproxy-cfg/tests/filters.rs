@@ -77,6 +77,18 @@ fn an_engine_is_its_scope_of_the_file() {
 }
 
 #[test]
+fn the_file_of_an_engine_has_conditional_blocks() {
+    let filter = " filter spoe engine one config engine";
+    let block =
+        ".if defined(SLOW)\n timeout processing 5s\n.else\n timeout processing 20ms\n.endif";
+    let engine = ENGINE.replace("timeout processing 10ms", block);
+    let config = read(filter, "", &engine).config.unwrap();
+    assert_eq!(config.proxies[1].engines[0].timeouts[2], Some(Duration::from_millis(20)));
+    let said = read(filter, "", &engine.replace(".endif", "")).lines(1);
+    assert!(said.contains("'.if' without '.endif'"), "{said}");
+}
+
+#[test]
 fn what_is_wrong_with_an_engine_is_told_with_its_line() {
     let filter = " filter spoe engine one config engine";
     let changed = |from: &str, to: &str| read(filter, "", &ENGINE.replace(from, to)).lines(1);
