@@ -91,9 +91,7 @@ pub(crate) fn target(
             match (&address.host, address.port) {
                 (Host::Unix(path), _) => Sink::Unix(path.clone()),
                 (Host::Descriptor(number), _) => Sink::Descriptor(*number),
-                (Host::Abstract(_), _) => {
-                    return Err(wrong(format!("'{text}' cannot take log lines")));
-                }
+                (Host::Abstract(name), _) => Sink::Abstract(name.clone()),
                 (host, port) => {
                     let port = match port {
                         Port::None => 514,

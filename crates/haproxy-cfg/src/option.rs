@@ -167,6 +167,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     key("option transparent", "", BACK, |_, draft: &mut Draft, args| {
         put(&mut draft.proxy.dispatch, args.on().then_some(Dispatch::Transparent))
     })
+    .also(&["transparent"])
     .negatable(),
     // ---- times --------------------------------------------------------------------------------
     timeout!("timeout client", FRONT, client),

@@ -99,6 +99,9 @@ pub fn answer(
         let place = format!("{};st={outcome}{}", settings.uri, wanted.suffix());
         return Some(Answer::new(303, "text/plain", "").with("location", place));
     }
+    if wanted.schema {
+        return Some(Answer::new(200, "application/json", format!("{}\n", output::schema())));
+    }
     let mut selection = Selection {
         up: wanted.up,
         no_maintenance: wanted.no_maintenance,
@@ -161,6 +164,8 @@ fn scope(settings: &Stats, proxy: &Proxy) -> Vec<String> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Wanted {
     form: Option<Form>,
+    /// `;json-schema`: what `;json` looks like.
+    schema: bool,
     up: bool,
     no_maintenance: bool,
     no_refresh: bool,
@@ -177,6 +182,7 @@ impl Wanted {
                 ("csv", _) => wanted.form = Some(Form::Plain),
                 ("typed", _) => wanted.form = Some(Form::Typed),
                 ("json", _) => wanted.form = Some(Form::Json),
+                ("json-schema", _) => wanted.schema = true,
                 ("up", _) => wanted.up = true,
                 ("no-maint", _) => wanted.no_maintenance = true,
                 ("norefresh", _) => wanted.no_refresh = true,

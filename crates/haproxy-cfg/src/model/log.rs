@@ -46,6 +46,8 @@ pub enum Sink {
     Udp(SocketAddr),
     /// Datagrams to this socket.
     Unix(PathBuf),
+    /// Datagrams to this name in the abstract space.
+    Abstract(Vec<u8>),
     /// A stream to this address; `true`: with the length before each line.
     Tcp(SocketAddr, bool),
     /// `stdout`, `stderr`, `fd@n`

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, IoSlice, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::net::UnixDatagram;
-use std::path::PathBuf;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr as UnixAddress, UnixDatagram};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -167,7 +167,7 @@ impl Outlet {
 /// How lines leave.
 enum Way {
     Udp(Option<UdpSocket>, SocketAddr),
-    Unix(Option<UnixDatagram>, PathBuf),
+    Unix(Option<UnixDatagram>, UnixAddress),
     File(Option<Box<dyn io::Write + Send>>),
     Tcp(Stream),
     Ring(Arc<Rings>, String),
@@ -177,7 +177,8 @@ impl Way {
     fn open(sink: &Sink, rings: &Arc<Rings>) -> Self {
         match sink {
             Sink::Udp(to) => Self::Udp(udp(*to).ok(), *to),
-            Sink::Unix(path) => Self::Unix(unix(path).ok(), path.clone()),
+            Sink::Unix(path) => Self::local(UnixAddress::from_pathname(path)),
+            Sink::Abstract(name) => Self::local(UnixAddress::from_abstract_name(name)),
             // No copies of these: a daemon lets go of them, and who has started it may wait for that.
             Sink::Descriptor(1) => Self::File(Some(Box::new(io::stdout()))),
             Sink::Descriptor(2) => Self::File(Some(Box::new(io::stderr()))),
@@ -194,6 +195,11 @@ impl Way {
                 Self::Ring(Arc::clone(rings), name.clone())
             }
         }
+    }
+
+    /// To a unix socket. A name that is too long for one takes no line.
+    fn local(to: io::Result<UnixAddress>) -> Self {
+        to.map_or(Self::File(None), |to| Self::Unix(unix(&to).ok(), to))
     }
 
     /// Sends all; returns how many lines were lost. `over`: nobody writes there any more.
@@ -217,7 +223,7 @@ impl Way {
                 }
                 lost
             }
-            Self::Unix(socket, path) => {
+            Self::Unix(socket, to) => {
                 let mut sent = 0;
                 for line in batch.lines() {
                     let outcome = socket.as_ref().map(|socket| socket.send(line));
@@ -227,7 +233,7 @@ impl Way {
                         Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => break,
                         // The receiver may have started anew since: its socket is another one.
                         _ => {
-                            *socket = unix(path).ok();
+                            *socket = unix(to).ok();
                             let Some(socket) = socket else { break };
                             sent += u64::from(socket.send(line).is_ok());
                         }
@@ -331,10 +337,10 @@ fn udp(to: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-fn unix(path: &std::path::Path) -> io::Result<UnixDatagram> {
+fn unix(to: &UnixAddress) -> io::Result<UnixDatagram> {
     let socket = UnixDatagram::unbound()?;
     socket.set_write_timeout(Some(PATIENCE))?;
-    socket.connect(path)?;
+    socket.connect_addr(to)?;
     Ok(socket)
 }
 
