@@ -93,6 +93,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         });
         Ok(())
     }),
+    field("noreuseport", ON, |it| &mut it.own_ports),
     field("fd-hard-limit", COUNT, |it| &mut it.most_descriptors),
     field("pp2-never-send-local", ON, |it| &mut it.checks_as_clients),
     field("h2-workaround-bogus-websocket-clients", SWITCH, |it| &mut it.tune.h2_no_websockets),
@@ -464,7 +465,6 @@ const MOOT: &[&str] = &[
     "insecure-setuid-wanted",
     "mworker-max-reloads",
     "nogetaddrinfo",
-    "noreuseport",
     "numa-cpu-mapping",
     "ssl-mode-async",
     "ssl-propquery",

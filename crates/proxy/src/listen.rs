@@ -86,7 +86,42 @@ pub fn bind(config: &Config) -> Result<Listeners, Vec<BindError>> {
     bind_again(config, &Listeners::default(), &|_| false)
 }
 
-/// Likewise, after a reload: sockets that are open already are used again, with the options of their
+/// `noreuseport`: the addresses of frontends on which somebody listens already. Our own sockets always share
+/// their ports, so that a reload and the next process can bind beside them.
+pub fn taken(config: &Config) -> Vec<BindError> {
+    let try_alone = |address: &SocketAddr, bind: &Bind| {
+        let socket = Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        if address.is_ipv6() {
+            socket.set_only_v6(is_only_v6(bind))?;
+        }
+        if let Some(interface) = &bind.network.interface {
+            hear_only(&socket, interface)?;
+        }
+        socket.bind(&(*address).into())
+    };
+    let mut errors = Vec::new();
+    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+        for (bind, endpoint) in
+            proxy.binds.iter().flat_map(|bind| bind.endpoints.iter().map(move |it| (bind, it)))
+        {
+            let Endpoint::Ip(at) = endpoint else { continue };
+            let tried =
+                sys::netns::within(bind.network.namespace.as_deref(), || try_alone(at, bind));
+            if let Some(error) = tried.err().filter(|it| it.kind() == io::ErrorKind::AddrInUse) {
+                errors.push(BindError { owner: owner(proxy), address: address(endpoint), error });
+            }
+        }
+    }
+    errors
+}
+
+/// A proxy as messages on its sockets name it.
+fn owner(proxy: &haproxy_cfg::model::Proxy) -> String {
+    format!("{} {}", if proxy.kind.is_backend() { "proxy" } else { "frontend" }, proxy.name)
+}
+
+/// Like [`bind`], after a reload: sockets that are open already are used again, with the options of their
 /// new lines. An address that is `expected` is listened on before the machine has it.
 ///
 /// # Errors
@@ -102,11 +137,7 @@ pub fn bind_again(
     let api = config.global.api.iter().map(|bind| ("proxy GLOBAL".to_owned(), None, bind));
     let proxies = config.proxies.iter().filter(|proxy| !proxy.disabled);
     let proxies = proxies.flat_map(|proxy| {
-        let owner = format!(
-            "{} {}",
-            if proxy.kind.is_backend() { "proxy" } else { "frontend" },
-            proxy.name
-        );
+        let owner = owner(proxy);
         proxy.binds.iter().map(move |bind| (owner.clone(), proxy.backlog, bind))
     });
     let forwards = config.forwards.iter().flat_map(|forward| {

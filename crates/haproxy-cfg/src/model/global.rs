@@ -84,6 +84,8 @@ pub struct Global {
     pub max_spread_checks: Option<Duration>,
     /// `external-check`
     pub external_check: bool,
+    /// `noreuseport`: a port that another process listens on is an error at the start.
+    pub own_ports: bool,
     /// `strict-limits`: a limit that cannot be had is an error.
     pub strict_limits: bool,
     /// `quiet`, `zero-warning`

@@ -203,7 +203,10 @@ fn bind(options: &Options, config: &Config, mut inherited: Listeners) -> Option<
     let old = || options.finish.iter().chain(&options.terminate);
     let coming = VirtualIps::new(options);
     let bind = |known: &Listeners| listen::bind_again(config, known, &|ip| coming.expect(ip));
-    let mut result = bind(&inherited);
+    let is_first = old().next().is_none() && inherited.iter().next().is_none();
+    let taken =
+        if config.global.own_ports && is_first { listen::taken(config) } else { Vec::new() };
+    let mut result = if taken.is_empty() { bind(&inherited) } else { Err(taken) };
     if result.as_ref().is_err_and(|all| all.iter().any(|it| it.address.starts_with("abns@"))) {
         old().for_each(|pid| inherit::abstract_sockets(*pid, &mut inherited));
         result = bind(&inherited);
