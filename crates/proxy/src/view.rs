@@ -1,6 +1,7 @@
 //! The state of the process as expressions see it.
 
 use std::cell::RefCell;
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -202,6 +203,23 @@ impl inputs::World for World {
             lost: state.tcpi_lost,
             reordering: state.tcpi_reordering,
         })
+    }
+
+    fn is_local(&self, mut address: SocketAddr) -> bool {
+        address.set_ip(address.ip().to_canonical());
+        address.set_port(0);
+        match address {
+            // With `ip_nonlocal_bind` any address can be bound, but no route starts at a foreign one.
+            SocketAddr::V4(_) => {
+                UdpSocket::bind(address).and_then(|it| it.connect(address)).is_ok()
+            }
+            // In IPv6 one does. There the system reaches an address of its own from that address.
+            SocketAddr::V6(_) => {
+                let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
+                let from = socket.and_then(|it| it.connect(address).and_then(|()| it.local_addr()));
+                from.is_ok_and(|from| from.ip() == address.ip())
+            }
+        }
     }
 
     fn now(&self) -> SystemTime {

@@ -327,6 +327,10 @@ pub trait World {
     fn tcp(&self, _socket: SocketId) -> Option<TcpState> {
         None
     }
+    /// Whether this machine has the address.
+    fn is_local(&self, address: SocketAddr) -> bool {
+        address.ip().to_canonical().is_loopback()
+    }
     /// The time.
     fn now(&self) -> SystemTime;
     /// How far local time is ahead of UTC at a moment, in seconds.

@@ -1,6 +1,6 @@
 //! Fetches of the connections, and of the proxies and the server that they belong to.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use super::state::here;
 use super::{Row, number, owned};
@@ -40,15 +40,19 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["src_port"], Int, |inputs, _| port(inputs.client.source)).needs(CLIENT),
     Row::new(&["dst"], Address, |inputs, _| ip(inputs.client.destination)).needs(CLIENT),
     Row::new(&["dst_port"], Int, |inputs, _| port(inputs.client.destination)).needs(CLIENT),
-    Row::new(&["src_is_local"], Bool, |inputs, _| local(inputs.client.source)).needs(CLIENT),
-    Row::new(&["dst_is_local"], Bool, |inputs, _| local(inputs.client.destination)).needs(CLIENT),
+    Row::new(&["src_is_local"], Bool, |inputs, _| local(inputs, inputs.client.source))
+        .needs(CLIENT),
+    Row::new(&["dst_is_local"], Bool, |inputs, _| local(inputs, inputs.client.destination))
+        .needs(CLIENT),
     // The connection's own ends, whatever a PROXY header or a later rule says.
     Row::new(&["fc_src"], Address, |inputs, _| ip(inputs.client.ends().0)).needs(CLIENT),
     Row::new(&["fc_src_port"], Int, |inputs, _| port(inputs.client.ends().0)).needs(CLIENT),
     Row::new(&["fc_dst"], Address, |inputs, _| ip(inputs.client.ends().1)).needs(CLIENT),
     Row::new(&["fc_dst_port"], Int, |inputs, _| port(inputs.client.ends().1)).needs(CLIENT),
-    Row::new(&["fc_src_is_local"], Bool, |inputs, _| local(inputs.client.ends().0)).needs(CLIENT),
-    Row::new(&["fc_dst_is_local"], Bool, |inputs, _| local(inputs.client.ends().1)).needs(CLIENT),
+    Row::new(&["fc_src_is_local"], Bool, |inputs, _| local(inputs, inputs.client.ends().0))
+        .needs(CLIENT),
+    Row::new(&["fc_dst_is_local"], Bool, |inputs, _| local(inputs, inputs.client.ends().1))
+        .needs(CLIENT),
     Row::new(&["fc_pp_authority"], Text, |inputs, _| {
         told(inputs.client, |origin| origin.authority.as_deref())
     })
@@ -192,9 +196,9 @@ fn port<'a>(address: Option<SocketAddr>) -> Found<'a> {
     address.map(|it| number(it.port())).into()
 }
 
-fn local<'a>(address: Option<SocketAddr>) -> Found<'a> {
-    let local = |ip: IpAddr| ip.to_canonical().is_loopback();
-    address.map(|it| Value::Bool(local(it.ip()))).into()
+/// Both ends of a unix socket are here.
+fn local<'a>(inputs: &Inputs<'_>, address: Option<SocketAddr>) -> Found<'a> {
+    Value::Bool(address.is_none_or(|it| inputs.world.is_local(it))).into()
 }
 
 fn error<'a>(connection: &Connection) -> Found<'a> {
