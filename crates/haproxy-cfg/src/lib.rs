@@ -105,6 +105,8 @@ pub struct Options {
     pub local_peer: Option<String>,
     /// `-W`, `-Ws`: there is a master.
     pub master_worker: bool,
+    /// `-S`: the sockets of the master, with their options.
+    pub master_api: Vec<String>,
     /// `-dr`: a server whose name has no address is no error.
     pub ignore_unresolved: bool,
     /// `-dW`: a warning is an error.

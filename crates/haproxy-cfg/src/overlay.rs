@@ -70,6 +70,12 @@ impl<'a> Overlay<'a> {
             ("localpeer", Some(name), _) if !self.has_local_peer => {
                 self.own.insert("HAPROXY_LOCALPEER", name);
             }
+            ("stats", Some(word), Some(address)) if word == "socket" => {
+                self.list_socket("HAPROXY_CLI", &address);
+            }
+            ("master-worker", ..) => {
+                self.own.insert("HAPROXY_MWORKER", "1".to_owned());
+            }
             ("unsetenv", ..) => {
                 self.changes.extend(words[1..].iter().map(|word| (word.text.clone(), None)));
             }
@@ -80,6 +86,19 @@ impl<'a> Overlay<'a> {
             }
             _ => {}
         }
+    }
+
+    /// Adds an address to a variable that lists sockets, each with its family: `unix@/run/a;ipv4@127.0.0.1:9999`.
+    pub(crate) fn list_socket(&mut self, name: &'static str, address: &str) {
+        let family = match address.matches(':').count() {
+            _ if address.contains('@') => "",
+            _ if address.starts_with('/') => "unix@",
+            0 | 1 => "ipv4@",
+            _ => "ipv6@",
+        };
+        let all = self.own.entry(name).or_default();
+        let separator = if all.is_empty() { "" } else { ";" };
+        all.extend([separator, family, address]);
     }
 
     /// What the program and the file have set. `None`: removed.

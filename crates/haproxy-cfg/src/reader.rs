@@ -81,6 +81,10 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
         sections: Vec::new(),
     };
     reader.environment.has_local_peer = options.local_peer.is_some();
+    for socket in &options.master_api {
+        let address = socket.split(',').next().unwrap_or_default();
+        reader.environment.list_socket("HAPROXY_MASTER_CLI", address);
+    }
     for path in paths {
         match environment.folder(path) {
             None => reader.file(path),
@@ -98,6 +102,9 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     let (mut config, not_acted_on) =
         sections::configuration(&sections, options, (&environment, &sources), &mut findings);
     config.environment = environment.variables();
+    for program in &mut config.programs {
+        program.environment.clone_from(&config.environment);
+    }
     let environment = environment.changes.into_iter().collect();
     config.sources = sources.clone();
     render::sort(&mut findings, &sources);

@@ -158,6 +158,12 @@ fn spawn(program: &Program) -> Result<Child, String> {
         .stdout(Stdio::Inherit)
         .stderr(Stdio::Inherit)
         .env_remove("NOTIFY_SOCKET");
+    for (name, value) in &program.environment {
+        command = match value {
+            Some(value) => command.env(name, value),
+            None => command.env_remove(name),
+        };
+    }
     if program.uid.is_some() || program.gid.is_some() {
         let own = sys::users::own_ids();
         let (uid, gid) = (program.uid.unwrap_or(own.0), program.gid.unwrap_or(own.1));

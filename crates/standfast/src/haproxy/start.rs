@@ -71,6 +71,7 @@ pub(super) fn load(options: &Options, world: &dyn Environment, size: usize) -> h
     let reading = haproxy_cfg::Options {
         local_peer: options.local_peer.clone(),
         master_worker: options.master,
+        master_api: options.master_api.clone(),
         ignore_unresolved: options.ignore_unresolved,
         zero_warning: options.zero_warning,
     };

@@ -105,6 +105,7 @@ pub struct Command {
     args: Vec<OsString>,
     credentials: Option<Credentials>,
     removed_variables: Vec<OsString>,
+    added_variables: Vec<(OsString, OsString)>,
     variables: Option<Vec<OsString>>,
     stdio: [Stdio; 3],
     descriptors: Vec<(OwnedFd, RawFd)>,
@@ -129,6 +130,7 @@ impl Command {
                 .chain(&replace::VARIABLES)
                 .map(OsString::from)
                 .collect(),
+            added_variables: Vec::new(),
             variables: None,
             stdio: Default::default(),
             descriptors: Vec::new(),
@@ -171,6 +173,14 @@ impl Command {
     pub fn env_remove(mut self, name: impl Into<OsString>) -> Self {
         self.removed_variables.push(name.into());
         self
+    }
+
+    /// Sets an environment variable, in place of ours of that name.
+    #[must_use]
+    pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
+        let name = name.into();
+        self.added_variables.push((name.clone(), value.into()));
+        self.env_remove(name)
     }
 
     /// It gets these environment variables (`NAME=VALUE`) and none of ours.
@@ -277,6 +287,7 @@ impl Command {
         }
         std::env::vars_os()
             .filter(|(name, _)| !self.removed_variables.contains(name))
+            .chain(self.added_variables.iter().cloned())
             .map(|(mut entry, value)| {
                 entry.push("=");
                 entry.push(value);
