@@ -202,7 +202,7 @@ pub(crate) fn redirect(
         true => context.format(word),
         false => Ok(Format::literal(&word.text)),
     };
-    let (mut to, mut code) = (None, 302);
+    let (mut to, mut code, mut keep_query) = (None, 302, false);
     let (mut drop_query, mut append_slash, mut ignore_empty, mut cookie) =
         (false, false, false, None);
     while let Some(text) = args.peek().filter(|text| !matches!(*text, "if" | "unless")) {
@@ -217,7 +217,7 @@ pub(crate) fn redirect(
             "drop-query" => drop_query = true,
             "append-slash" => append_slash = true,
             "ignore-empty" => ignore_empty = true,
-            "keep-query" => context.not_acted_on("redirect keep-query", word.place),
+            "keep-query" => keep_query = true,
             "set-cookie" => cookie = Some(format!("{}; path=/;", args.text("a cookie")?)),
             "set-cookie-fmt" => {
                 context.not_acted_on("redirect set-cookie-fmt", word.place);
@@ -251,7 +251,7 @@ pub(crate) fn redirect(
     }
     let to =
         to.ok_or_else(|| args.missing("a redirection type ('prefix', 'location', or 'scheme')"))?;
-    Ok(Redirect { to, code, drop_query, append_slash, ignore_empty, cookie })
+    Ok(Redirect { to, code, drop_query, keep_query, append_slash, ignore_empty, cookie })
 }
 
 /// Where variables of configuration lines may live, without those of health checks.

@@ -153,6 +153,10 @@ pub(crate) fn redirect(txn: &mut Transaction, rule: &Redirect) -> Option<Body> {
             if place.is_empty() && rule.ignore_empty {
                 return None;
             }
+            if let Some(query) = request.query().filter(|it| rule.keep_query && !it.is_empty()) {
+                place.push(if place.contains(&b'?') { b'&' } else { b'?' });
+                place.extend_from_slice(query);
+            }
         }
         RedirectTo::Prefix(format) => {
             format.render(&txn.plain(), &mut place);

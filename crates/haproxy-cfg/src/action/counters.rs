@@ -7,23 +7,23 @@ use super::edit::edit;
 use super::{Action, Row, action};
 use crate::arguments::Fault;
 use crate::rule::index;
-use crate::rule::list::COUNTING;
+use crate::rule::list::ALL;
 
 const NUMBER: &str = "<number or expression>";
 
 pub(super) static ROWS: &[Row] = &[
-    action!("sc-inc-gpc0", "", COUNTING, |_, args| add(index(args, 0)?, 0, None)),
-    action!("sc-inc-gpc1", "", COUNTING, |_, args| add(index(args, 0)?, 1, None)),
-    action!("sc-inc-gpc", "", COUNTING, |_, args| add(index(args, 1)?, index(args, 0)?, None)),
-    action!("sc-add-gpc", NUMBER, COUNTING, |context, args| {
+    action!("sc-inc-gpc0", "", ALL, |_, args| add(index(args, 0)?, 0, None)),
+    action!("sc-inc-gpc1", "", ALL, |_, args| add(index(args, 0)?, 1, None)),
+    action!("sc-inc-gpc", "", ALL, |_, args| add(index(args, 1)?, index(args, 0)?, None)),
+    action!("sc-add-gpc", NUMBER, ALL, |context, args| {
         let by = context.number(args.need("a number or an expression")?)?;
         add(index(args, 1)?, index(args, 0)?, Some(by))
     }),
-    action!("sc-set-gpt0", NUMBER, COUNTING, |context, args| {
+    action!("sc-set-gpt0", NUMBER, ALL, |context, args| {
         let value = context.number(args.need("a number or an expression")?)?;
         set_tag(index(args, 0)?, 0, value)
     }),
-    action!("sc-set-gpt", NUMBER, COUNTING, |context, args| {
+    action!("sc-set-gpt", NUMBER, ALL, |context, args| {
         let value = context.number(args.need("a number or an expression")?)?;
         set_tag(index(args, 1)?, index(args, 0)?, value)
     }),

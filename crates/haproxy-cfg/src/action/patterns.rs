@@ -12,10 +12,10 @@ use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel};
 use crate::lexer::Word;
 use crate::rule::inside;
-use crate::rule::list::BOTH;
+use crate::rule::list::HTTP;
 
 pub(super) static ROWS: &[Row] = &[
-    action!("set-map", "<key> <value>", BOTH, |context, args| {
+    action!("set-map", "<key> <value>", HTTP, |context, args| {
         let target = Target::new(context, args)?;
         let key = context.format(args.need("a key")?)?;
         let value = context.format(args.need("a value")?)?;
@@ -29,8 +29,8 @@ pub(super) static ROWS: &[Row] = &[
             Ok(())
         })
     }),
-    action!("del-map", "<key>", BOTH, delete),
-    action!("add-acl", "<key>", BOTH, |context, args| {
+    action!("del-map", "<key>", HTTP, delete),
+    action!("add-acl", "<key>", HTTP, |context, args| {
         let target = Target::new(context, args)?;
         let key = context.format(args.need("a key")?)?;
         edit(move |message| {
@@ -41,7 +41,7 @@ pub(super) static ROWS: &[Row] = &[
             Ok(())
         })
     }),
-    action!("del-acl", "<key>", BOTH, delete),
+    action!("del-acl", "<key>", HTTP, delete),
 ];
 
 /// The file that a rule changes. The rule does not read it: ACLs and maps do, also in later lines.

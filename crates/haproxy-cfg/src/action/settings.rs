@@ -9,7 +9,7 @@ use super::edit::{Message, edit};
 use super::{Action, Row, action};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
-use crate::rule::list::{CONNECTION, CONTENT, COUNTING, HTTP, REQUEST, SESSION, TCP};
+use crate::rule::list::{ALL, CONNECTION, CONTENT, COUNTING, HTTP, REQUEST, SESSION, TCP};
 use crate::rule::{hexadecimal, time};
 
 const EXPRESSION: &str = "<expression>";
@@ -20,7 +20,7 @@ pub(super) static ROWS: &[Row] = &[
     action!("set-src-port", EXPRESSION, REQUEST | TCP, |context, args| port(context, args, 0)),
     action!("set-dst", EXPRESSION, REQUEST | TCP, |context, args| ip(context, args, 1)),
     action!("set-dst-port", EXPRESSION, REQUEST | TCP, |context, args| port(context, args, 1)),
-    action!("set-log-level", "<level>", COUNTING & !(CONNECTION | SESSION), |_, args| {
+    action!("set-log-level", "<level>", ALL & !(CONNECTION | SESSION), |_, args| {
         let level = if args.flag("silent") { None } else { Some(crate::log::level(args)?) };
         edit(move |message| {
             message.overrides().log_level = Some(level);

@@ -85,6 +85,8 @@ pub struct Redirect {
     pub code: u16,
     /// `drop-query`
     pub drop_query: bool,
+    /// `keep-query`: a location gets the query of the request.
+    pub keep_query: bool,
     /// `append-slash`
     pub append_slash: bool,
     /// `ignore-empty`
