@@ -163,9 +163,11 @@ fn ignored_errors(known: &mut Option<Vec<u32>>, args: &mut Args<'_>) -> Result<(
         *known = Some(Vec::new());
         return Ok(());
     }
-    let numbers: Result<Vec<u32>, _> = word.text.split(',').map(str::parse).collect();
-    let numbers = numbers.map_err(|_| {
-        bad(word, format!("'{}' takes 'all' or numbers such as 10,23", args.keyword))
+    let number = |error: &str| error.parse().ok().or_else(|| sample::verdict_number(error));
+    let numbers: Option<Vec<u32>> = word.text.split(',').map(number).collect();
+    let numbers = numbers.ok_or_else(|| {
+        let example = "10,X509_V_ERR_CERT_REVOKED";
+        bad(word, format!("'{}' takes 'all', or numbers and names such as {example}", args.keyword))
     })?;
     if !matches!(known, Some(all) if all.is_empty()) {
         known.get_or_insert_default().extend(numbers);

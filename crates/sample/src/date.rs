@@ -20,6 +20,16 @@ pub fn http_date(seconds: i64) -> String {
     Date::new(seconds, 0).http()
 }
 
+/// A format with the digits of these nanoseconds in place of `%N`, and the first three in place of `%3N`.
+pub(crate) fn with_fraction(format: &str, nanos: i64) -> String {
+    let digits = format!("{nanos:09}");
+    let fill = |part: &str| {
+        let whole = part.replace("%N", &digits);
+        (1..=9).fold(whole, |text, count| text.replace(&format!("%{count}N"), &digits[..count]))
+    };
+    format.split("%%").map(fill).collect::<Vec<_>>().join("%%")
+}
+
 impl Date {
     /// The date so many seconds after 1970, `offset` seconds ahead of UTC.
     pub(crate) fn new(seconds: i64, offset: i32) -> Self {

@@ -39,6 +39,7 @@ mod tests;
 pub mod users;
 pub mod value;
 pub mod variables;
+mod verdicts;
 pub mod x509;
 
 pub use compiler::{Compiler, Files, Mention, NoFiles};
@@ -52,3 +53,4 @@ pub use format::{Format, Makes, decimal, ip};
 pub use inputs::Inputs;
 pub use names::{converter_called, fetch_called};
 pub use value::{Found, Type, Value};
+pub use verdicts::verdict_number;

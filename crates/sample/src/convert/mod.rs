@@ -3,6 +3,7 @@
 pub(crate) mod codes;
 pub(crate) mod digest;
 mod fix;
+mod forwarded;
 mod json;
 mod mqtt;
 mod protobuf;
@@ -81,8 +82,7 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Converters of HAProxy that are not here: docs/compatibility.md says why.
-pub(crate) const UNSUPPORTED: &[&str] =
-    &["51d.single", "da-csv-conv", "x509_v_err_str", "iif_fmt", "when"];
+pub(crate) const UNSUPPORTED: &[&str] = &["51d.single", "da-csv-conv", "iif_fmt", "when"];
 
 impl Converter {
     /// Its arguments, and how many of them must be there.
@@ -216,6 +216,13 @@ fn look_up<'a>(value: Value<'a>, args: &'a [Arg]) -> Option<Value<'a>> {
             _ => None,
         },
     }
+}
+
+/// As [`look_up`], for the pattern that matches.
+fn look_up_key<'a>(value: Value<'a>, args: &'a [Arg]) -> Option<Value<'a>> {
+    let Some(Arg::Map(patterns, _)) = args.first() else { return None };
+    let found = patterns.find(&value, |entry| crate::raw::show(entry.key.as_bytes()).into_owned());
+    found.map(|key| Value::Text(Cow::Owned(key)))
 }
 
 /// As [`look_up`], with groups of the match in place of `\1` in what the map says.

@@ -8,11 +8,13 @@ use balance::hash::{avalanche, crc32, djb2, sdbm, wt6};
 use super::codes::{STANDARD, URL, from_base64, to_base64, to_hex, url_decode, url_encode};
 use super::digest::{ALGORITHMS, crc32c, decrypt, digest, hmac, sha1, xxh3, xxh32, xxh64};
 use super::{
-    Row, fix, json, look_up, look_up_groups, mqtt, operand, protobuf, text, text_or_variable,
+    Row, fix, forwarded, json, look_up, look_up_groups, look_up_key, mqtt, operand, protobuf, text,
+    text_or_variable,
 };
 use crate::args::{Arg, Args, Kind};
 use crate::date::Date;
 use crate::fetch::counters::key_of;
+use crate::fetch::message::parameter;
 use crate::fetch::state::{clock, set_variable, variable};
 use crate::inputs::Inputs;
 use crate::pattern::Method;
@@ -20,6 +22,7 @@ use crate::users::same;
 use crate::value::Type::{self, Address, Binary, Bool, Int, Text};
 use crate::value::Value;
 use crate::variables::Conditions;
+use crate::verdicts::verdict_name;
 
 /// From text to text, with the function in between.
 macro_rules! texts {
@@ -71,6 +74,16 @@ macro_rules! number {
             let $it = value.to_int()?;
             Some($result)
         })
+    };
+}
+
+/// Writes a time of which so many make a second, as it is here or in Greenwich.
+macro_rules! time {
+    ($name:literal, $per_second:literal, $is_local:literal) => {
+        Row::new(&[$name], Some(Int), Some(Text), |value, args, inputs| {
+            strftime(value, args, $per_second, $is_local.then_some(inputs))
+        })
+        .args(1, &[Kind::Text, Kind::Int])
     };
 }
 
@@ -158,6 +171,24 @@ pub(super) static ROWS: &[Row] = &[
         text::language(&value.bytes(), args.text(0)).or_else(default).map(Value::text)
     })
     .args(1, &[Kind::Text, Kind::Text]),
+    texts!("param", |it, args| {
+        let delimiter = args.text(1).first().copied().unwrap_or(b'?');
+        parameter(&it, args.text(0), delimiter, false).next()?.to_vec()
+    })
+    .args(1, &[Kind::Text, Kind::Text]),
+    Row::new(&["rfc7239_is_valid"], Some(Text), Some(Bool), |value, _, _| {
+        Some(Value::Bool(forwarded::is_valid(&value.bytes())))
+    }),
+    texts!("rfc7239_field", |it, args| forwarded::field(&it, args.text(0))?).args(1, &[Kind::Text]),
+    Row::new(&["rfc7239_n2nn"], Some(Text), Some(Text), |value, _, _| {
+        Some(forwarded::node(std::str::from_utf8(&value.bytes()).ok()?)?.0)
+    }),
+    Row::new(&["rfc7239_n2np"], Some(Text), Some(Text), |value, _, _| {
+        forwarded::node(std::str::from_utf8(&value.bytes()).ok()?)?.1
+    }),
+    number!("x509_v_err_str", Text, |it| {
+        Value::Text(Cow::Owned(verdict_name(it).unwrap_or_else(|| it.to_string()).into_bytes()))
+    }),
     // Codes.
     texts!("url_enc", |it, _args| url_encode(&it)).args(0, &[Kind::Text]),
     texts!("url_dec", |it, args| url_decode(&it, args.int(0).is_some_and(|form| form != 0))?)
@@ -307,14 +338,12 @@ pub(super) static ROWS: &[Row] = &[
         Some(Value::Text(Cow::Owned(format!("{date}{rest} GMT").into_bytes())))
     })
     .args(0, &[Kind::Int, Kind::Word("s ms us")]),
-    Row::new(&["utime"], Some(Int), Some(Text), |value, args, _| strftime(value, args, None))
-        .args(1, &[Kind::Text, Kind::Int]),
-    Row::new(&["ltime"], Some(Int), Some(Text), |value, args, inputs| {
-        let at = std::time::UNIX_EPOCH
-            .checked_add(std::time::Duration::from_secs(u64::try_from(value.to_int()?).ok()?))?;
-        strftime(value, args, Some(inputs.world.utc_offset(at)))
-    })
-    .args(1, &[Kind::Text, Kind::Int]),
+    time!("utime", 1, false),
+    time!("ltime", 1, true),
+    time!("ms_utime", 1000, false),
+    time!("ms_ltime", 1000, true),
+    time!("us_utime", 1_000_000, false),
+    time!("us_ltime", 1_000_000, true),
     // Addresses.
     Row::new(&["ipmask"], Some(Address), Some(Address), |value, args, _| {
         let address = value.to_address()?.to_canonical();
@@ -392,11 +421,13 @@ const CONDITION: Kind = Kind::Word(Conditions::WORDS);
 
 /// Rows of one matching method: with texts, numbers and addresses as results.
 macro_rules! maps {
-    ($($method:ident $input:ident [$($name:literal),+] $int:literal $ip:literal),+ $(,)?) => {
+    ($($method:ident $input:ident [$($name:literal),+] $int:literal $ip:literal $key:literal),+ $(,)?) => {
         &[$(
             map(&[$($name),+], $input, Text, &[Kind::Map(Method::$method, Text), Kind::Text]),
             map(&[$int], $input, Int, &[Kind::Map(Method::$method, Int), Kind::Text]),
             map(&[$ip], $input, Address, &[Kind::Map(Method::$method, Address), Kind::Text]),
+            Row::new(&[$key], Some($input), Some(Text), |value, args, _| look_up_key(value, args))
+                .args(1, &[Kind::Map(Method::$method, Text)]),
         )+
             Row::new(&["map_regm"], Some(Text), Some(Text), |value, args, _| {
                 look_up_groups(value, args)
@@ -416,15 +447,15 @@ const fn map(
 }
 
 pub(super) static MAPS: &[Row] = maps![
-    Str Text ["map", "map_str"] "map_str_int" "map_str_ip",
-    Beg Text ["map_beg"] "map_beg_int" "map_beg_ip",
-    End Text ["map_end"] "map_end_int" "map_end_ip",
-    Sub Text ["map_sub"] "map_sub_int" "map_sub_ip",
-    Dir Text ["map_dir"] "map_dir_int" "map_dir_ip",
-    Dom Text ["map_dom"] "map_dom_int" "map_dom_ip",
-    Reg Text ["map_reg"] "map_reg_int" "map_reg_ip",
-    Int Int ["map_int"] "map_int_int" "map_int_ip",
-    Ip Address ["map_ip"] "map_ip_int" "map_ip_ip",
+    Str Text ["map", "map_str"] "map_str_int" "map_str_ip" "map_str_key",
+    Beg Text ["map_beg"] "map_beg_int" "map_beg_ip" "map_beg_key",
+    End Text ["map_end"] "map_end_int" "map_end_ip" "map_end_key",
+    Sub Text ["map_sub"] "map_sub_int" "map_sub_ip" "map_sub_key",
+    Dir Text ["map_dir"] "map_dir_int" "map_dir_ip" "map_dir_key",
+    Dom Text ["map_dom"] "map_dom_int" "map_dom_ip" "map_dom_key",
+    Reg Text ["map_reg"] "map_reg_int" "map_reg_ip" "map_reg_key",
+    Int Int ["map_int"] "map_int_int" "map_int_ip" "map_int_key",
+    Ip Address ["map_ip"] "map_ip_int" "map_ip_ip" "map_ip_key",
 ];
 
 /// A piece of a text, borrowed if the text was.
@@ -449,10 +480,27 @@ fn part<'a>(value: Value<'a>, args: &[Arg], empty: bool) -> Option<Value<'a>> {
     Some(slice(value, place.start, place.end))
 }
 
-/// `offset`: that of the time here; `None`: the time in Greenwich.
-fn strftime(value: Value<'_>, args: &[Arg], offset: Option<i32>) -> Option<Value<'static>> {
-    let time = value.to_int()?.saturating_add(args.int(1).unwrap_or(0));
-    let format = String::from_utf8_lossy(args.text(0));
+/// `here`: who knows the time zone; `None`: the time in Greenwich.
+fn strftime(
+    value: Value<'_>,
+    args: &[Arg],
+    per_second: i64,
+    here: Option<&Inputs<'_>>,
+) -> Option<Value<'static>> {
+    let units = value.to_int()?.saturating_add(args.int(1).unwrap_or(0));
+    let time = units.div_euclid(per_second);
+    let mut format = String::from_utf8_lossy(args.text(0));
+    if per_second > 1 {
+        let nanos = units.rem_euclid(per_second) * (1_000_000_000 / per_second);
+        format = Cow::Owned(crate::date::with_fraction(&format, nanos));
+    }
+    let offset = match here {
+        Some(inputs) => {
+            let since = std::time::Duration::from_secs(u64::try_from(time).ok()?);
+            Some(inputs.world.utc_offset(std::time::UNIX_EPOCH.checked_add(since)?))
+        }
+        None => None,
+    };
     let date = Date::new(time, offset.unwrap_or(0));
     let zone = match offset {
         None => "GMT".to_owned(),

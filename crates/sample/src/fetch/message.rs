@@ -20,6 +20,8 @@ const MESSAGE: Needs = Needs::MESSAGE;
 /// The name of a field and its place: 1 is the first, −1 the last.
 const FIELD: &[Kind] = &[Kind::Field, Kind::Int];
 const NAME: &[Kind] = &[Kind::Text];
+/// The case of a parameter's name does not count.
+const ANY_CASE: Kind = Kind::Word("i");
 
 /// Rows for both directions: `req.…` with old names, `res.…` with old names.
 macro_rules! both {
@@ -141,6 +143,15 @@ pub(super) static ROWS: &[Row] = &[
     })
     .args(0, NAME)
     .needs(RESPONSE),
+    request(&["req.cook_names"], |inputs, args| {
+        cookie_names(inputs.request, b"cookie", args).into()
+    })
+    .args(0, NAME),
+    Row::new(&["res.cook_names"], Text, |inputs, args| {
+        cookie_names(inputs.response, b"set-cookie", args).into()
+    })
+    .args(0, NAME)
+    .needs(RESPONSE),
     // The start line.
     Row::new(&["method"], Method, |inputs, _| {
         inputs.request.map(|head| Value::Method(Cow::Borrowed(head.method()))).into()
@@ -153,7 +164,14 @@ pub(super) static ROWS: &[Row] = &[
     request(&["pathq"], |inputs, _| {
         text(inputs.request.map(Head::path_and_query).filter(|path| !path.is_empty())).into()
     }),
-    request(&["query"], |inputs, _| text(inputs.request.and_then(Head::query)).into()),
+    request(&["query"], |inputs, args| {
+        let query = inputs.request.and_then(Head::query);
+        match query.filter(|query| args.int(0).is_some() && !query.is_empty()) {
+            Some(query) => owned([b"?", query].concat()).into(),
+            None => text(query).into(),
+        }
+    })
+    .args(0, &[Kind::Word("with_qm")]),
     request(&["url"], |inputs, _| text(inputs.request.map(Head::target)).into()),
     request(&["base"], |inputs, _| base(inputs, Head::path).map(owned).into()),
     request(&["baseq"], |inputs, _| base(inputs, Head::path_and_query).map(owned).into()),
@@ -180,13 +198,13 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["url_param", "urlp"], Text, |inputs, args| {
         parameters(inputs, args).next().map(Value::text).into()
     })
-    .args(0, &[Kind::Text, Kind::Text])
+    .args(0, &[Kind::Text, Kind::Text, ANY_CASE])
     .needs(REQUEST)
     .each(|inputs, args, visit| parameters(inputs, args).map(Value::text).any(visit)),
     Row::new(&["url_param_val", "urlp_val"], Int, |inputs, args| {
         parameters(inputs, args).next().and_then(int).into()
     })
-    .args(0, &[Kind::Text, Kind::Text])
+    .args(0, &[Kind::Text, Kind::Text, ANY_CASE])
     .needs(REQUEST)
     .each(|inputs, args, visit| parameters(inputs, args).filter_map(int).any(visit)),
     Row::new(&["status", "txn.status"], Int, |inputs, _| {
@@ -238,12 +256,17 @@ pub(super) static ROWS: &[Row] = &[
     })
     .needs(Needs::BODY),
     Row::new(&["req.body_param"], Text, |inputs, args| {
-        parameter(inputs.body.data, args.text(0), b'&').next().map(Value::text).into()
+        parameter(inputs.body.data, args.text(0), b'&', args.int(1).is_some())
+            .next()
+            .map(Value::text)
+            .into()
     })
-    .args(0, NAME)
+    .args(0, &[Kind::Text, ANY_CASE])
     .needs(Needs::BODY)
     .each(|inputs, args, visit| {
-        parameter(inputs.body.data, args.text(0), b'&').map(Value::text).any(visit)
+        parameter(inputs.body.data, args.text(0), b'&', args.int(1).is_some())
+            .map(Value::text)
+            .any(visit)
     }),
     // Logins.
     Row::new(&["http_auth"], Bool, |inputs, args| {
@@ -448,6 +471,14 @@ fn cookies<'a>(
     all.filter(move |it| name.is_empty() || it.name == name).map(|it| it.value)
 }
 
+/// The names of all cookies, with a comma or the argument between them.
+fn cookie_names(head: Option<&Head>, field: &[u8], args: &[Arg]) -> Option<Value<'static>> {
+    let count = if field == b"cookie" { usize::MAX } else { 1 };
+    let all = head?.all(field).flat_map(|value| cookie::all(value).take(count));
+    let names: Vec<&[u8]> = all.map(|it| it.name).collect();
+    Some(owned(names.join(args.text(0).first().unwrap_or(&b','))))
+}
+
 /// The last cookie of that name; without a name the first of all.
 fn one_cookie<'a>(
     head: Option<&'a Head>,
@@ -489,19 +520,22 @@ fn parameters<'a>(
     let delimiter = args.text(1).first().copied().unwrap_or(b'?');
     let target = inputs.request.map(Head::path_and_query).unwrap_or_default();
     let start = target.iter().position(|&byte| byte == delimiter).map_or(target.len(), |at| at + 1);
-    parameter(&target[start..], args.text(0), delimiter)
+    parameter(&target[start..], args.text(0), delimiter, args.int(2).is_some())
 }
 
 /// The values of a parameter. Without a name, those of all.
-fn parameter<'a>(
+pub(crate) fn parameter<'a>(
     query: &'a [u8],
     name: &'a [u8],
     delimiter: u8,
+    any_case: bool,
 ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let parts = query.split(move |&byte| matches!(byte, b'&' | b';') || byte == delimiter);
     parts.filter_map(move |part| {
         let equal = part.iter().position(|&byte| byte == b'=')?;
-        (name.is_empty() || part[..equal] == *name).then(|| &part[equal + 1..])
+        let is_named =
+            part[..equal] == *name || any_case && part[..equal].eq_ignore_ascii_case(name);
+        (name.is_empty() || is_named).then(|| &part[equal + 1..])
     })
 }
 

@@ -2,8 +2,9 @@
 
 mod connection;
 pub(crate) mod counters;
-mod message;
+pub(crate) mod message;
 mod payload;
+mod record;
 pub(crate) mod state;
 mod tls;
 mod tls_keys;
@@ -79,7 +80,8 @@ pub(crate) enum Source {
 }
 
 fn rows() -> impl Iterator<Item = &'static Row> {
-    let tables = [message::ROWS, connection::ROWS, state::ROWS, payload::ROWS, tls_keys::ROWS];
+    let tables =
+        [message::ROWS, connection::ROWS, state::ROWS, payload::ROWS, record::ROWS, tls_keys::ROWS];
     tables.into_iter().chain(tls::TABLES).flatten()
 }
 

@@ -89,8 +89,13 @@ pub(super) static ROWS: &[Row] = &[
         Value::Int(fastrand::i64(0..below)).into()
     })
     .args(0, &[Kind::Int]),
-    Row::new(&["uuid"], Text, |_, _| {
-        let bits = fastrand::u128(..) & !(0xf000 << 64) & !(0xc000 << 48) | 4 << 76 | 2 << 62;
+    Row::new(&["uuid"], Text, |inputs, args| {
+        let (bits, version) = match args.int(0) {
+            // It begins with the time, so that it sorts by it: RFC 9562, section 5.7.
+            Some(7) => (since_1970(inputs).as_millis() << 80 | fastrand::u128(..1 << 80), 7),
+            _ => (fastrand::u128(..), 4),
+        };
+        let bits = bits & !(0xf000 << 64) & !(0xc000 << 48) | version << 76 | 2 << 62;
         let text = format!("{bits:032x}");
         let parts = [&text[..8], &text[8..12], &text[12..16], &text[16..20], &text[20..]];
         owned(parts.join("-")).into()
@@ -101,7 +106,12 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["nbproc", "proc"], Int, |_, _| Value::Int(1).into()),
     Row::new(&["nbthread"], Int, |inputs, _| number(inputs.world.process().threads).into()),
     Row::new(&["thread"], Int, |_, _| Value::Int(0).into()),
-    Row::new(&["actconn"], Int, |inputs, _| number(inputs.world.process().connections).into()),
+    Row::new(&["tgroup"], Int, |_, _| Value::Int(0).into()),
+    Row::new(&["pid"], Int, |_, _| number(std::process::id()).into()),
+    Row::new(&["uptime"], Int, |inputs, _| number(inputs.world.process().uptime.as_secs()).into()),
+    Row::new(&["actconn", "act_conn"], Int, |inputs, _| {
+        number(inputs.world.process().connections).into()
+    }),
     Row::new(&["cpu_calls"], Int, |inputs, _| number(inputs.world.work().0).into()),
     Row::new(&["cpu_ns_tot"], Int, |inputs, _| number(inputs.world.work().1).into()),
     Row::new(&["cpu_ns_avg"], Int, |inputs, _| {

@@ -1,0 +1,66 @@
+//! One element of the field `Forwarded` (RFC 7239): `for="[2001:db8::1]:80";proto=https`.
+
+use std::borrow::Cow;
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::value::Value;
+
+/// Its parameters, with their values out of quotes. `None`: it is malformed.
+fn parameters(element: &[u8]) -> Option<Vec<(&str, &str)>> {
+    let mut all: Vec<(&str, &str)> = Vec::new();
+    for pair in std::str::from_utf8(element).ok()?.split(';') {
+        let (name, written) = pair.split_once('=')?;
+        let quoted = written.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let value = quoted.unwrap_or(written);
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+        let may_stand = |it: char| is_plain(it) || quoted.is_some() && "[]:".contains(it);
+        let is_valid = match name.to_ascii_lowercase().as_str() {
+            "proto" => ["http", "https"].iter().any(|known| known.eq_ignore_ascii_case(value)),
+            "host" => !value.is_empty(),
+            "for" | "by" => node(value).is_some(),
+            _ => false,
+        };
+        let is_new = !all.iter().any(|(known, _)| known.eq_ignore_ascii_case(name));
+        (is_valid && is_new && value.chars().all(may_stand)).then_some(())?;
+        all.push((name, value));
+    }
+    Some(all)
+}
+
+/// Whether an element is well formed.
+pub(super) fn is_valid(element: &[u8]) -> bool {
+    parameters(element).is_some()
+}
+
+/// The value of a parameter of a well formed element.
+pub(super) fn field(element: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+    let all = parameters(element)?;
+    let found = all.iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
+    found.map(|(_, value)| value.as_bytes().to_vec())
+}
+
+/// A node: an address, `unknown` or a name with `_` before it, and perhaps a port or such a name.
+pub(super) fn node(text: &str) -> Option<(Value<'static>, Option<Value<'static>>)> {
+    let hidden = |text: &str| {
+        let is_hidden = text.len() > 1 && text.starts_with('_');
+        is_hidden.then(|| Value::Text(Cow::Owned(text.into())))
+    };
+    let (name, port) = match text.rsplit_once(':') {
+        Some((name, port)) if !text.ends_with(']') => (name, Some(port)),
+        _ => (text, None),
+    };
+    let name = match name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => Value::Address(IpAddr::V6(address.parse().ok()?)),
+        None if name == "unknown" => Value::text(b"unknown"),
+        None => match name.parse::<Ipv4Addr>() {
+            Ok(address) => Value::Address(address.into()),
+            Err(_) => hidden(name)?,
+        },
+    };
+    let port = match port.map(|port| (port.parse::<u16>(), port)) {
+        None => None,
+        Some((Ok(number), _)) => Some(Value::Int(number.into())),
+        Some((Err(_), port)) => Some(hidden(port)?),
+    };
+    Some((name, port))
+}
