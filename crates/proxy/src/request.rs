@@ -221,7 +221,9 @@ impl Session {
         if !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back);
             self.announce(Some(&back), Event::BackendTcp, Arrived(None, rest.body)).await;
+            let counted = self.txn.tracked.following();
             self.inspect_request(&back, rest).await?;
+            self.txn.tracked.count_request_without(counted);
             self.announce(Some(&back), Event::BackendHttp, Arrived(None, rest.body)).await;
             self.rules(&back, rest).await?;
         }

@@ -452,7 +452,7 @@ fn track(
     let Some(key) = value.key(table.settings().kind) else { return };
     if table.track(&key, time()) {
         let of_session = !txn.record.http || txn.stage != Stage::Request;
-        // In `tcp-request content` of a frontend it does not count yet.
+        // In `tcp-request content` it does not count yet: these rules may refuse it.
         if !of_session && (received.payload.is_none() || txn.response.status() != 0) {
             table.add(&key, balance::stick::Data::RequestCount, 0, 1, time());
         }

@@ -155,6 +155,20 @@ impl TrackedEntries {
         self.of_session |= u128::from(of_session) << counter;
     }
 
+    /// The counters that follow an entry, as bits.
+    pub fn following(&self) -> u128 {
+        (0..).zip(&self.all).fold(0, |bits, (index, it)| bits | u128::from(it.is_some()) << index)
+    }
+
+    /// Counts the request in the entries of all counters but these.
+    pub fn count_request_without(&self, counters: u128) {
+        for (_, entry) in (0..).zip(&self.all).filter(|(index, _)| counters >> index & 1 == 0) {
+            if let Some(Tracked { table, key }) = entry {
+                table.add(key, balance::stick::Data::RequestCount, 0, 1, time());
+            }
+        }
+    }
+
     /// The same for a stream of this connection.
     fn share(&self) -> Self {
         Self { all: self.all.clone(), of_session: self.of_session, shares: true }
