@@ -211,7 +211,12 @@ static VARIABLES: &[Row] = &[
     action!("track-sc", "<expression> [table <table>]", COUNTING & !ANSWER, |context, args| {
         let counter = index(args, 0)?;
         let key = context.expression(args.need("an expression")?)?;
-        let table = args.flag("table").then(|| context.table(args)).transpose()?;
+        let mut table = args.flag("table").then(|| context.table(args)).transpose()?;
+        // When a frontend sees the response, the proxy at hand is the backend.
+        if table.is_none() && context.list == RESPONSE && context.section != "defaults" {
+            context.tables.push(inside(args)?.with_text(&*context.name));
+            table = Some(context.name.clone());
+        }
         Ok(Action::Track { counter, key, table })
     }),
 ];

@@ -5,7 +5,6 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::stick::Data;
 use haproxy_cfg::model::action::Rule;
 use haproxy_cfg::model::proxy::ConnectionMode;
 use haproxy_cfg::model::spoe::Event;
@@ -305,11 +304,8 @@ impl Session {
 
     /// Stick tables count what the server answers, whatever rules make of it.
     pub(crate) fn judge_answer(&self) {
-        match self.txn.response.status() {
-            400..=499 => self.txn.count(Data::ErrorCount, 1),
-            501 | 505 => {}
-            500..=599 => self.txn.count(Data::FailureCount, 1),
-            _ => {}
+        if let Some(data) = rules::counter_of(self.txn.response.status()) {
+            self.txn.count(data, 1);
         }
     }
 

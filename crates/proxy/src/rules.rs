@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use balance::stick::Data;
 use haproxy_cfg::model::When;
 use haproxy_cfg::model::action::{Action, AuthRequest, Message, Refused, Reply, Rule, Set};
 use http::Head;
@@ -454,8 +455,22 @@ fn track(
         let of_session = !txn.record.http || txn.stage != Stage::Request;
         // In `tcp-request content` it does not count yet: these rules may refuse it.
         if !of_session && (received.payload.is_none() || txn.response.status() != 0) {
-            table.add(&key, balance::stick::Data::RequestCount, 0, 1, time());
+            table.add(&key, Data::RequestCount, 0, 1, time());
+        }
+        // Other entries have counted the response before its rules.
+        if let Some(data) = counter_of(txn.response.status()) {
+            table.add(&key, data, 0, 1, time());
         }
         txn.tracked.follow(counter, Tracked { table, key }, of_session);
+    }
+}
+
+/// What counts a server's answer of this status in a stick table.
+pub(crate) fn counter_of(status: u16) -> Option<Data> {
+    match status {
+        400..=499 => Some(Data::ErrorCount),
+        501 | 505 => None,
+        500..=599 => Some(Data::FailureCount),
+        _ => None,
     }
 }
