@@ -91,7 +91,8 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
             Some(entries) => {
                 for entry in entries {
                     let name = entry.file_name().unwrap_or_default().to_string_lossy();
-                    if name.ends_with(".cfg") && !name.starts_with('.') {
+                    let is_wanted = name.ends_with(".cfg") && !name.starts_with('.');
+                    if is_wanted && environment.folder(&entry).is_none() {
                         reader.file(&entry);
                     }
                 }
