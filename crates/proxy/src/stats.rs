@@ -113,8 +113,10 @@ pub fn answer(
         let names = world.proxies.iter().map(|it| it.config.name.to_string());
         let allowed =
             |name: &String| selection.proxies.is_empty() || selection.proxies.contains(name);
-        let mut found: Vec<_> =
-            names.filter(|name| name.contains(&wanted.scope) && allowed(name)).collect();
+        let part = wanted.scope.to_ascii_lowercase();
+        let mut found: Vec<_> = names
+            .filter(|name| name.to_ascii_lowercase().contains(&part) && allowed(name))
+            .collect();
         if found.is_empty() {
             // No proxy has an empty name.
             found.push(String::new());
@@ -179,7 +181,7 @@ impl Wanted {
         let mut wanted = Self::default();
         for word in suffix.split([';', '?', '&']) {
             match word.split_once('=').unwrap_or((word, "")) {
-                ("csv", _) => wanted.form = Some(Form::Plain),
+                (form, _) if form.starts_with("csv") => wanted.form = Some(Form::Plain),
                 ("typed", _) => wanted.form = Some(Form::Typed),
                 ("json", _) => wanted.form = Some(Form::Json),
                 ("json-schema", _) => wanted.schema = true,
