@@ -65,10 +65,8 @@ pub(super) static ROWS: &[Row] = &[
         .needs(SERVER),
     Row::new(&["bc_src_port"], Int, |inputs, _| port(server(inputs).and_then(|it| it.source)))
         .needs(SERVER),
-    Row::new(&["bc_dst"], Address, |inputs, _| ip(server(inputs).and_then(|it| it.destination)))
-        .needs(SERVER),
-    Row::new(&["bc_dst_port"], Int, |inputs, _| port(server(inputs).and_then(|it| it.destination)))
-        .needs(SERVER),
+    Row::new(&["bc_dst"], Address, |inputs, _| ip(asked(inputs))).needs(SERVER),
+    Row::new(&["bc_dst_port"], Int, |inputs, _| port(asked(inputs))).needs(SERVER),
     Row::new(&["fc_rcvd_proxy"], Bool, |inputs, _| Value::Bool(inputs.client.proxied).into())
         .needs(CLIENT),
     time!("fc_rtt", it => it.round_trip.0),
@@ -161,6 +159,11 @@ fn backend<'a>(inputs: &Inputs<'a>) -> &'a str {
 
 fn server<'a>(inputs: &Inputs<'a>) -> Option<&'a Connection> {
     inputs.server
+}
+
+/// The address of the server, also if nobody answered there.
+fn asked(inputs: &Inputs<'_>) -> Option<SocketAddr> {
+    server(inputs).and_then(|it| it.destination).or(inputs.record.server_address)
 }
 
 /// What the system knows of the client's connection.
