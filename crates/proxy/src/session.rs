@@ -518,7 +518,11 @@ impl Session {
                 Verdict::Reject(ending) => {
                     self.txn.count_front(|counters| &counters.denied_requests);
                     self.letters(b"PR");
-                    (self.txn.record.request, self.txn.record.request_line) = (-1, None);
+                    self.txn.record.request = -1;
+                    // A request that has got to a backend was a good one.
+                    if self.txn.back.is_none() {
+                        self.txn.record.request_line = None;
+                    }
                     self.reject(ending);
                     return Err(End::Close);
                 }
