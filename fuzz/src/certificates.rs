@@ -18,6 +18,7 @@ pub fn run(data: &[u8]) {
         assert!(certificate.alternative_hosts().len() <= certificate.hosts().len());
         let _ = certificate.extension(&[0x55, 0x1d, 0x11]);
         let _ = (certificate.critical().count(), certificate.may_sign(), certificate.is_for(b""));
+        let _ = certificate.allows(&certificate, true);
         if let Some(response) = Response::parse(data) {
             let _ = response.is_for(&certificate);
         }

@@ -21,10 +21,7 @@ use std::sync::{Arc, LazyLock, Mutex, Weak};
 use haproxy_cfg::model::bind::{Certificate, Verify};
 use haproxy_cfg::model::server::ClientTls;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{
-    ResolvesClientCert, Resumption, Tls12Resumption, verify_server_cert_signed_by_trust_anchor,
-    verify_server_name,
-};
+use rustls::client::{ResolvesClientCert, Resumption, Tls12Resumption, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -137,16 +134,6 @@ fn listed(pem: &[u8]) -> Result<RootCertStore, String> {
     }
 }
 
-/// The authorities among them. The library would let any other one sign certificates too.
-fn roots(pem: &[u8]) -> Result<RootCertStore, String> {
-    listed(pem)?;
-    let may_sign =
-        |der: &CertificateDer<'_>| x509::Certificate::parse(der).is_some_and(|it| it.may_sign());
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates(pem)?.into_iter().filter(may_sign));
-    Ok(roots)
-}
-
 /// Why a handshake failed, in HAProxy's numbers (`fc_err`) and in OpenSSL's (`ssl_fc_err`).
 pub(crate) fn failure(error: &io::Error) -> (u8, u32) {
     use rustls::PeerIncompatible as Lacks;
@@ -199,6 +186,7 @@ pub(crate) fn objection(error: &io::Error) -> String {
         Flaw::NotValidForName | Flaw::NotValidForNameContext { .. } => "is for another name",
         Flaw::UnknownIssuer => "comes from an authority that is not in ca-file",
         Flaw::Revoked => "was revoked",
+        Flaw::Other(why) => &why.to_string(),
         _ => return error.to_string(),
     };
     format!("its certificate {text}")
@@ -415,7 +403,6 @@ fn covers(pattern: &str, host: &str) -> bool {
 struct Trusted {
     /// `ca-file` and `crl-file`, as they were read.
     files: [Option<Arc<[u8]>>; 2],
-    roots: RootCertStore,
     judge: Judge,
 }
 
@@ -434,7 +421,8 @@ impl Trusted {
             return Ok(Arc::clone(known));
         }
         let judge = Judge::new(certificates(authorities)?, tls.revoked.as_deref())?;
-        let made = Arc::new(Self { files, roots: roots(authorities)?, judge });
+        listed(authorities)?;
+        let made = Arc::new(Self { files, judge });
         all.push(Arc::clone(&made));
         Ok(made)
     }
@@ -492,26 +480,14 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(Trusted { roots, judge, .. }) = self.trusted.as_deref() else {
+        let Some(Trusted { judge, .. }) = self.trusted.as_deref() else {
             return Ok(ServerCertVerified::assertion());
         };
         let Some(certificate) = x509::Certificate::parse(end_entity) else {
             return Err(CertificateError::BadEncoding.into());
         };
-        if let Some(flaw) = judge.revoked(&certificate, intermediates, now).first() {
+        if let Some(flaw) = judge.flaws(end_entity, intermediates, judge::SERVER, now).first() {
             return Err(judge::error(flaw.number));
-        }
-        let known = PROVIDER.signature_verification_algorithms.all;
-        let chain = ParsedCertificate::try_from(end_entity).and_then(|parsed| {
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, known)
-        });
-        if let Err(error) = chain
-            && !judge.vouches(end_entity, intermediates, judge::SERVER, now)
-        {
-            return Err(match certificate.version {
-                ..3 => judge::error(judge.old(end_entity, &certificate, now)),
-                _ => error,
-            });
         }
         let called = Some(server_name).filter(|name| **name != unnamed()).map(ServerName::to_str);
         match called.as_deref().or(self.host.as_deref()) {

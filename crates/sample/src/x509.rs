@@ -1,6 +1,10 @@
 //! Certificates and revocation lists, read from their DER: what expressions and the judges of TLS want of
 //! them. They may be of any version.
 
+mod constraints;
+
+pub use constraints::Violation;
+
 use crate::convert::codes::{STANDARD, from_base64};
 
 /// Something that an authority has signed: a certificate or a revocation list.
@@ -256,22 +260,25 @@ impl<'a> Certificate<'a> {
 
     /// The hosts of its alternative names.
     pub fn alternative_hosts(&self) -> Vec<String> {
+        let hosts = self.alternative_names().filter(|(tag, _)| *tag == constraints::HOST);
+        hosts.filter_map(|(_, name)| Some(std::str::from_utf8(name).ok()?.to_owned())).collect()
+    }
+
+    /// Its alternative names, with the tags of their kinds.
+    fn alternative_names(&self) -> impl Iterator<Item = (u8, &'a [u8])> {
         let alternative = each(self.extensions).filter_map(|extension| {
             let (oid, rest) = expect(extension, 6)?;
             let (_, rest) = optional(rest, 1);
             let (value, _) = expect(rest, 4).filter(|_| oid == [0x55, 0x1d, 0x11])?;
             Some(expect(value, SEQUENCE)?.0)
         });
-        let mut hosts = Vec::new();
-        for mut names in alternative {
-            while let Some((tag, name, rest)) = element(names) {
-                if tag == 0x82 {
-                    hosts.extend(std::str::from_utf8(name).map(str::to_owned));
-                }
+        alternative.flat_map(|mut names| {
+            std::iter::from_fn(move || {
+                let (tag, name, rest) = element(names)?;
                 names = rest;
-            }
-        }
-        hosts
+                Some((tag, name))
+            })
+        })
     }
 
     /// The value of an extension by its object identifier.

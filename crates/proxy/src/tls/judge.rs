@@ -1,24 +1,24 @@
 //! Whether the other side's certificate is good, with OpenSSL's number for what is wrong.
 //!
-//! The library judges chains first. What it refuses although OpenSSL takes it gets a second look here, since
-//! `openssl x509 -req` and `openssl ca -gencrl` make it to this day: certificates of version 1, those of
-//! authorities that hosts use, critical policies, and revocation lists of any version.
+//! Chains are judged here, and the library checks each signature. Its own judge of chains takes each certificate of
+//! `ca-file` for a bare key: dates, lengths of paths and purposes do not count there, nor do those of a root above it.
+//! It also refuses what `openssl x509 -req` and `openssl ca -gencrl` make to this day: certificates of version 1, those
+//! of authorities that hosts use, critical policies, and revocation lists of any version.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use aws_lc_rs::signature::{
     RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY as SHA1, UnparsedPublicKey,
 };
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use sample::x509::{Certificate, RevocationList, Signed, seconds};
+use sample::x509::{Certificate, RevocationList, Signed, Violation, seconds};
 
-use super::{PROVIDER, certificates, listed, roots};
+use super::{PROVIDER, certificates, listed};
 
 /// Numbers of OpenSSL's `X509_V_ERR_…`.
 const UNSPECIFIED: u32 = 1;
@@ -32,23 +32,53 @@ const SELF_SIGNED: u32 = 18;
 const SELF_SIGNED_IN_CHAIN: u32 = 19;
 const NO_ISSUER: u32 = 20;
 const REVOKED: u32 = 23;
+const PATH_TOO_LONG: u32 = 25;
+const OTHER_PURPOSE: u32 = 26;
+const NOT_UNDERSTOOD: u32 = 34;
+const NAME_NOT_PERMITTED: u32 = 47;
+const NAME_EXCLUDED: u32 = 48;
 
 /// What a certificate is shown for: the object identifier in its extended key usage.
 pub(super) const SERVER: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 
-/// The extension by which an authority is for some names only. Only the library can judge that.
-const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x1e];
-/// No chain that gets a second look has more authorities between its ends.
-const DEEPEST: usize = 6;
-/// Of the certificates that came with an issuer's name so many are tried: each costs the check of a signature.
-const NAMESAKES: usize = 3;
+/// No chain has more authorities.
+const DEEPEST: usize = 8;
+/// The search for a chain checks so many signatures at most.
+const CHECKS: usize = 100;
+/// A signature by a key that the other side has sent counts as so many: it may have chosen a slow one.
+const FOREIGN: usize = 5;
 
 /// Authorities, and what they do not stand for any more.
 #[derive(Debug)]
 pub(super) struct Judge {
     authorities: Vec<CertificateDer<'static>>,
+    /// Those that may sign, by their names.
+    signers: HashMap<Vec<u8>, Vec<Signer>>,
     lists: Vec<List>,
+}
+
+#[derive(Debug)]
+struct Signer {
+    /// Among the authorities.
+    place: usize,
+    /// Chains end with it: no other one has signed it.
+    is_root: bool,
+}
+
+/// The search for the best chain from a certificate to a root.
+struct Search<'a> {
+    judge: &'a Judge,
+    /// What came with the certificate.
+    sent: Vec<Certificate<'a>>,
+    purpose: &'a [u8],
+    now: i64,
+    /// From the certificate upwards. `true`: that one stands in `ca-file`.
+    chain: Vec<(Certificate<'a>, bool)>,
+    /// What is left of [`CHECKS`].
+    checks: usize,
+    /// What is wrong with the best one until now.
+    best: Option<Vec<Flaw>>,
 }
 
 #[derive(Debug)]
@@ -90,7 +120,7 @@ impl Judge {
             })
         });
         let lists = lists.collect::<Result<_, _>>()?;
-        Ok(Self { authorities, lists })
+        Ok(Self { signers: signers(&authorities), authorities, lists })
     }
 
     /// It stands in `ca-file` itself.
@@ -98,56 +128,47 @@ impl Judge {
         self.authorities.iter().any(|known| **known == *der)
     }
 
-    /// Whether a certificate that the library refuses is good all the same: it stands in `ca-file` itself, or good
-    /// authorities that came with it lead there.
-    pub(super) fn vouches(
+    /// Everything that is wrong with a certificate and its authorities: some of it may be ignored, and the rest counts
+    /// all the same. It is good if it stands in `ca-file` itself, or good authorities lead from it to a root there.
+    pub(super) fn flaws(
         &self,
         der: &[u8],
-        intermediates: &[CertificateDer<'_>],
+        sent: &[CertificateDer<'_>],
         purpose: &[u8],
         now: UnixTime,
-    ) -> bool {
-        let is_sound = |it: &Certificate<'_>| {
-            dated(it, now_of(now)).is_ok() && it.is_for(purpose) && it.critical().all(is_understood)
+    ) -> Vec<Flaw> {
+        let Some(leaf) = Certificate::parse(der) else {
+            return vec![Flaw { own: true, number: UNSPECIFIED }];
         };
-        let Some(mut last) = Certificate::parse(der).filter(is_sound) else { return false };
-        if self.knows(der) {
-            return true;
+        let mut search = Search {
+            judge: self,
+            sent: sent.iter().filter_map(|it| Certificate::parse(it)).collect(),
+            purpose,
+            now: now_of(now),
+            chain: vec![(leaf.clone(), false)],
+            checks: CHECKS,
+            best: None,
+        };
+        match self.knows(der) {
+            true => search.reach_root(),
+            false => search.climb(),
         }
-        let is_free = |it: &Certificate<'_>| it.extension(NAME_CONSTRAINTS).is_none();
-        for below in 0..=DEEPEST {
-            let has_signed = |it: &Certificate<'_>| {
-                it.subject.der == last.issuer.der && is_signed(&last.signed, it)
+        let mut flaws = search.best.take().unwrap_or_else(|| {
+            let is_whole = search.sent.last().is_some_and(is_self_issued);
+            let number = if is_whole { SELF_SIGNED_IN_CHAIN } else { NO_ISSUER };
+            let first = match self.issued(&leaf, sent) {
+                Ok(()) => Flaw { own: false, number },
+                Err(number) => Flaw { own: true, number },
             };
-            // One of version 1 has no alternative names that a root could forbid.
-            let is_root = |it: &Certificate<'_>| it.may_sign() && (last.version < 3 || is_free(it));
-            if self.all(&[]).any(|it| is_root(&it) && has_signed(&it)) {
-                return true;
-            }
-            let others = intermediates.iter().filter_map(|it| Certificate::parse(it));
-            let namesakes = others.filter(|it| it.subject.der == last.issuer.der);
-            let issuer = namesakes.take(NAMESAKES).find(|it| {
-                let is_authority =
-                    it.version >= 3 && it.authority().is_some_and(|most| most >= below);
-                is_authority && it.may_sign() && is_free(it) && is_sound(it) && has_signed(it)
-            });
-            let Some(issuer) = issuer else { break };
-            last = issuer;
-        }
-        false
+            [first].into_iter().chain(search.flaws()).collect()
+        });
+        flaws.extend(self.revoked(&leaf, sent, now));
+        flaws
     }
 
     /// Looks for who has signed a certificate, among the authorities and the `others` that came with it.
-    fn issued(
-        &self,
-        der: &[u8],
-        leaf: &Certificate<'_>,
-        others: &[CertificateDer<'_>],
-    ) -> Result<(), u32> {
-        if self.knows(der) {
-            return Ok(());
-        }
-        if leaf.issuer.der == leaf.subject.der && is_signed(&leaf.signed, leaf) {
+    fn issued(&self, leaf: &Certificate<'_>, others: &[CertificateDer<'_>]) -> Result<(), u32> {
+        if is_self_issued(leaf) && is_signed(&leaf.signed, leaf) {
             return Err(SELF_SIGNED);
         }
         let mut found = Err(NO_ISSUER);
@@ -171,14 +192,9 @@ impl Judge {
         others.chain(self.authorities.iter().map(|it| &**it)).filter_map(Certificate::parse)
     }
 
-    /// What is wrong with a certificate of version 1 for which nobody [vouches](Self::vouches).
-    pub(super) fn old(&self, der: &[u8], leaf: &Certificate<'_>, now: UnixTime) -> u32 {
-        dated(leaf, now_of(now)).and(self.issued(der, leaf, &[])).err().unwrap_or(UNSPECIFIED)
-    }
-
     /// What the lists of their issuers say against the certificates of a chain. Without any list nobody
     /// asks.
-    pub(super) fn revoked(
+    fn revoked(
         &self,
         leaf: &Certificate<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -197,7 +213,7 @@ impl Judge {
             let late = |list: &List| list.until.is_some_and(|until| until < now_of(now));
             let number = if lists().any(|list| list.serials.contains(it.serial)) {
                 Some(REVOKED)
-            } else if it.issuer.der == it.subject.der {
+            } else if is_self_issued(&it) {
                 // The end of the chain: nobody else speaks of it.
                 None
             } else if lists().next().is_none() {
@@ -214,6 +230,93 @@ impl Judge {
                 others.into_iter().partition(|other| other.subject.der == it.issuer.der);
             chain.extend(issuers.into_iter().map(|issuer| (false, issuer)));
             others = rest;
+        }
+        flaws
+    }
+}
+
+/// Those of `ca-file` that may sign, by their names.
+fn signers(authorities: &[CertificateDer<'_>]) -> HashMap<Vec<u8>, Vec<Signer>> {
+    let all = authorities.iter().enumerate();
+    let all = all.filter_map(|(place, der)| Some((place, Certificate::parse(der)?)));
+    let all: Vec<_> = all.filter(|(_, it)| it.may_sign()).collect();
+    let mut signers = HashMap::<_, Vec<_>>::new();
+    for (place, it) in &all {
+        let is_root = is_self_issued(it)
+            || !all
+                .iter()
+                .any(|(_, by)| by.subject.der == it.issuer.der && is_signed(&it.signed, by));
+        signers.entry(it.subject.der.to_vec()).or_default().push(Signer { place: *place, is_root });
+    }
+    signers
+}
+
+impl Search<'_> {
+    /// Tries everybody who may have signed the last one of the chain, those of `ca-file` first.
+    fn climb(&mut self) {
+        let Some((last, _)) = self.chain.last().filter(|_| self.chain.len() <= DEEPEST) else {
+            return;
+        };
+        let (judge, signed, name) = (self.judge, last.signed, last.issuer.der);
+        let known = judge.signers.get(name).into_iter().flatten().filter_map(|signer| {
+            Some((Certificate::parse(&judge.authorities[signer.place])?, Some(signer)))
+        });
+        let sent = self.sent.iter().filter(|it| {
+            it.subject.der == name && it.version >= 3 && it.authority().is_some() && it.may_sign()
+        });
+        let sent: Vec<_> = sent.map(|it| (it.clone(), None)).collect();
+        for (issuer, signer) in known.chain(sent) {
+            if self.chain.iter().any(|(it, _)| it.signed.content == issuer.signed.content) {
+                continue;
+            }
+            let cost = if signer.is_some() { 1 } else { FOREIGN };
+            if self.checks < cost || self.best.as_ref().is_some_and(Vec::is_empty) {
+                return;
+            }
+            self.checks -= cost;
+            if is_signed(&signed, &issuer) {
+                self.chain.push((issuer, signer.is_some()));
+                match signer {
+                    Some(Signer { is_root: true, .. }) => self.reach_root(),
+                    _ => self.climb(),
+                }
+                self.chain.pop();
+            }
+        }
+    }
+
+    /// The chain is whole.
+    fn reach_root(&mut self) {
+        let flaws = self.flaws();
+        if self.best.as_ref().is_none_or(|best| flaws.len() < best.len()) {
+            self.best = Some(flaws);
+        }
+    }
+
+    /// What is wrong with the certificates of the chain, whose signatures are good.
+    fn flaws(&self) -> Vec<Flaw> {
+        let mut flaws = Vec::new();
+        for (depth, (it, is_known)) in self.chain.iter().enumerate() {
+            // An authority's certificate for its own new key is no further link.
+            let below = self.chain[..depth].iter().map(|(it, _)| it).enumerate();
+            let below = below.filter(|(depth, it)| *depth == 0 || !is_self_issued(it));
+            let between = below.clone().count().saturating_sub(1);
+            let numbers = [
+                dated(it, self.now).err(),
+                (!it.is_for(self.purpose)).then_some(OTHER_PURPOSE),
+                (!is_known && !it.critical().all(is_understood)).then_some(NOT_UNDERSTOOD),
+                it.authority().is_some_and(|most| most < between).then_some(PATH_TOO_LONG),
+            ];
+            flaws.extend(
+                numbers.into_iter().flatten().map(|number| Flaw { own: depth == 0, number }),
+            );
+            flaws.extend(below.filter_map(|(depth, below)| {
+                let number = match it.allows(below, depth == 0).err()? {
+                    Violation::NotPermitted => NAME_NOT_PERMITTED,
+                    Violation::Excluded => NAME_EXCLUDED,
+                };
+                Some(Flaw { own: depth == 0, number })
+            }));
         }
         flaws
     }
@@ -237,11 +340,14 @@ pub(super) struct Flaw {
     pub(super) number: u32,
 }
 
-/// An extension that may be critical: key usages, alternative names, basic constraints, where lists are; those of
-/// policies, which HAProxy does not ask for; and constraints of names, which bind only whom a certificate signs.
+/// An extension that may be critical: key usages, alternative names, basic constraints, constraints of names, where
+/// lists are; and those of policies, which HAProxy does not ask for.
 fn is_understood(extension: &[u8]) -> bool {
-    matches!(extension, [0x55, 0x1d, 0x0f | 0x25 | 0x11 | 0x13 | 0x1f | 0x20 | 0x21 | 0x24 | 0x36])
-        || extension == NAME_CONSTRAINTS
+    matches!(extension, [0x55, 0x1d, 0x0f | 0x25 | 0x11 | 0x13 | 0x1e..=0x21 | 0x24 | 0x36])
+}
+
+fn is_self_issued(it: &Certificate<'_>) -> bool {
+    it.issuer.der == it.subject.der
 }
 
 /// Whether a certificate is of this time.
@@ -305,33 +411,11 @@ pub(super) fn handshake(
     }
 }
 
-/// OpenSSL's number of an error of the library.
-pub(super) fn number(error: &Error, leaf: &[u8], intermediates: &[CertificateDer<'_>]) -> u32 {
-    let is_self_signed =
-        |der: &[u8]| Certificate::parse(der).is_some_and(|it| it.issuer.der == it.subject.der);
-    match error {
-        Error::InvalidCertificate(error) => match error {
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => EXPIRED,
-            CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                NOT_YET_VALID
-            }
-            CertificateError::BadSignature => BAD_SIGNATURE,
-            CertificateError::UnknownIssuer if is_self_signed(leaf) => SELF_SIGNED,
-            CertificateError::UnknownIssuer
-                if intermediates.last().is_some_and(|it| is_self_signed(it)) =>
-            {
-                SELF_SIGNED_IN_CHAIN
-            }
-            CertificateError::UnknownIssuer => NO_ISSUER,
-            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => 26,
-            _ => UNSPECIFIED,
-        },
-        _ => UNSPECIFIED,
-    }
-}
-
 /// The library's error for a number: it says which alert the other side gets.
 pub(super) fn error(number: u32) -> Error {
+    let other = |text: &str| {
+        CertificateError::Other(rustls::OtherError(Arc::new(std::io::Error::other(text))))
+    };
     Error::InvalidCertificate(match number {
         EXPIRED => CertificateError::Expired,
         NOT_YET_VALID => CertificateError::NotValidYet,
@@ -339,6 +423,10 @@ pub(super) fn error(number: u32) -> Error {
         REVOKED => CertificateError::Revoked,
         LIST_EXPIRED => CertificateError::ExpiredRevocationList,
         NO_LIST => CertificateError::UnknownRevocationStatus,
+        OTHER_PURPOSE => CertificateError::InvalidPurpose,
+        NOT_UNDERSTOOD => CertificateError::UnhandledCriticalExtension,
+        PATH_TOO_LONG => other("has a longer chain than an authority allows"),
+        NAME_NOT_PERMITTED | NAME_EXCLUDED => other("has a name that an authority does not allow"),
         _ => CertificateError::UnknownIssuer,
     })
 }
@@ -346,8 +434,6 @@ pub(super) fn error(number: u32) -> Error {
 /// Judges clients (`verify` of a `bind` line).
 #[derive(Debug)]
 pub(super) struct Clients {
-    /// `None`: `ca-file` has no authority, only the certificates of clients themselves.
-    chain: Option<Arc<dyn ClientCertVerifier>>,
     is_required: bool,
     /// What clients are told of `ca-file`.
     names: Vec<DistinguishedName>,
@@ -367,13 +453,9 @@ impl Clients {
         let named = authorities[0].map(listed).transpose()?;
         let all = authorities.into_iter().flatten().collect::<Vec<_>>().join(&b'\n');
         let judge = Judge::new(certificates(&all)?, revoked)?;
-        let roots = Arc::new(roots(&all)?);
-        let chain = (!roots.is_empty()).then(|| {
-            WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&PROVIDER)).build()
-        });
-        let chain = chain.transpose().map_err(|error| error.to_string())?;
+        listed(&all)?;
         let names = named.map(|named| named.subjects()).unwrap_or_default();
-        Ok(Self { chain, is_required: required, names, judge, ignored })
+        Ok(Self { is_required: required, names, judge, ignored })
     }
 
     /// Clients hear of no authority.
@@ -391,88 +473,13 @@ impl Clients {
     /// if nothing is.
     pub(super) fn judge(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> [u32; 2] {
         let Some((leaf, intermediates)) = chain.split_first() else { return [0; 2] };
-        let flaws = self.flaws(leaf, intermediates, now);
+        let flaws = self.judge.flaws(leaf, intermediates, CLIENT, now);
         [true, false].map(|own| flaws.iter().find(|it| it.own == own).map_or(0, |it| it.number))
     }
 
     fn is_ignored(&self, flaw: &Flaw) -> bool {
         let ignored = &self.ignored[usize::from(!flaw.own)];
         ignored.as_ref().is_some_and(|all| all.is_empty() || all.contains(&flaw.number))
-    }
-
-    /// Everything that is wrong: some of it may be ignored, and the rest counts all the same.
-    fn flaws(
-        &self,
-        der: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Vec<Flaw> {
-        let Some(leaf) = Certificate::parse(der) else {
-            return vec![Flaw { own: true, number: UNSPECIFIED }];
-        };
-        let mut flaws = match self.library(der, intermediates, now).is_ok() {
-            true => Vec::new(),
-            false => self.look_closer(der, &leaf, intermediates, now),
-        };
-        flaws.extend(self.judge.revoked(&leaf, intermediates, now));
-        flaws
-    }
-
-    fn library(
-        &self,
-        der: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), Error> {
-        let verified = match &self.chain {
-            Some(chain) => chain.verify_client_cert(der, intermediates, now),
-            None => Err(CertificateError::UnknownIssuer.into()),
-        };
-        match verified {
-            Err(error) if !self.judge.vouches(der, intermediates, CLIENT, now) => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    /// The library tells only the first thing that is wrong. What else is, and with whom?
-    fn look_closer(
-        &self,
-        der: &CertificateDer<'_>,
-        leaf: &Certificate<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Vec<Flaw> {
-        let issued = self.judge.issued(der, leaf, intermediates);
-        let now = now_of(now);
-        let own = [issued, dated(leaf, now)].into_iter().filter_map(Result::err);
-        let mut flaws: Vec<_> = own.map(|number| Flaw { own: true, number }).collect();
-        if issued.is_err() {
-            return flaws;
-        }
-        let authority = |number| Flaw { own: false, number };
-        // Its authorities are judged at a time when the certificate itself was good.
-        let (from, until) = (seconds(leaf.not_before), seconds(leaf.not_after));
-        let then = now.min(until.unwrap_or(now)).max(from.unwrap_or(now));
-        if then != now {
-            let all = intermediates.iter().filter_map(|it| Certificate::parse(it));
-            flaws.extend(all.filter_map(|it| dated(&it, now).err()).map(authority));
-        }
-        let then = UnixTime::since_unix_epoch(Duration::from_secs(then.try_into().unwrap_or(0)));
-        if let Err(error) = self.library(der, intermediates, then) {
-            match number(&error, der, intermediates) {
-                number @ (EXPIRED | NOT_YET_VALID | BAD_SIGNATURE | SELF_SIGNED_IN_CHAIN
-                | NO_ISSUER) => {
-                    flaws.push(authority(number));
-                }
-                number => {
-                    flaws.push(Flaw { own: true, number });
-                    // The library has not looked any further.
-                    let issued = self.judge.issued(der, leaf, &[]);
-                    flaws.extend(issued.err().map(authority));
-                }
-            }
-        }
-        flaws
     }
 }
 
@@ -491,7 +498,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let flaws = self.flaws(end_entity, intermediates, now);
+        let flaws = self.judge.flaws(end_entity, intermediates, CLIENT, now);
         match flaws.iter().find(|flaw| !self.is_ignored(flaw)) {
             None => Ok(ClientCertVerified::assertion()),
             Some(flaw) => Err(error(flaw.number)),
