@@ -365,7 +365,8 @@ impl Session {
         let record = &mut self.txn.record;
         let letters = match self.timer.cut() {
             None => [cause, phase],
-            Some(GIVEN_UP) => *b"CD",
+            // As in HAProxy, also while the head of the answer is awaited.
+            Some(GIVEN_UP) if record.connect >= 0 => *b"CD",
             Some(cause) => [cause, if record.http { phase } else { b'-' }],
         };
         record.termination[..2].copy_from_slice(&letters);
