@@ -125,15 +125,20 @@ impl Session {
         headers::frame(&mut self.txn.request, sent);
         let bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
         let framing = std::mem::take(&mut rest.body);
+        let input = self.client.input.bytes();
+        let length = back.config.application.as_ref().filter(|_| sent == framing);
+        let length = length.and_then(|_| fcgi::length(input, framing));
+        // The head keeps its length: between two streams the chunks are ours alone.
+        let has_trailers = matches!(framing, Framing::Length(1..))
+            && matches!(&link.side.stream, Stream::Http2(it) if !it.is_script())
+            && self.client.await_trailers();
+        let [framing, sent] = if has_trailers { [Framing::Chunked; 2] } else { [framing, sent] };
         let mut up = Flow::message(framing);
         up.brake = self.txn.brakes[0].take();
         match bodiless {
             true => Sieve::nothing(&self.txn, false),
             false => up.sieve = Sieve::new(&self.txn, false, sent),
         }
-        let input = self.client.input.bytes();
-        let length = back.config.application.as_ref().filter(|_| sent == framing);
-        let length = length.and_then(|_| fcgi::length(input, framing));
         let form = Form { keep_server, upgrade: rest.upgrade, framing: sent, length };
         match self.head_for(&mut link, back, form).await {
             Ok(head) => up.head = head,
@@ -279,6 +284,10 @@ impl Session {
                 None => stream.begin(&self.txn.request, framing),
             }
         } else {
+            if framing == Framing::Chunked {
+                // The head may still have a length, if a server of HTTP/2 was asked before this one.
+                headers::frame(&mut self.txn.request, framing);
+            }
             self.write(back.config.options.adjust_case_server, &self.txn.request, &mut head);
         }
         Ok(head)

@@ -157,11 +157,7 @@ impl Session {
         let has_trailers = is_http2
             && !mute
             && matches!(parsed.framing, Framing::Length(1..))
-            && link.side.input.is_empty()
-            && match &mut link.side.stream {
-                Stream::Http2(stream) => stream.await_trailers(),
-                _ => false,
-            };
+            && link.side.await_trailers();
         let mut down = match upgraded {
             true => Flow::tunnel(),
             false if has_trailers => Flow::message(Framing::Chunked),

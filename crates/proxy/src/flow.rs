@@ -38,6 +38,16 @@ impl Side {
 }
 
 impl Side {
+    /// Before a body with a length goes on to another stream. `true`: trailers may follow it, so it comes in chunks.
+    pub(crate) fn await_trailers(&mut self) -> bool {
+        let Stream::Http2(stream) = &mut self.stream else { return false };
+        let may_come = stream.await_trailers(self.input.bytes());
+        if may_come {
+            self.input.clear();
+        }
+        may_come
+    }
+
     /// Until more of an answer is there. 0: nothing more will come.
     fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
         match &self.stream {

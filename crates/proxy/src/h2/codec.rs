@@ -249,6 +249,16 @@ impl Codec {
         }
     }
 
+    /// Trailers came, or may still come.
+    pub(super) fn may_have_trailers(&mut self, id: u32) -> bool {
+        match self {
+            Self::Http2(it) => it.may_have_trailers(id),
+            Self::FastCgi(..) => false,
+            #[cfg(feature = "http3")]
+            Self::Http3(_) => true,
+        }
+    }
+
     /// What came after the data, as lines of HTTP/1.
     pub(super) fn trailers(&mut self, id: u32) -> Vec<u8> {
         match self {

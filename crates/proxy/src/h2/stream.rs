@@ -147,15 +147,19 @@ impl Stream {
         }
     }
 
-    /// In HTTP/2 trailers may follow a body with a length, and only chunks carry them. `true`: the body, of which
-    /// nothing was read yet, comes in chunks.
-    pub(crate) fn await_trailers(&mut self) -> bool {
-        let Codec::Http2(connection) = &mut lock(&self.shared).connection else { return false };
-        let may_come = connection.may_have_trailers(self.id);
-        if may_come {
-            self.reads = Form::Chunked;
+    /// Trailers may follow a body with a length, and only chunks carry them. `true`: the body comes in chunks, and
+    /// begins anew with `read`, which is all that was read of it.
+    pub(crate) fn await_trailers(&mut self, read: &[u8]) -> bool {
+        if !lock(&self.shared).connection.may_have_trailers(self.id) {
+            return false;
         }
-        may_come
+        self.reads = Form::Chunked;
+        if !read.is_empty() {
+            h1::write_chunk_size(read.len() as u64, &mut self.early);
+            self.early.extend_from_slice(read);
+            self.early.extend_from_slice(b"\r\n");
+        }
+        true
     }
 
     /// The other side wants no chunks: the end of the body is that of its connection.
