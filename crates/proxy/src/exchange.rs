@@ -213,6 +213,8 @@ impl Session {
         let whole = up.is_whole() && down.is_whole() && !single && self.txn.service.is_none();
         if whole && keep_server && parsed.keep_alive && !upgraded && link.side.input.is_empty() {
             self.put_back(link, slot.as_ref(), back);
+        } else if single && up.is_whole() && down.is_whole() {
+            link::let_end(link, limits.server);
         } else {
             drop(link);
         }

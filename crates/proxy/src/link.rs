@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::ffi::OsStr;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
@@ -119,6 +120,19 @@ pub(crate) fn keep(link: Held, server: &ServerState) {
         let requests = server.counters.sessions.load(Ordering::Relaxed);
         server.idle.keep(link, requests, config.pool_low);
     }
+}
+
+/// Lets go of a stream whose answer is whole. Its server may end it only when its work is done: a reset would break
+/// that work off, and servers close connections that bring many. Nobody waits for that end, which may take `patience`.
+pub(crate) fn let_end(link: Held, patience: Millis) {
+    if !matches!(&link.side.stream, Stream::Http2(stream) if stream.is_unended()) {
+        return;
+    }
+    tokio::task::spawn_local(async move {
+        let Stream::Http2(stream) = &link.side.stream else { return };
+        let ended = poll_fn(|context| stream.poll_ended(context));
+        let _ = Timer::default().within(clock::now().saturating_add(patience), ended).await;
+    });
 }
 
 impl Drop for Link {

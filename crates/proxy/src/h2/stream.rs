@@ -113,6 +113,21 @@ impl Stream {
         Poll::Pending
     }
 
+    /// A server of HTTP/2 may still say something on it.
+    pub(crate) fn is_unended(&self) -> bool {
+        let Codec::Http2(connection) = &mut lock(&self.shared).connection else { return false };
+        connection.read(self.id, &mut []) == Read::Nothing
+    }
+
+    /// Until it [is not](Self::is_unended) so any more.
+    pub(crate) fn poll_ended(&self, context: &Context<'_>) -> Poll<()> {
+        if !self.is_unended() {
+            return Poll::Ready(());
+        }
+        wait(&mut lock(&self.shared), self.id, context);
+        Poll::Pending
+    }
+
     /// Takes a head that came.
     pub(crate) fn take_head(&mut self) -> Option<(Head, Parsed)> {
         let taken = lock(&self.shared).connection.take_head(self.id);
