@@ -324,6 +324,8 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> Vec<u8> {
     let tls_info = TlsInfo {
         version: tls.map(|tls| tls.version),
         certified: theirs.is_some(),
+        resumed: tls.is_some_and(|tls| tls.resumed),
+        verdict: tls.map_or(0, |tls| tls.verdict()),
         name: theirs
             .as_ref()
             .filter(|_| wants("cert-cn"))

@@ -177,6 +177,10 @@ pub struct TlsInfo<'a> {
     pub version: Option<&'a str>,
     /// The client has shown a certificate.
     pub certified: bool,
+    /// It has done so on an earlier connection.
+    pub resumed: bool,
+    /// OpenSSL's number for what is wrong with it, where `crt-ignore-err` or `ca-ignore-err` has let it in; else 0.
+    pub verdict: u32,
     /// `cert-cn`: the common name in it.
     pub name: Option<&'a [u8]>,
     /// `cert-key`: kind and size of the key of our certificate.
@@ -233,9 +237,12 @@ pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
         option(0x30, namespace.as_bytes(), &mut body);
     }
     if let Some(info) = info.tls {
-        // The client speaks TLS (1), with a certificate on this connection and session (2, 4); 0: verified.
-        let has = u8::from(info.version.is_some()) | if info.certified { 6 } else { 0 };
-        let mut tls = vec![has, 0, 0, 0, 0];
+        // The client speaks TLS (1), and has shown a certificate on this connection (2), in this session (4).
+        let has = u8::from(info.version.is_some())
+            | u8::from(info.certified && !info.resumed) << 1
+            | u8::from(info.certified) << 2;
+        let mut tls = vec![has];
+        tls.extend_from_slice(&info.verdict.to_be_bytes());
         let parts = [
             (0x21, info.version.map(str::as_bytes)),
             (0x22, info.name),

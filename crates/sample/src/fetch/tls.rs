@@ -195,13 +195,7 @@ static REST: [Row; 12] = [
     })
     .needs(TLS),
     Row::new(&["ssl_c_verify"], Int, |inputs, _| {
-        let last = |tls: &Tls| match tls.verified {
-            [0, authority] => authority,
-            // OpenSSL goes on after this, and finds that nobody has signed what stands alone.
-            [20, _] if tls.peer.len() == 1 => 21,
-            [own, _] => own,
-        };
-        client(inputs).map(|tls| number(last(tls))).into()
+        client(inputs).map(|tls| number(tls.verdict())).into()
     })
     .needs(TLS),
     Row::new(&["ssl_c_err"], Int, |inputs, _| verified(inputs, |[own, _]| own)).needs(TLS),
