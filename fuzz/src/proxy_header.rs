@@ -23,7 +23,7 @@ pub fn run(data: &[u8]) {
     let info = ClientInfo {
         addresses: header.addresses,
         checksum: true,
-        authority: header.authority.as_deref().and_then(|name| std::str::from_utf8(name).ok()),
+        authority: header.authority.as_deref(),
         namespace: header.namespace.as_deref(),
         unique_id: header.unique_id.as_deref(),
         ..ClientInfo::default()

@@ -334,13 +334,16 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> Vec<u8> {
         signature: ours.as_ref().filter(|_| wants("cert-sig")).map(|it| it.signature),
         cipher: tls.filter(|_| wants("ssl-cipher")).map(|tls| &*tls.cipher),
     };
+    // What a proxy before us has heard goes first.
+    let heard = txn.client.origin.as_ref().and_then(|origin| origin.authority.as_deref());
+    let authority = heard.or_else(|| Some(tls?.sni.as_ref()?.as_bytes()));
     let info = ClientInfo {
         addresses: txn.client.source.zip(txn.client.destination),
         tls: wants_tls.then_some(tls_info),
         checksum: wants("crc32c"),
         namespace: txn.client.origin.as_ref().and_then(|origin| origin.namespace.as_deref()),
         alpn: tls.and_then(|tls| tls.alpn.as_deref()),
-        authority: tls.and_then(|tls| tls.sni.as_deref()).filter(|_| wants("authority")),
+        authority: authority.filter(|_| wants("authority")),
         unique_id: id.as_deref(),
     };
     let mut header = Vec::new();

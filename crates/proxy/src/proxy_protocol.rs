@@ -11,6 +11,9 @@ use crate::preface::NoHeader;
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The longest header of version 1.
 const LONGEST_TEXT: usize = 107;
+/// The longest name of a host, and the longest `unique-id`, in one of version 2.
+const LONGEST_AUTHORITY: usize = 255;
+const LONGEST_ID: usize = 128;
 
 /// What a header says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -131,6 +134,9 @@ fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
         let size = usize::from(u16::from_be_bytes([*high, *low]));
         let (value, next) = more.split_at_checked(size).ok_or(BAD)?;
         match kind {
+            // They may be passed on, and the length of a header has 16 bits.
+            0x02 if size > LONGEST_AUTHORITY => return Err(BAD),
+            0x05 if size > LONGEST_ID => return Err(BAD),
             0x02 => header.authority = Some(value.to_vec()),
             // The sum over the whole header, with zeros in its own place.
             0x03 => {
@@ -163,7 +169,7 @@ pub struct ClientInfo<'a> {
     /// What the client speaks by ALPN.
     pub alpn: Option<&'a [u8]>,
     /// `proxy-v2-options authority`
-    pub authority: Option<&'a str>,
+    pub authority: Option<&'a [u8]>,
     /// The network namespace in which the client is, if it has one.
     pub namespace: Option<&'a str>,
     /// `proxy-v2-options unique-id`
@@ -228,10 +234,10 @@ pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
         option(0x01, alpn, &mut body);
     }
     if let Some(authority) = info.authority {
-        option(0x02, authority.as_bytes(), &mut body);
+        option(0x02, authority, &mut body);
     }
     if let Some(id) = info.unique_id {
-        option(0x05, id, &mut body);
+        option(0x05, &id[..id.len().min(LONGEST_ID)], &mut body);
     }
     if let Some(namespace) = info.namespace {
         option(0x30, namespace.as_bytes(), &mut body);
@@ -296,7 +302,7 @@ mod tests {
                 write(
                     &ClientInfo {
                         addresses,
-                        authority: Some("a.example"),
+                        authority: Some(b"a.example"),
                         checksum: true,
                         ..ClientInfo::default()
                     },
