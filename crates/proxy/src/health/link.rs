@@ -131,10 +131,8 @@ impl<'a> ConnectSpec<'a> {
         let as_traffic = server.tls.as_ref().is_some_and(|tls| tls.traffic) && !elsewhere;
         let tls = line.is_some_and(|line| line.tls) || (default && check.tls.unwrap_or(as_traffic));
         let version = server.send_proxy.as_ref().map_or(1, |it| it.version);
-        let header = match line {
-            Some(line) if line.send_proxy => Some(1),
-            _ => (default && check.send_proxy).then_some(version),
-        };
+        let header = line.is_some_and(|line| line.send_proxy) || (default && check.send_proxy);
+        let header = header.then_some(version);
         let tls = match tls {
             true => Some(Tls {
                 config: subject.tls(line.map(|line| line.alpn.as_slice()))?,
