@@ -41,6 +41,8 @@ pub(crate) struct Draft {
     agent_address: Option<IpAddr>,
     agent_interval: Option<Duration>,
     agent_send: Option<String>,
+    /// `send-proxy` and `send-proxy-v2`; with both the second counts.
+    proxy_versions: [bool; 2],
     /// `proxy-v2-options`
     proxy_options: Vec<String>,
     /// `init-addr`; empty: not written.
@@ -60,20 +62,14 @@ enum First {
 const PROXY_OPTIONS: [&str; 8] =
     ["ssl", "cert-cn", "ssl-cipher", "cert-sig", "cert-key", "authority", "crc32c", "unique-id"];
 
-macro_rules! put {
-    ($name:literal, $value:expr, |$it:ident| $field:expr) => {
-        option($name, "", |_, $it: &mut Draft, _| {
-            $field = $value;
-            Ok(())
-        })
-    };
-}
-
+/// A word of `send-proxy…` and its `no-…`: each adds or takes away its own parts, and leaves the others.
 macro_rules! send_proxy {
-    ($name:literal, $version:literal, $($more:literal),*) => {
+    ($name:literal, $on:literal, $version:literal, $($more:literal),*) => {
         option($name, "", |_, it: &mut Draft, _| {
-            it.server.send_proxy =
-                Some(ProxyProtocol { version: $version, options: vec![$($more.to_owned()),*] });
+            let more: &[&str] = &[$($more),*];
+            it.proxy_versions[$version - 1] = $on;
+            it.proxy_options.retain(|option| !more.contains(&option.as_str()));
+            it.proxy_options.extend(more.iter().filter(|_| $on).map(|it| (*it).to_owned()));
             Ok(())
         })
     };
@@ -162,17 +158,17 @@ static OPTIONS: &[Keyword<Draft>] = &[
         &mut it.server.shut_backups_when_up
     }),
     // ---- connections --------------------------------------------------------------------------
-    send_proxy!("send-proxy", 1,),
-    send_proxy!("send-proxy-v2", 2,),
-    send_proxy!("send-proxy-v2-ssl", 2, "ssl"),
-    send_proxy!("send-proxy-v2-ssl-cn", 2, "ssl", "cert-cn"),
-    put!("no-send-proxy", None, |it| it.server.send_proxy),
-    put!("no-send-proxy-v2", None, |it| it.server.send_proxy),
-    put!("no-send-proxy-v2-ssl", None, |it| it.server.send_proxy),
-    put!("no-send-proxy-v2-ssl-cn", None, |it| it.server.send_proxy),
+    send_proxy!("send-proxy", true, 1,),
+    send_proxy!("send-proxy-v2", true, 2,),
+    send_proxy!("send-proxy-v2-ssl", true, 2, "ssl"),
+    send_proxy!("send-proxy-v2-ssl-cn", true, 2, "ssl", "cert-cn"),
+    send_proxy!("no-send-proxy", false, 1,),
+    send_proxy!("no-send-proxy-v2", false, 2,),
+    send_proxy!("no-send-proxy-v2-ssl", false, 2, "ssl", "cert-cn"),
+    send_proxy!("no-send-proxy-v2-ssl-cn", false, 2, "ssl", "cert-cn"),
     option("proxy-v2-options", "<option>[,…]", |_, it, args| {
         let word = args.need("a list of options")?;
-        it.proxy_options = word.text.split(',').map(str::to_owned).collect();
+        it.proxy_options.extend(word.text.split(',').map(str::to_owned));
         match it.proxy_options.iter().find(|it| !PROXY_OPTIONS.contains(&it.as_str())) {
             Some(odd) => Err(bad(word, format!("'{odd}' : proxy v2 option not implemented"))),
             None => Ok(()),
@@ -390,9 +386,11 @@ impl Draft {
     fn finish(mut self, context: &mut Context<'_>, word: &Word) -> Result<Server, Fault> {
         let server = &mut self.server;
         let wrong = |message: &str| Err(bad(word, format!("server {} : {message}", word.text)));
-        if let Some(protocol) = &mut server.send_proxy {
-            protocol.options.append(&mut self.proxy_options);
-        }
+        server.send_proxy = match self.proxy_versions {
+            [_, true] => Some(ProxyProtocol { version: 2, options: self.proxy_options }),
+            [true, _] => Some(ProxyProtocol { version: 1, options: Vec::new() }),
+            _ => None,
+        };
         if server.pool_purge.is_zero() {
             server.pool_max = 0;
         }
