@@ -179,7 +179,7 @@ fn who_reads_nothing_costs_little() {
         }
         thread::sleep(Duration::from_millis(20));
     }
-    let each = (subject.memory() - before) / (CLIENTS as u64 * 100);
+    let each = subject.memory().saturating_sub(before) / (CLIENTS as u64 * 100);
     println!("{each} kB for each answer that nobody reads");
     assert!(each < 200, "{each} kB for each of them");
     assert!(wait_for_answer(subject.port) < Duration::from_secs(2));
