@@ -457,7 +457,11 @@ impl Shared {
             let section = Arc::new(section.clone());
             for bind in &section.binds {
                 let taken = bind.endpoints.iter().filter_map(|endpoint| {
-                    Some((left.take(endpoint, &bind.network)?, Arc::clone(&section)))
+                    Some((
+                        left.take(endpoint, &bind.network)?,
+                        Arc::clone(&section),
+                        bind.accept_proxy,
+                    ))
                 });
                 forwards.extend(taken);
             }
@@ -484,10 +488,11 @@ impl Shared {
                         }
                     });
                 }
-                for (listener, section) in forwards {
+                for (listener, section, proxied) in forwards {
                     let (name, logger) = (listener.to_string(), logger.clone());
                     listening.spawn_local(async move {
-                        if let Err(error) = forward::serve(listener, logger, section).await {
+                        if let Err(error) = forward::serve(listener, logger, section, proxied).await
+                        {
                             log::error!("log-forward {name}: {error}");
                         }
                     });

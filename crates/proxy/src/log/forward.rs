@@ -13,11 +13,13 @@ use tokio::sync::Semaphore;
 
 use super::{Logger, level, line};
 use crate::listen::Listener;
+use crate::proxy_protocol;
 
 /// The longest line that is taken from a stream.
 const LONGEST: usize = 65536;
 
 /// Serves one socket of a section, as long as it is polled. Call it on a `LocalSet` or its like.
+/// `proxied`: streams begin with a PROXY header.
 ///
 /// # Errors
 /// The socket cannot be used.
@@ -25,6 +27,7 @@ pub(crate) async fn serve(
     listener: Listener,
     logger: Logger,
     section: Arc<LogForward>,
+    proxied: bool,
 ) -> io::Result<()> {
     let socket = listener.socket.try_clone()?;
     if matches!(listener.endpoint, Endpoint::Datagram(_)) {
@@ -50,17 +53,27 @@ pub(crate) async fn serve(
         let (logger, section) = (logger.clone(), Arc::clone(&section));
         tokio::spawn(async move {
             // Who has gone has said everything.
-            let _ = stream(client, &logger, &section).await;
+            let _ = stream(client, &logger, &section, proxied).await;
             drop(permit);
         });
     }
 }
 
-async fn stream(mut client: TcpStream, logger: &Logger, section: &LogForward) -> io::Result<()> {
+async fn stream(
+    mut client: TcpStream,
+    logger: &Logger,
+    section: &LogForward,
+    mut proxied: bool,
+) -> io::Result<()> {
     let patience = section.timeout.unwrap_or(Duration::MAX);
     let mut input = Vec::new();
     while tokio::time::timeout(patience, client.read_buf(&mut input)).await?? > 0 {
         let mut rest = &input[..];
+        if proxied {
+            let header = proxy_protocol::read(rest).map_err(|_| io::ErrorKind::InvalidData)?;
+            let Some(header) = header else { continue };
+            (rest, proxied) = (&rest[header.length..], false);
+        }
         while let Some((message, after)) = first(rest) {
             logger.forward(&section.targets, message);
             rest = after;
