@@ -281,6 +281,13 @@ pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind
     };
     endpoints(context, word, &text, "stats socket", &mut draft.bind.endpoints)?;
     options(TABLES, "'stats socket'", context, &mut draft, args)?;
+    // HAProxy 2.6 passes over it too, but who wrote it believes that strangers are kept out.
+    if draft.ssl {
+        context.not_acted_on("ssl of a stats socket", args.place);
+    }
+    if draft.bind.accept_proxy {
+        context.not_acted_on("accept-proxy of a stats socket", args.place);
+    }
     Ok(draft.bind)
 }
 
