@@ -51,6 +51,9 @@ pub struct Watch {
     /// The path was lost, and the master is being asked.
     #[serde(skip)]
     alarm: Option<Alarm>,
+    /// Until when another backup's question is not repeated: the master has just answered such a one.
+    #[serde(skip)]
+    answered: Option<Time>,
     /// How long BFD was not trusted after the last false alarm, and when that ends.
     distrust: Option<(Duration, Time)>,
 }
@@ -239,7 +242,10 @@ impl Engine {
         let Some((master, theirs)) = router.master else { return false };
         if advert.from == master {
             match alarm {
-                Some(alarm) if alarm.is_echo || advert.priority == 0 => self.stop_asking(id, true),
+                Some(alarm) if alarm.is_echo || advert.priority == 0 => {
+                    self.routers[id].watch.answered = Some(self.now.mono + alarm.detection);
+                    self.stop_asking(id, true);
+                }
                 Some(_) => self.distrust_path(id),
                 None => {}
             }
@@ -266,7 +272,9 @@ impl Engine {
             }
             return false;
         }
-        if alarm.is_none() && !resigned {
+        // Questions that come behind the master's answer would keep two backups asking after each other.
+        let is_answered = router.watch.answered.is_some_and(|until| self.now.mono < until);
+        if alarm.is_none() && !resigned && !is_answered {
             self.begin_to_ask(id, true);
         }
         let router = &mut self.routers[id];

@@ -70,6 +70,14 @@ fn nobody_takes_over_under_load() {
     assert!(alarms > 50, "there was next to nothing to get over: {alarms}");
 }
 
+/// Seeds beyond the first 10,000 that have found something.
+#[test]
+fn what_long_runs_have_found_stays_mended() {
+    for seed in [20_283, 21_493] {
+        assert_eq!(cluster::run(seed, false).failure, None, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_seed_replays_exactly() {
     for seed in [3, 170, 1109] {

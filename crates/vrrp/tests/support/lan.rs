@@ -318,6 +318,8 @@ impl Lan {
             return;
         }
         let config = machine.config.clone();
+        // It may have died in a reload. A real one resumes with the file before, and removes these when it reloads again.
+        machine.held.retain(|name, _| config.routers.iter().any(|router| router.name == *name));
         let mut engine = Engine::resume(config, &machine.saved, machine.now(now));
         if self.record {
             engine.record();
