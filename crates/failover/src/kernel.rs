@@ -85,6 +85,8 @@ pub(crate) struct KernelState {
     redefined: bool,
     /// The result of [`Self::router_addresses`] may have changed.
     moved: bool,
+    /// It may have lost some, which can wait for the last batch.
+    left: bool,
     /// Interfaces were added, removed or renamed.
     renamed: bool,
     /// Changes that may have removed routes implicitly.
@@ -128,6 +130,7 @@ impl KernelState {
             goals: Goals::default(),
             redefined: false,
             moved: false,
+            left: false,
             renamed: false,
             disrupted: BTreeSet::new(),
             overtaken: BTreeSet::new(),

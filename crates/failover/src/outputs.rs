@@ -216,6 +216,7 @@ impl Role {
             self.kernel.flush(now);
             self.follow_addresses();
         }
+        self.frame.defer_notifications(self.kernel.is_sending());
         if let Some(unmarked) = self.kernel.unmarked() {
             self.store.update(|kept| kept.unmarked = unmarked);
         }

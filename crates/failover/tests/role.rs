@@ -68,6 +68,7 @@ fn main() -> ExitCode {
         ("routes_return_with_the_only_address", kernel::routes_return_with_the_only_address),
         ("a_flushed_packet_filter_is_put_back", kernel::a_flushed_packet_filter_is_put_back),
         ("no_accept_holds_for_a_master_alone", kernel::no_accept_holds_for_a_master_alone),
+        ("scripts_find_all_addresses", kernel::scripts_find_all_addresses),
         ("scripts_that_wait_outlive_the_role", kernel::scripts_that_wait_outlive_the_role),
         (
             "a_dead_session_counts_once_tracked",

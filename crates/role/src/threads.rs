@@ -46,7 +46,19 @@ impl Frame {
     pub fn notify(&mut self, notification: Notification) {
         if let Some(worker) = &self.worker {
             self.backlog.push(&notification);
-            worker.notify(notification);
+            match &mut self.deferred {
+                Some(deferred) => deferred.push(notification),
+                None => worker.notify(notification),
+            }
+        }
+    }
+
+    /// Notifications wait from now on, or are sent: scripts must find in the kernel what they are told of.
+    pub fn defer_notifications(&mut self, defer: bool) {
+        if defer {
+            self.deferred.get_or_insert_default();
+        } else if let Some((deferred, worker)) = self.deferred.take().zip(self.worker.as_ref()) {
+            deferred.into_iter().for_each(|notification| worker.notify(notification));
         }
     }
 
@@ -162,6 +174,7 @@ impl Frame {
     /// allows.
     pub fn end_threads(&mut self) {
         self.clients = None;
+        self.defer_notifications(false);
         let left = self.time_for_last_words();
         if let Some(mailer) = &self.mailer {
             mailer.stop(left.min(LAST_MAILS));

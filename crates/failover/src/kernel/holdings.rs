@@ -376,7 +376,8 @@ impl KernelState {
 
     /// Whether [`Self::router_addresses`] may have changed since the last call.
     pub(crate) fn addresses_moved(&mut self) -> bool {
-        std::mem::take(&mut self.moved)
+        let left = !self.is_sending() && std::mem::take(&mut self.left);
+        std::mem::take(&mut self.moved) || left
     }
 
     /// The addresses that an owner holds.

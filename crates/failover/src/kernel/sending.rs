@@ -125,6 +125,11 @@ impl KernelState {
             || (self.retry_now && !self.goals.is_empty())
     }
 
+    /// Whether requests wait for the next batch.
+    pub(crate) fn is_sending(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
     /// Sends one batch. Call this again while [`Self::has_work`].
     pub(crate) fn flush(&mut self, now: Time) {
         self.catch_up(now);
@@ -228,7 +233,7 @@ impl KernelState {
             answer => {
                 self.goals.met(Goal::Absent(id));
                 let Some(removal) = self.removals.remove(&id) else { return };
-                self.moved |= matches!(removal.form, Form::Address(_));
+                self.left |= matches!(removal.form, Form::Address(_));
                 if answer.is_ok() {
                     let key = removal.form.key();
                     self.expect_removal(key, now);

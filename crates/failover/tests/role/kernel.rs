@@ -237,6 +237,26 @@ pub(crate) fn scripts_that_wait_outlive_the_role() {
     assert_eq!(std::fs::read_to_string(told).unwrap(), "master\nstop\n");
 }
 
+/// They take several batches, and `notify_master` may start a service on the last one.
+pub(crate) fn scripts_find_all_addresses() {
+    /// The script adds it in the end.
+    const DONE: &str = "203.0.113.9";
+    let directory = tempfile::tempdir().unwrap();
+    let told = directory.path().join("told");
+    let all: String = (1..=200).map(|last| format!("2001:db8::{last}/128\n")).collect();
+    let more = format!(
+        " notify_master \"/bin/sh -c 'grep -c ^20010db8 /proc/net/if_inet6 > {}; ip address add {DONE} dev near'\"\n \
+         virtual_ipaddress_excluded {{\n{all} }}\n version 3",
+        told.display()
+    );
+    let mut node =
+        Node::start(&instance("A", 51, "198.51.100.100/24").replace(" version 3", &more));
+    node.await_address(DONE, true);
+    assert_eq!(std::fs::read_to_string(told).unwrap(), "200\n");
+    node.order(&ToRole::Stop, &[]);
+    node.await_end();
+}
+
 /// The session has been down since the start, and a reload makes the master track it.
 pub(crate) fn a_session_that_is_down_counts_once_it_is_tracked() {
     let text = |vips| {
