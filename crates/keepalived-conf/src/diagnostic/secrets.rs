@@ -24,12 +24,11 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
     }
     let lines = || text.split_inclusive('\n');
     // A secret definition may be made of others.
-    let mut definitions = HashSet::new();
+    let mut definitions = only_in_passwords(text);
     loop {
         let found = lines().flat_map(|line| {
             let rest = &line[secret_start(line, &definitions)..];
-            let of_commands = in_command(line).into_iter().flat_map(|secret| used(&line[secret]));
-            used(&rest[..secret_length(rest)]).chain(of_commands)
+            used(&rest[..secret_length(rest)])
         });
         let more = found.filter(|name| !definitions.contains(name)).collect::<Vec<_>>();
         if more.is_empty() {
@@ -61,6 +60,27 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(result)
+}
+
+/// The definitions that are used for nothing but passwords in the arguments of commands. What looks like one there may
+/// be an address or a priority elsewhere, which `plan` must see.
+fn only_in_passwords(text: &str) -> HashSet<&str> {
+    let (mut secret, mut open) = (HashSet::new(), HashSet::new());
+    for line in text.lines().filter(|line| line.contains('$')) {
+        let passwords = in_command(line);
+        let is_definition = |at: usize, name: &str| {
+            line[..at].trim().is_empty()
+                && line[at + 1..].strip_prefix(name).is_some_and(|it| it.starts_with('='))
+        };
+        for ((at, _), name) in line.match_indices('$').zip(used(line)) {
+            if passwords.iter().any(|password| password.contains(&at)) {
+                secret.insert(name);
+            } else if !is_definition(at, name) {
+                open.insert(name);
+            }
+        }
+    }
+    &secret - &open
 }
 
 /// Where a line has passwords in the arguments of a command.

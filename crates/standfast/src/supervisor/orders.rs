@@ -299,5 +299,7 @@ mod tests {
         assert_eq!(files[1].text, "a\n auth_pass **\nc\n");
         let files = masked(&[file("$P=geheim\n script \"mysqladmin -p${P} --password=x ping\"")]);
         assert_eq!(files[0].text, "$P=******\n script \"mysqladmin -p*{*} --password=* ping\"\n");
+        let files = masked(&[file("$A=150\n priority $A\n script \"check --key $A\"")]);
+        assert!(files[0].text.starts_with("$A=150\n"), "it is no password");
     }
 }
