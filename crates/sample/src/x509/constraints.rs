@@ -53,8 +53,11 @@ impl Certificate<'_> {
     }
 }
 
-/// Kinds and bases of the names that are permitted, and of those that are excluded.
-fn lists(constraints: &[u8]) -> Option<[Vec<(u8, &[u8])>; 2]> {
+/// Kinds and bases of names.
+type Subtrees<'a> = Vec<(u8, &'a [u8])>;
+
+/// The names that are permitted, and those that are excluded.
+fn lists(constraints: &[u8]) -> Option<[Subtrees<'_>; 2]> {
     let (mut der, _) = expect(constraints, SEQUENCE)?;
     let mut lists = [Vec::new(), Vec::new()];
     for (list, tag) in lists.iter_mut().zip([0xa0, 0xa1]) {
