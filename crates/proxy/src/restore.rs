@@ -12,9 +12,6 @@ use haproxy_cfg::model::server::{Host, Server};
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::transaction::time;
 
-/// Columns that time and the results of single checks do not change: state, orders, weight and port.
-const TELLING: [usize; 4] = [5, 6, 7, 18];
-
 /// The column behind those of HAProxy, which only masters see: [`configured`].
 const CONFIGURED: usize = 25;
 
@@ -36,9 +33,9 @@ pub fn restore(world: &World, states: Option<&str>) {
     }
 }
 
-/// The same at a reload, for servers that are new and for lines that somebody else has written. A line that is as it was
-/// at the last load is older than what we know; one that says what `running` says ([`crate::api::states`] before the
-/// reload) is our own.
+/// The same at a reload, for servers that are new. Of those that were `running` ([`crate::api::states`] before the reload)
+/// we know health and port better than any file. It can bring orders for them, which another node or a tool has written:
+/// those that it did not have at the last load.
 pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
     let (states, last) = (States::of(&world.config), States::of(&before.config));
     let running = States::parse(running);
@@ -46,32 +43,76 @@ pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
         for it in &proxy.servers {
             let (backend, name) = (&*proxy.config.name, &*it.config.name);
             let Some(line) = states.line(backend, name) else { continue };
-            let is_same = |other: &[&str]| TELLING.iter().all(|&at| other.get(at) == line.get(at));
-            let is_known = running.line(backend, name).is_some_and(|running| {
-                is_same(running) || last.line(backend, name).is_some_and(is_same)
-            });
-            if !is_known {
+            let Some(running) = running.line(backend, name) else {
                 let _ = server(proxy, it, line);
-                proxy.serve_queue();
+                continue;
+            };
+            let (said, known) = (Orders::of(line), Orders::of(running));
+            let last = last.line(backend, name).map(Orders::of).unwrap_or_default();
+            if said.state != known.state && said.state != last.state {
+                let _ = set_state(it, line).and_then(|()| follow_health(proxy, it));
             }
+            if said.weight != known.weight && said.weight != last.weight {
+                let _ = set_weight(proxy, it, line);
+            }
+        }
+        proxy.serve_queue();
+    }
+}
+
+/// What operators have set, by a line.
+#[derive(Default)]
+struct Orders {
+    /// The bits of `state maint` and `state drain`.
+    state: u32,
+    /// If it is not that of the configuration.
+    weight: Option<u32>,
+}
+
+impl Orders {
+    fn of(fields: &[&str]) -> Self {
+        Self {
+            state: number(fields, 6).unwrap_or(0) & (0x1 | 0x8),
+            weight: number(fields, 7).filter(|weight| Some(*weight) != number(fields, 8)),
         }
     }
 }
 
+fn number(fields: &[&str], place: usize) -> Option<u32> {
+    fields.get(place)?.parse().ok()
+}
+
 /// One line. `None`: it is cut.
 fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
-    let number = |place: usize| fields.get(place)?.parse::<u32>().ok();
+    set_state(server, fields)?;
+    put_back(server, fields);
+    follow_health(proxy, server)?;
+    set_weight(proxy, server, fields)
+}
+
+fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
+    let number = |place| number(fields, place);
     lock(&server.health).restore(number(5)? as u8, number(6)? as u8, number(12)?, time());
     lock(&server.health).restore_switches(number(13).unwrap_or(0), number(14).unwrap_or(0));
-    put_back(server, fields);
+    Some(())
+}
+
+/// Tells the pool what a server can be used for.
+fn follow_health(proxy: &ProxyState, server: &ServerState) -> Option<()> {
     let mut pool = lock(&proxy.pool);
     let place = proxy.place(&pool, server)?;
     let usable = lock(&server.health).usable();
     proxy.refuse(&pool.set_usable(place, usable));
     pool.set_throttle(place, lock(&server.health).throttle(time()));
-    // A weight that an operator had set counts until the file has another.
-    if number(8)? == server.config.weight {
-        pool.set_weight(place, number(7)?);
+    Some(())
+}
+
+/// A weight that an operator had set counts until the file has another.
+fn set_weight(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
+    if number(fields, 8)? == server.config.weight {
+        let mut pool = lock(&proxy.pool);
+        let place = proxy.place(&pool, server)?;
+        pool.set_weight(place, number(fields, 7)?);
     }
     Some(())
 }
