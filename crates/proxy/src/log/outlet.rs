@@ -25,6 +25,9 @@ const TOGETHER: usize = 128;
 const PATIENCE: Duration = Duration::from_millis(200);
 /// So many bytes are written at once to a stream, and again if the connection breaks.
 const PIECE: usize = 16 << 10;
+/// A pipe takes so many bytes in one piece (`PIPE_BUF`). In a longer write, what other processes write to it
+/// may land in the middle of a line.
+const ATOMIC: usize = 4096;
 /// A syslog server that takes no connection or no bytes for so long is asked anew.
 const PATIENCE_OF_STREAMS: Duration = Duration::from_secs(5);
 /// Time between two attempts.
@@ -48,6 +51,18 @@ impl Batch {
             let line = &self.bytes[start..end];
             start = end;
             line
+        })
+    }
+
+    /// Whole lines, as many together as fit in `most` bytes; a longer line goes alone.
+    fn pieces(&self, most: usize) -> impl Iterator<Item = &[u8]> {
+        let (mut start, mut ends) = (0, &self.ends[..]);
+        std::iter::from_fn(move || {
+            let count = ends.partition_point(|end| end - start <= most).max(1);
+            let end = *ends.get(count - 1)?;
+            let piece = &self.bytes[start..end];
+            (start, ends) = (end, &ends[count..]);
+            Some(piece)
         })
     }
 
@@ -241,10 +256,14 @@ impl Way {
                 }
                 all - sent
             }
-            Self::File(file) => match file.as_mut().map(|file| file.write_all(&batch.bytes)) {
-                Some(Ok(())) => 0,
-                _ => all,
-            },
+            Self::File(file) => {
+                let Some(file) = file else { return all };
+                if batch.pieces(ATOMIC).all(|piece| file.write_all(piece).is_ok()) {
+                    0
+                } else {
+                    all
+                }
+            }
             Self::Tcp(stream) => stream.send(batch, over),
             Self::Ring(rings, name) => {
                 rings.push(name, batch.lines());
@@ -413,6 +432,21 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn a_descriptor_gets_whole_lines_in_writes_that_a_pipe_does_not_divide() {
+        let (ours, theirs) = UnixDatagram::pair().unwrap();
+        let mut way = Way::File(Some(Box::new(File::from(std::os::fd::OwnedFd::from(ours)))));
+        let mut batch = Batch::default();
+        for length in [2000, 2096, 100, 5000, 10, 20] {
+            batch.bytes.resize(batch.bytes.len() + length, b'x');
+            batch.ends.push(batch.bytes.len());
+        }
+        assert_eq!(way.send(&batch, &|| false), 0);
+        theirs.set_nonblocking(true).unwrap();
+        let writes: Vec<_> = std::iter::from_fn(|| theirs.recv(&mut [0; 10_000]).ok()).collect();
+        assert_eq!(writes, [4096, 100, 5000, 30]);
+    }
 
     #[test]
     fn a_syslog_server_that_comes_back_gets_what_was_logged_meanwhile() {
