@@ -83,6 +83,7 @@ pub(crate) fn could_run(args: &[String]) -> u8 {
 /// `-c`: 0 if the configuration is valid, 1 if not, 2 if it has no listeners.
 fn check(options: &Options) -> u8 {
     say::start(options.quiet && !options.verbose, false);
+    say::wait_for_reader();
     if !start::enter_directory(options) {
         return 1;
     }

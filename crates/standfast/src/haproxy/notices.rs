@@ -78,7 +78,7 @@ pub(super) fn servers(world: &World) {
 
 /// What the memory is used for: for whoever started us alone, as they are many lines.
 pub(super) fn memory(world: &World) {
-    eprint!("{}", proxy::api::usage(world));
+    super::say::print(&proxy::api::usage(world));
 }
 
 /// Requests that wait for a server of this proxy.

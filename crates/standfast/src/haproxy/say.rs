@@ -1,20 +1,26 @@
 //! Messages on standard error in HAProxy's format: `[WARNING]  (1234) : text`.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
 /// What the names of the project's crates begin with.
 const OURS: &str = "standfast";
+/// A message waits so long for room in a pipe.
+const PATIENCE: Duration = Duration::from_millis(250);
 
 /// Log level error is shown as alert, info as notice. Details are shown with `-d`.
 struct Console;
 
 static CONSOLE: Console = Console;
 static INTRODUCED: AtomicBool = AtomicBool::new(false);
+/// The last message was lost: the next ones do not wait until one gets through.
+static STALLED: AtomicBool = AtomicBool::new(false);
+/// Messages wait for their reader without a limit.
+static PATIENT: AtomicBool = AtomicBool::new(false);
 /// All messages since the start, until they are taken.
 static SAID: Mutex<Option<String>> = Mutex::new(Some(String::new()));
 /// Determined before the process changes its root directory.
@@ -33,6 +39,24 @@ pub(super) fn start(quiet: bool, debug: bool) {
     let _ = log::set_logger(&CONSOLE);
 }
 
+/// For a process that serves nobody: it loses no message, however slow a pager's user is.
+pub(super) fn wait_for_reader() {
+    PATIENT.store(true, Ordering::Relaxed);
+}
+
+/// Writes to standard error. A reader that has stopped loses the text, and does not stop checks, the
+/// runtime API or the master.
+pub(super) fn print(text: &str) {
+    let patience = match (PATIENT.load(Ordering::Relaxed), STALLED.load(Ordering::Relaxed)) {
+        (true, _) => Duration::MAX,
+        (_, true) => Duration::ZERO,
+        _ => PATIENCE,
+    };
+    // Not through the lock of Rust's `Stderr`: the thread of `log stderr` holds it while it waits.
+    let written = sys::logging::write_within(std::io::stderr(), text.as_bytes(), patience);
+    STALLED.store(!written, Ordering::Relaxed);
+}
+
 /// Takes the messages so far and stops recording.
 pub(super) fn so_far() -> String {
     SAID.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_default()
@@ -44,7 +68,7 @@ fn write(text: &str) {
         said.push_str(text);
     }
     if log::max_level() != LevelFilter::Off {
-        let _ = std::io::stderr().lock().write_all(text.as_bytes());
+        print(text);
     }
 }
 

@@ -22,6 +22,7 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -255,12 +256,19 @@ fn open_file(path: &Path) -> io::Result<File> {
     fsafe::append(path, FILE_MODE)
 }
 
-/// Writes only if this does not block. A writable pipe has room for `PIPE_BUF` bytes.
+/// Writes only if this does not block.
 fn write_now(sink: impl AsFd, bytes: &[u8]) -> bool {
+    write_within(sink, bytes, Duration::ZERO)
+}
+
+/// Writes until the reader takes nothing for so long. Returns whether all was written.
+pub fn write_within(sink: impl AsFd, bytes: &[u8], patience: Duration) -> bool {
     let sink = sink.as_fd();
+    let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::NONE);
+    // A writable pipe has room for `PIPE_BUF` bytes.
     bytes.chunks(libc::PIPE_BUF).all(|chunk| {
         let mut fds = [PollFd::new(sink, PollFlags::POLLOUT)];
-        let ready = matches!(poll(&mut fds, PollTimeout::ZERO), Ok(1..))
+        let ready = matches!(poll(&mut fds, patience), Ok(1..))
             && fds[0].revents().is_some_and(|events| events.contains(PollFlags::POLLOUT));
         ready && write(sink, chunk).is_ok_and(|written| written == chunk.len())
     })
