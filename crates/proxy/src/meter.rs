@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use balance::stick::Data;
+use sample::inputs::Tracked;
+
 use crate::clock::{self, Millis};
 use crate::state::Counters;
-use crate::transaction::Transaction;
+use crate::transaction::{Transaction, time};
 
 /// How often counters are told, in milliseconds.
 const EVERY: Millis = 5000;
@@ -14,6 +17,8 @@ const EVERY: Millis = 5000;
 #[derive(Debug)]
 pub(crate) struct Meter {
     counters: Vec<Arc<Counters>>,
+    /// Entries of stick tables, which count bytes too.
+    tracked: Vec<Tracked>,
     /// It goes to the client.
     down: bool,
     told: u64,
@@ -31,7 +36,8 @@ impl Meter {
         let server = txn.server.as_ref().map(|server| Arc::clone(&server.counters));
         let front = Some(Arc::clone(&txn.front.front));
         let counters = [front, socket, back, server].into_iter().flatten().collect();
-        Some(Box::new(Self { counters, down, told: 0, next: clock::now() + EVERY }))
+        let tracked = txn.tracked.iter().flatten().cloned().collect();
+        Some(Box::new(Self { counters, tracked, down, told: 0, next: clock::now() + EVERY }))
     }
 
     /// So many bytes have come until now.
@@ -45,6 +51,10 @@ impl Meter {
         for counters in &self.counters {
             let sum = if self.down { &counters.bytes_out } else { &counters.bytes_in };
             sum.fetch_add(more, Relaxed);
+        }
+        let data = if self.down { Data::BytesOutCount } else { Data::BytesInCount };
+        for Tracked { table, key } in &self.tracked {
+            table.add(key, data, 0, more, time());
         }
     }
 

@@ -610,11 +610,11 @@ impl Session {
         let socket = txn.served.as_ref().and_then(|served| served.socket.as_ref());
         let all = [Some(&txn.front.front), socket, back, server];
         let counted = std::mem::take(&mut txn.counted);
-        let left = record.bytes_uploaded.saturating_sub(counted.0);
+        let uploaded = record.bytes_uploaded.saturating_sub(counted.0);
+        let read = record.bytes_read.saturating_sub(counted.1);
         for counters in all.into_iter().flatten() {
-            counters.bytes_in.fetch_add(left, Ordering::Relaxed);
-            let left = record.bytes_read.saturating_sub(counted.1);
-            counters.bytes_out.fetch_add(left, Ordering::Relaxed);
+            counters.bytes_in.fetch_add(uploaded, Ordering::Relaxed);
+            counters.bytes_out.fetch_add(read, Ordering::Relaxed);
         }
         let total = if record.http { record.active } else { record.total };
         for counters in [back, server].into_iter().flatten() {
@@ -627,7 +627,6 @@ impl Session {
             back.latency.count(spent.queue + spent.connect + spent.server);
         }
         record.early |= record.http && txn.front.config.options.log_early;
-        let (uploaded, read) = (record.bytes_uploaded, record.bytes_read);
         txn.see_connections();
         txn.count(balance::stick::Data::BytesInCount, uploaded);
         txn.count(balance::stick::Data::BytesOutCount, read);
