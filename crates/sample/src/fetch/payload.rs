@@ -42,7 +42,12 @@ pub(super) static ROWS: &[Row] = &[
     .needs(PAYLOAD),
     Row::new(&["res.ssl_hello_type", "rep_ssl_hello_type"], Int, |inputs, _| {
         match inputs.payload.data {
-            [22, 3, _, _, _, kind, ..] => number(*kind).into(),
+            // All of the message: rules that come after this one read its session ID.
+            [22, 3, _, _, _, kind, high, middle, low, rest @ ..]
+                if rest.len() >= u32::from_be_bytes([0, *high, *middle, *low]) as usize =>
+            {
+                number(*kind).into()
+            }
             [22, 3, ..] | [22] | [] => open(inputs.payload),
             _ => Found::Nothing,
         }
