@@ -8,14 +8,14 @@ use findings::render::names_secret;
 
 use crate::arguments;
 
-/// Parts of the keywords that a command stands behind. A definition may hold one too.
-const BEFORE_COMMANDS: [&str; 5] = ["script", "notify", "misc_path", "quorum_", "$"];
+/// Parts of the keywords that a command stands behind.
+const BEFORE_COMMANDS: [&str; 4] = ["script", "notify", "misc_path", "quorum_"];
 
 /// The text with passwords and keys blotted out, byte for byte as long as before: findings end up
 /// in logs. What can be the cause of a finding (quotes, comment signs, spaces) stays, and so does a
 /// comment that stands apart.
 pub(super) fn masked(text: &str) -> Cow<'_, str> {
-    if !["auth", "AUTH", "password", "key", "smtp_login", "webhook"]
+    if !["auth", "AUTH", "password", "key", "smtp_login", "webhook", "$"]
         .iter()
         .chain(&BEFORE_COMMANDS)
         .any(|word| text.contains(word))
@@ -62,30 +62,32 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
     Cow::Owned(result)
 }
 
-/// The definitions that are used for nothing but passwords in the arguments of commands. What looks like one there may
-/// be an address or a priority elsewhere, which `plan` must see.
+/// The definitions that are passwords in the arguments of commands. What looks like one there may be an address or a
+/// priority in a setting, which `plan` must see.
 fn only_in_passwords(text: &str) -> HashSet<&str> {
     let (mut secret, mut open) = (HashSet::new(), HashSet::new());
     for line in text.lines().filter(|line| line.contains('$')) {
-        let passwords = in_command(line);
-        let is_definition = |at: usize, name: &str| {
-            line[..at].trim().is_empty()
-                && line[at + 1..].strip_prefix(name).is_some_and(|it| it.starts_with('='))
-        };
-        for ((at, _), name) in line.match_indices('$').zip(used(line)) {
-            if passwords.iter().any(|password| password.contains(&at)) {
-                secret.insert(name);
-            } else if !is_definition(at, name) {
-                open.insert(name);
-            }
+        secret.extend(in_command(line).into_iter().flat_map(|password| used(&line[password])));
+        let setting = line.split(['#', '!']).next().unwrap_or_default();
+        let is_command = BEFORE_COMMANDS.iter().any(|word| setting.contains(word));
+        if !is_command && defined(line).is_none() {
+            open.extend(used(setting));
         }
     }
     &secret - &open
 }
 
+/// The name that a line defines, perhaps for some nodes only: `@lb1 $NAME=VALUE`.
+fn defined(line: &str) -> Option<&str> {
+    let (before, definition) = line.split_once('$')?;
+    let is_first = before.split_ascii_whitespace().all(|word| word.starts_with('@'));
+    definition.split_once('=').filter(|_| is_first).map(|(name, _)| name.trim_end())
+}
+
 /// Where a line has passwords in the arguments of a command.
 fn in_command(line: &str) -> Vec<Range<usize>> {
-    if !BEFORE_COMMANDS.iter().any(|word| line.contains(word)) {
+    // A definition may hold one too.
+    if !line.contains('$') && !BEFORE_COMMANDS.iter().any(|word| line.contains(word)) {
         return Vec::new();
     }
     arguments::secrets(line)
@@ -102,9 +104,7 @@ fn used(text: &str) -> impl Iterator<Item = &str> {
 
 /// Where in a line the secret starts; its length if there is none. `definitions`: those that hold one.
 fn secret_start(line: &str, definitions: &HashSet<&str>) -> usize {
-    if let Some((name, _)) = line.trim_start().strip_prefix('$').and_then(|it| it.split_once('='))
-        && (definitions.contains(name) || names_secret(name))
-    {
+    if defined(line).is_some_and(|name| definitions.contains(name) || names_secret(name)) {
         return line.find('=').map_or(line.len(), |at| at + 1);
     }
     // `authentication { auth_pass x }` on one line is found by the word itself.

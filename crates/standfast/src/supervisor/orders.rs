@@ -301,5 +301,8 @@ mod tests {
         assert_eq!(files[0].text, "$P=******\n script \"mysqladmin -p*{*} --password=* ping\"\n");
         let files = masked(&[file("$A=150\n priority $A\n script \"check --key $A\"")]);
         assert!(files[0].text.starts_with("$A=150\n"), "it is no password");
+        let uses = " script \"mysql -p$D\"\n notify \"/up $D\"\n weight 1 # $D\n auth_pass $Q\n";
+        let files = masked(&[file(&format!("$D=geheim\n@b $D=geheim\n@^a $Q = geheim\n{uses}"))]);
+        assert!(!files[0].text.contains("geheim"), "{}", files[0].text);
     }
 }
