@@ -13,6 +13,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use standfast_lab::farm::VIP;
 
 use self::model::{Health, MACHINES, Model, Order, SERVICES, STEADY, address, port};
@@ -112,7 +114,7 @@ impl<'a> Run<'a> {
         match &mut self.servers[machine] {
             Some(server) => server.becomes(manner),
             none => {
-                *none = Some(Tcp::serve(self.play.farm().real(machine + 1), "0.0.0.0:80", manner))
+                *none = Some(Tcp::serve(self.play.farm().real(machine + 1), "0.0.0.0:80", manner));
             }
         }
     }
@@ -137,7 +139,7 @@ impl<'a> Run<'a> {
             12..=14 => self.order(),
             15 | 16 => self.meddle(),
             17 | 18 => {
-                self.play.kill_balancer();
+                self.kill_balancer();
                 "the balancer is killed".to_owned()
             }
             _ => {
@@ -150,6 +152,18 @@ impl<'a> Run<'a> {
                 "the daemon is killed".to_owned()
             }
         }
+    }
+
+    fn kill_balancer(&self) {
+        let deaths = || self.play.log_of(&["the balancer role died"]).len();
+        let (before, victim) = (deaths(), self.play.balancer());
+        kill(Pid::from_raw(victim), Signal::SIGKILL).expect("kill");
+        self.play.until("the daemon sees it", || (deaths() > before).then_some(()));
+        // One that dies again and again is started after a pause of up to a minute, or at a reload.
+        if before > 2 {
+            self.play.farm().daemon().reload();
+        }
+        self.play.until("a successor", || self.play.farm().daemon().roles().pop());
     }
 
     /// Waits until the last file is in force.
