@@ -91,7 +91,6 @@ impl Scenario {
 
 fn scenarios() -> Vec<(&'static str, Vec<Scenario>)> {
     vec![
-        // The longest begins first.
         ("soak", soak::scenarios()),
         ("adopt", adopt::scenarios()),
         ("checks", checks::scenarios()),

@@ -152,6 +152,8 @@ fn talk(stream: &mut TcpStream, lines: &[&str]) -> std::io::Result<()> {
 }
 
 fn echo(stream: &mut TcpStream) -> std::io::Result<()> {
+    // The soak's client may be silent for minutes, and closes in the end.
+    stream.set_read_timeout(None)?;
     let mut chunk = [0_u8; 2048];
     loop {
         let length = stream.read(&mut chunk)?;

@@ -5,7 +5,7 @@
 //! table, and a connection that was opened at the start still works. No process is killed in the second half, in which
 //! memory and descriptors must not grow.
 //!
-//! Fifteen steps with seed 1, or for `STANDFAST_SOAK` seconds with `STANDFAST_SEED` or a seed by chance.
+//! It runs only on request (`make soak`): for `STANDFAST_SOAK` seconds, with `STANDFAST_SEED` or a seed by chance.
 
 mod model;
 
@@ -23,14 +23,12 @@ use crate::play::{LIMIT, Play};
 use crate::server::{Manner, Tcp, http};
 use crate::{Scenario, usage};
 
-/// Of a run that was given no time.
-const STEPS: usize = 15;
-
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("random_faults", soak).standfast_only()]
+    let scenario = Scenario::new("random_faults", soak).standfast_only();
+    if duration().is_zero() { Vec::new() } else { vec![scenario] }
 }
 
-/// How long a run was asked to be; zero: the short one.
+/// How long a run was asked to be; zero: there is none.
 pub(crate) fn duration() -> Duration {
     Duration::from_secs(number("STANDFAST_SOAK").unwrap_or(0))
 }
@@ -41,7 +39,7 @@ fn number(variable: &str) -> Option<u64> {
 
 fn soak(play: &mut Play) {
     let chance = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let seed = number("STANDFAST_SEED").unwrap_or(if duration().is_zero() { 1 } else { chance });
+    let seed = number("STANDFAST_SEED").unwrap_or(chance);
     play.note(format!("STANDFAST_SEED={seed}"));
     play.build(MACHINES + 1);
     let _echo = Tcp::serve(play.farm().real(1), &format!("0.0.0.0:{STEADY}"), Manner::Echoes);
@@ -50,11 +48,8 @@ fn soak(play: &mut Play) {
 
     let began = Instant::now();
     let mut at_half_time = None;
-    for step in 0.. {
-        let (done, whole) = match duration().as_secs() {
-            0 => (step, STEPS as u64),
-            seconds => (began.elapsed().as_secs(), seconds),
-        };
+    for step in 0..u32::MAX {
+        let (done, whole) = (began.elapsed(), duration());
         if done >= whole {
             break;
         }
