@@ -57,8 +57,8 @@ impl Engine {
             return true;
         }
         let now = self.now.mono;
+        let step = self.step(id);
         let router = &mut self.routers[id];
-        let step = STEP.min(router.config.advert_interval / 4);
         let forgotten = router.down_time();
         let before = router.contest.filter(|contest| now.since(contest.last) <= forgotten);
         let turn = before.map_or(now + step * 2 * turn, |contest| contest.turn);
@@ -70,18 +70,30 @@ impl Engine {
         turn <= now + step / 2
     }
 
-    /// Sends adverts to the other group: soon after it was heard, and again when it is the turn of
-    /// this router, which yields to the answer.
+    /// Sends adverts to the other group: at each step while it is heard, and when it is the turn of
+    /// this router, which yields to the answer. A group that has lost an earlier turn must hear us
+    /// before ours, also if a packet is lost or we do not answer (`lower_prio_no_advert`).
     pub(crate) fn advertise_in_turn(&mut self, id: RouterId) {
         let now = self.now.mono;
+        let step = self.step(id);
         for member in self.unit(id) {
             let router = &self.routers[member];
-            if router.state == State::Master && router.yielding.is_none() {
+            // Each member that loses has this timer.
+            let is_due = router.last_advert.is_none_or(|last| now.since(last) >= step / 2);
+            if router.state == State::Master && router.yielding.is_none() && is_due {
                 self.advertise(member);
             }
         }
-        let turn = self.routers[id].contest.map(|contest| contest.turn);
-        self.arm(id, Timer::Turn, turn.filter(|&turn| turn > now));
+        let next = self.routers[id].contest.and_then(|Contest { turn, last }| {
+            let is_heard = now.since(last) <= step * 3;
+            let next = if is_heard { now + step } else { turn };
+            (now < next && next <= turn + step * 3 / 2).then_some(next)
+        });
+        self.arm(id, Timer::Turn, next);
+    }
+
+    fn step(&self, id: RouterId) -> Duration {
+        STEP.min(self.routers[id].config.advert_interval / 4)
     }
 
     /// The number of members before this one, in an order that is the same on all nodes.
