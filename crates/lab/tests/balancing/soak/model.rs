@@ -142,7 +142,9 @@ impl Service {
             })
         };
         let sum: usize = enabled().filter_map(|(machine, member)| weight(machine, member)).sum();
-        let is_sorry = self.sorry && sum < self.quorum;
+        // A quorum that all real servers together cannot reach is lowered.
+        let total: usize = self.present().map(|(_, member)| member.weight).sum();
+        let is_sorry = self.sorry && sum < self.quorum.min(total.max(1));
         let members = enabled().filter_map(|(machine, member)| {
             let serving = weight(machine, member).filter(|_| !is_sorry);
             Some((machine, serving.or(self.inhibit.then_some(0))?))
