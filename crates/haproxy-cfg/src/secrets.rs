@@ -79,7 +79,7 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             text if fetches_secret(text) => hidden.extend(patterns(line, &words[place + 1..])),
             // `option httpchk GET / HTTP/1.1\r\nAuthorization:\ Basic\ …`
             text => {
-                if let Some(at) = text.to_ascii_lowercase().find("authorization:") {
+                if let Some(at) = authorization(text) {
                     hidden.extend(behind(line, word.start + at..word.end, ':'));
                 }
                 let within = keys(text).chain(parameters(text));
@@ -89,6 +89,12 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
     }
     hidden.sort_unstable_by_key(|place| place.start);
     hidden
+}
+
+/// Where the field `Authorization:` begins in a word.
+fn authorization(word: &str) -> Option<usize> {
+    const FIELD: &[u8] = b"authorization:";
+    word.as_bytes().windows(FIELD.len()).position(|it| it.eq_ignore_ascii_case(FIELD))
 }
 
 /// Whether a word is a fetch without converters whose value is a secret: `url_param(token)`.
@@ -121,7 +127,8 @@ fn patterns(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
 
 /// The keys of converters in a word: `hmac(sha256,KEY)`. A path or a variable is none.
 fn keys(word: &str) -> impl Iterator<Item = Range<usize>> {
-    let calls = ["hmac(", "jwt_verify("].into_iter().flat_map(|name| word.match_indices(name));
+    let has_key = |name: &str| name.ends_with("hmac") || name.ends_with("jwt_verify");
+    let calls = word.match_indices('(').filter(move |(at, _)| has_key(&word[..*at]));
     calls.filter_map(|(at, _)| {
         let end = word[at..].find(')').map_or(word.len(), |length| at + length);
         let key = behind(word, at..end, ',')?;
