@@ -12,6 +12,7 @@
 mod code;
 pub mod files;
 mod finding;
+pub mod invisible;
 mod language;
 pub mod meant;
 pub mod render;

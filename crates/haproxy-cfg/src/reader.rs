@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use findings::Severity;
 use findings::files::ReadError;
 use findings::source::{FileId, SourceMap, Span};
+use findings::{Severity, invisible};
 
 use crate::diagnostics::{Finding, HaproxyLevel, Syntax};
 use crate::lexer::{self, Word};
@@ -108,6 +108,9 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     }
     let environment = environment.changes.into_iter().collect();
     config.sources = sources.clone();
+    for finding in findings.iter_mut().filter(|it| it.class == HaproxyLevel::Alert) {
+        invisible::explain(finding, &sources);
+    }
     render::sort(&mut findings, &sources);
     let wrong = findings.iter().any(|it| it.class == HaproxyLevel::Alert);
     Loaded {

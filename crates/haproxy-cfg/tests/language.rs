@@ -407,3 +407,17 @@ fn what_the_system_and_its_package_bring_need_not_be_written() {
     let slip = read(&text.replace("503.http", "50x.http"));
     assert_eq!(slip.verdict(), Verdict::Wrong, "{}", slip.lines(1));
 }
+
+#[test]
+fn an_error_names_the_invisible_character_of_its_line() {
+    for (text, name, edits) in [
+        ("\u{feff}global", "a byte order mark", vec![""]),
+        ("defaults\n\u{a0} timeout client\u{a0}5s # \u{a0}", "a no-break space", vec![" ", " "]),
+        ("defaults\n timeout client\u{a0}5s", "a no-break space", vec![" "]),
+    ] {
+        let loaded = read(text);
+        assert!(loaded.lines(1).contains(name), "{}", loaded.lines(1));
+        let offered = loaded.findings[0].edits().map(|edit| edit.replacement.as_str());
+        assert_eq!(offered.collect::<Vec<_>>(), edits);
+    }
+}

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use findings::invisible::{self, is_odd_space};
 use findings::source::{FileId, Span, TrailId};
 use smol_str::SmolStr;
 
@@ -469,13 +470,7 @@ impl Parser<'_, '_> {
         let end = text[at..].find(is_space).map_or(text.len(), |i| at + i);
         let is_keyword = text[..word].chars().all(is_space);
         let word = line.span(word..end, &self.source.sources);
-        let name = match c {
-            '\u{a0}' => "a no-break space".to_owned(),
-            '\u{200b}' => "a zero-width space".to_owned(),
-            '\u{feff}' => "a byte order mark".to_owned(),
-            other => format!("the invisible character U+{:04X}", u32::from(other)),
-        };
-        let message = format!("this line holds {name}");
+        let message = format!("this line holds {}", invisible::name(c));
         // As the first word it makes the keyword unknown, and that is all there is to say then.
         let mut diagnostic = if is_keyword {
             Syntax::OddSpace.error(message).help("the line is not understood like this")
@@ -488,8 +483,7 @@ impl Parser<'_, '_> {
             .help("replace it by a normal space");
         for (at, c) in std::iter::once((at, c)).chain(odd) {
             let span = line.span(at..at + c.len_utf8(), &self.source.sources);
-            // What has no width parts no words.
-            diagnostic = diagnostic.suggest(span, if c.is_whitespace() { " " } else { "" });
+            diagnostic = diagnostic.suggest(span, invisible::replacement(c));
         }
         diagnostic.report_to(self.source);
     }
@@ -506,13 +500,6 @@ fn innermost(open: &[Open]) -> Option<BlockId> {
 fn missing_brace(item: &Item) -> Diagnostic {
     let keyword = item.keyword.as_str();
     Syntax::MissingBrace.error(format!("`{keyword}` is not followed by `{{`"))
-}
-
-/// Whether a character looks like white space, or like nothing, and is no white space here.
-pub(crate) fn is_odd_space(c: char) -> bool {
-    !c.is_ascii()
-        && (c.is_whitespace()
-            || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' | '\u{ad}'))
 }
 
 /// The block that `keyword` opens within `parent`, if it opens one.

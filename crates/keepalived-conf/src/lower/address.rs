@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use findings::invisible::is_odd_space;
 use findings::source::Span;
 use routing::{AddressFlags, FOREVER};
 
@@ -12,7 +13,6 @@ use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Value, block, similar};
 use crate::model::held::HeldAddress;
 use crate::model::{Address, Family, Name, Network};
-use crate::parser::is_odd_space;
 use crate::tree::{Item, Token};
 
 /// Options that are a flag of the kernel's.

@@ -1,12 +1,12 @@
 //! Looks up the words that lines begin with, and their options, and reports those that are unknown,
 //! deprecated or without effect.
 
+use findings::invisible::is_odd_space;
 use findings::source::Span;
 
 use super::context::Context;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Standing, Suggestion, Value, block, similar, suggest};
-use crate::parser::is_odd_space;
 use crate::tree::{Item, Token};
 
 impl Context<'_> {
