@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::{Capture, ForwardedFor};
-use http::h1::{Body, Framing};
+use http::h1::{Body, Framing, write_chunk_size};
 use http::{Head, Version, list};
 
 use crate::buffer::{Buffer, Text};
@@ -162,6 +162,32 @@ pub(crate) fn is_complete(input: &[u8], framing: Framing) -> bool {
     look(input, framing).2
 }
 
+/// Makes one chunk of the whole ones that came. Otherwise a sender could fill the buffer with the lines of tiny chunks,
+/// and rules would not see the data behind them.
+pub(crate) fn merge_chunks(input: &mut Buffer, framing: Framing) {
+    if framing != Framing::Chunked {
+        return;
+    }
+    let (bytes, mut body, mut at, mut whole) = (input.bytes(), Body::new(framing), 0, 0);
+    while at < bytes.len() && !body.is_done() {
+        let Ok(piece) = body.advance(&bytes[at..]) else { break };
+        at += piece.consumed;
+        if body.is_between_chunks() {
+            whole = at;
+        }
+    }
+    let data = payload(&bytes[..whole], framing);
+    let mut merged = Vec::with_capacity(bytes.len());
+    write_chunk_size(data.len() as u64, &mut merged);
+    for part in [&data[..], b"\r\n", &bytes[whole..]] {
+        merged.extend_from_slice(part);
+    }
+    // Without a whole chunk, or with only one, it is not shorter.
+    if merged.len() < bytes.len() {
+        input.replace(&merged);
+    }
+}
+
 /// Whether responses with this status have no body, whatever their fields say.
 pub(crate) fn is_bodiless(status: u16) -> bool {
     matches!(status, 100..=199 | 204 | 304)
@@ -288,5 +314,19 @@ mod tests {
         assert!(is_complete(input, Framing::Chunked));
         assert!(!is_complete(&input[..9], Framing::Chunked));
         assert!(!is_complete(b"ab", Framing::Length(3)));
+    }
+
+    #[test]
+    fn merged_chunks_are_the_same_body_wherever_it_was_cut() {
+        let whole = b"1;a=b\r\na\r\n2\nbc\n1\r\nd\r\n03\r\nefg\r\n0\r\nt: v\r\n\r\n";
+        for cut in 0..whole.len() {
+            let mut input = Buffer::default();
+            input.replace(&whole[..cut]);
+            merge_chunks(&mut input, Framing::Chunked);
+            let all = [input.bytes(), &whole[cut..]].concat();
+            let (length, data, complete) = look(&all, Framing::Chunked);
+            assert_eq!((length, &*data, complete), (all.len(), &b"abcdefg"[..], true), "{cut}");
+            assert!(cut < whole.len() - 1 || all.starts_with(b"7\r\nabcdefg\r\n0\r\nt: v"));
+        }
     }
 }

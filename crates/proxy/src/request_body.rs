@@ -65,14 +65,19 @@ impl Session {
         let came = |input: &[u8]| headers::payload(input, rest.body).len() as u64;
         // As much as a buffer holds beside the head is enough: nobody waits for the rest of a slow upload.
         let room = self.limits().head.saturating_sub(self.txn.request.size());
+        let wanted = least.unwrap_or(u64::MAX).min(room as u64);
         let mut in_time = true;
         while !headers::is_complete(self.client.input.bytes(), rest.body)
-            && least.is_none_or(|least| came(self.client.input.bytes()) < least)
-            && !self.client.input.has_enough(room)
+            && came(self.client.input.bytes()) < wanted
         {
             if headers::is_broken(self.client.input.bytes(), rest.body) {
                 self.letters(b"PR");
                 return Err(self.error(400));
+            }
+            headers::merge_chunks(&mut self.client.input, rest.body);
+            // Only trailers can fill it now.
+            if self.client.input.is_full() {
+                break;
             }
             let more = self.client.input.fill(&mut self.client.stream);
             let until = deadline.min(clock::now().saturating_add(silence));

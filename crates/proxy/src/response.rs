@@ -14,7 +14,7 @@ use sample::inputs::Bytes;
 use crate::checkcache;
 use crate::clock::{self, Millis};
 use crate::cookie;
-use crate::flow::{self, Flow, Side};
+use crate::flow::{self, Flow, Halt, Side};
 use crate::headers;
 use crate::log::level;
 use crate::request::Rest;
@@ -128,10 +128,9 @@ impl Session {
         let room = self.limits().head.saturating_sub(self.txn.response.size());
         while at < rules.len() || least.is_some() {
             let input = &coming.server.input;
-            let complete = over
-                || input.has_enough(room)
-                || headers::is_complete(input.bytes(), coming.framing);
             let data = headers::payload(input.bytes(), coming.framing);
+            let complete =
+                over || data.len() >= room || headers::is_complete(input.bytes(), coming.framing);
             let enough = complete || least.is_some_and(|least| data.len() as u64 >= least);
             let bytes = Bytes { data: &data, complete };
             let mut verdict = match least {
@@ -195,7 +194,14 @@ impl Session {
                 }
                 Verdict::Pause(time) => self.timer.until(clock::now() + time).await,
                 Verdict::Wait if complete => at += 1,
+                Verdict::Wait
+                    if headers::is_broken(coming.server.input.bytes(), coming.framing) =>
+                {
+                    self.halted(Halt::BadServer, b'H');
+                    return Err(self.error(502));
+                }
                 Verdict::Wait => {
+                    headers::merge_chunks(&mut coming.server.input, coming.framing);
                     let time = (&mut self.timer, deadline);
                     match flow::more(&mut self.client, coming.server, coming.up, time).await {
                         Ok(length) => over = length == 0,

@@ -90,7 +90,8 @@ impl World {
         crate::script::configure(&self.config);
         crate::profile::measure(global.profile_tasks);
         self.set_variables(&global.variables);
-        crate::buffer::make_room(global.tune.buffer);
+        // The line of a chunk must not take the place of data that rules wait for.
+        crate::buffer::make_room(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
     }
 
     /// A proxy by its name: the one with servers first.

@@ -6,7 +6,7 @@ use super::{Framing, Malformed, lines, write_chunk_size};
 use crate::{Head, list};
 
 /// Bytes of a line with the size of a chunk. More is no chunk but an attack.
-const LONGEST: usize = 8192;
+pub const LONGEST_CHUNK_LINE: usize = 8192;
 
 /// Bytes of all trailers: as many as a head usually may have. gRPC tells the details of an error there.
 const LONGEST_TRAILERS: usize = 16384;
@@ -74,6 +74,11 @@ impl Body {
     /// Whether all of it has come. A body that lasts until the sender closes is never done.
     pub fn is_done(&self) -> bool {
         self.state == State::Done
+    }
+
+    /// Whether the next byte is the first of a chunk's line.
+    pub fn is_between_chunks(&self) -> bool {
+        self.state == State::Size && self.held.is_empty()
     }
 
     /// Whether the sender may close now without cutting the body short.
@@ -189,7 +194,7 @@ impl Body {
     fn line(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         let end = input.iter().position(|&byte| byte == b'\n');
         let length = end.map_or(input.len(), |end| end + 1);
-        if self.held.len() + length > LONGEST {
+        if self.held.len() + length > LONGEST_CHUNK_LINE {
             return Err(Malformed::new("a line among the chunks is too long", 0));
         }
         if end.is_none() || !self.held.is_empty() {

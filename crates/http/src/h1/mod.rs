@@ -9,7 +9,7 @@ mod host;
 mod lines;
 mod write;
 
-pub use body::{Body, Piece};
+pub use body::{Body, LONGEST_CHUNK_LINE, Piece};
 pub(crate) use host::without_usual_port;
 pub(crate) use lines::{LONGEST_NAME, is_token, text_end};
 pub(crate) use write::status_digits;
