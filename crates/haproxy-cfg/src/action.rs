@@ -95,7 +95,7 @@ pub enum Action {
     /// `pause`: milliseconds.
     Pause(Expression),
     /// `wait-for-body time t [at-least n]`
-    WaitForBody(Duration, Option<u64>),
+    WaitForBody(Option<Duration>, Option<u64>),
     /// `use-service prometheus-exporter`
     Prometheus,
     /// `lua.name`
@@ -250,7 +250,10 @@ static SERVICES: &[Row] = &[
                 break;
             }
         }
-        Ok(Action::WaitForBody(time.ok_or_else(|| args.missing("time <time>"))?, least))
+        let time = time.ok_or_else(|| args.missing("time <time>"))?;
+        // For both 0 is no limit.
+        let time = Some(time).filter(|time| !time.is_zero());
+        Ok(Action::WaitForBody(time, least.filter(|least| *least > 0)))
     }),
     action!("use-service", "<service>", REQUEST | list::CONTENT, |context, args| {
         let word = args.need("a service name")?;

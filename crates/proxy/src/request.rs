@@ -26,7 +26,7 @@ use crate::answer;
 use crate::buffer::Text;
 use crate::choose::Affinity;
 use crate::client_list::Served;
-use crate::clock::{self, Millis};
+use crate::clock;
 use crate::cookie;
 use crate::flow::{Halt, unless_gone};
 use crate::headers;
@@ -410,7 +410,7 @@ impl Session {
                     return Ok(());
                 }
                 Verdict::Body(time, least) => {
-                    self.body(time.as_millis() as Millis, least, rest).await?;
+                    self.body(clock::span(time), least, rest).await?;
                     self.txn.record.request = self.since_request();
                 }
                 // What is not there now is not there.

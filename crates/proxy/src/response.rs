@@ -185,7 +185,7 @@ impl Session {
                     coming.up.abandon();
                 }
                 Verdict::Body(time, size) => {
-                    deadline = clock::now() + time.as_millis() as Millis;
+                    deadline = clock::now().saturating_add(clock::span(time));
                     least = Some(size.unwrap_or(u64::MAX));
                 }
                 Verdict::SendGroup(engine, group) => {

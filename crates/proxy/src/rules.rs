@@ -29,7 +29,7 @@ pub enum Verdict<'a> {
     /// More bytes are needed.
     Wait,
     /// Wait for the body: so long, and for at least so many bytes.
-    Body(std::time::Duration, Option<u64>),
+    Body(Option<std::time::Duration>, Option<u64>),
     /// A service is to be asked whether the request may go on.
     Ask(&'a AuthRequest),
     /// A name is to be looked up first; the rule itself is at `at - 1`.
