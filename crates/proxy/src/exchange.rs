@@ -90,7 +90,9 @@ impl Session {
         if let Protocol::FastCgi(_) = link.spec.protocol {
             crate::fcgi::complete(&mut self.txn.response);
         }
-        let mut coming = Coming { server: &mut link.side, up: &mut up, framing: parsed.framing };
+        // What follows in another protocol is no body that rules could wait for.
+        let framing = if parsed.upgrade { Framing::None } else { parsed.framing };
+        let mut coming = Coming { server: &mut link.side, up: &mut up, framing };
         self.begin_filtered_response();
         let mut passed = self.response_rules(back, slot.is_some(), &mut coming).await;
         if passed.is_ok() {
