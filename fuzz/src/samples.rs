@@ -337,6 +337,7 @@ impl<'a> Scene<'a> {
             server_name: None,
             request: self.request.as_ref(),
             request_follows: false,
+            body_follows: false,
             response: self.response.as_ref(),
             body: Bytes { data: self.body, complete: true },
             payload: Bytes { data: self.stream, complete: true },

@@ -493,6 +493,7 @@ impl Session {
                     if let Some(rest) = rest.take() {
                         let time = deadline.saturating_sub(clock::now());
                         self.gather(time, None, rest).await?;
+                        self.txn.record.request = self.since_request();
                     }
                 }
                 // What does not come cannot hold.

@@ -390,6 +390,7 @@ impl Transaction {
             server_name: self.server.as_ref().map(|server| &*server.config.name),
             request: Some(&self.request).filter(|request| !request.method().is_empty()),
             request_follows: self.opening == Opening::Partial,
+            body_follows: self.opening == Opening::Headed,
             response: Some(&self.response).filter(|response| response.status() != 0),
             body,
             payload,

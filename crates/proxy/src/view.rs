@@ -37,6 +37,7 @@ impl World {
                 server_name: None,
                 request: None,
                 request_follows: false,
+                body_follows: false,
                 response: None,
                 body: Bytes::default(),
                 payload: Bytes::default(),

@@ -38,6 +38,8 @@ pub struct Inputs<'a> {
     pub request: Option<&'a Head>,
     /// There is none yet, but the stream may begin with one: what looks at it waits.
     pub request_follows: bool,
+    /// Its body may still be waited for: `wait_end` does so.
+    pub body_follows: bool,
     /// The response, likewise.
     pub response: Option<&'a Head>,
     /// The first bytes of the body of the request, or in rules on responses that of the response.

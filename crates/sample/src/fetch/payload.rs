@@ -19,8 +19,9 @@ pub(super) static ROWS: &[Row] = &[
         .needs(GROWING),
     Row::new(&["res.len"], Int, |inputs, _| length(inputs, inputs.response)).needs(GROWING),
     Row::new(&["wait_end"], Bool, |inputs, _| {
-        // Rules on messages of HTTP wait for nothing.
-        match inputs.payload.complete || (inputs.record.http && inputs.request.is_some()) {
+        // Of the rules on messages of HTTP only `tcp-request content` waits.
+        let is_over = inputs.payload.complete || (inputs.record.http && inputs.request.is_some());
+        match is_over && !inputs.body_follows {
             true => Value::Bool(true).into(),
             false => Found::NotYet,
         }

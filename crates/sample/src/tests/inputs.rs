@@ -157,6 +157,7 @@ impl Stage {
             server_name: None,
             request: Some(&self.request),
             request_follows: false,
+            body_follows: false,
             response: None,
             body: Bytes { data: b"", complete: true },
             payload: Bytes { data: b"", complete: true },
