@@ -264,11 +264,12 @@ pub(crate) fn write_response(head: &Head, mut put: impl FnMut(&[u8], &[u8])) {
     }
 }
 
-/// The protocol that a request asks for in the place of HTTP. `Upgrade` alone asks for nothing.
-pub(super) fn protocol(head: &Head) -> Option<&[u8]> {
-    let is_upgrade = |word: &[u8]| word.trim_ascii().eq_ignore_ascii_case(b"upgrade");
-    let mut words = head.all(b"connection").flat_map(|value| value.split(|&byte| byte == b','));
-    head.get(b"upgrade").filter(|_| words.any(is_upgrade))
+/// The protocol that a request asks for in the place of HTTP. `Upgrade` alone asks for nothing. HTTP/2 has room for one
+/// protocol: of a list it is the first, which the client likes best.
+pub fn protocol(head: &Head) -> Option<&[u8]> {
+    let is_asked = head.all(b"connection").any(|value| list::has(value, b"upgrade"));
+    let offered = head.get(b"upgrade").filter(|value| is_asked && !value.is_empty())?;
+    Some(list::words(offered).next().unwrap_or(offered))
 }
 
 /// Writes the fields of a request. `scheme`: where the target names none.

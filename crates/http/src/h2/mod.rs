@@ -13,4 +13,4 @@ mod stream;
 
 pub use connection::{Connection, MOST_OUTPUT, Read, Role, Settings};
 pub use frame::{PREFACE, Reason};
-pub use message::NO_KEY;
+pub use message::{NO_KEY, protocol};

@@ -171,7 +171,7 @@ pub(crate) fn answer(stream: &mut Stream, request: &Head, response: &mut Head) -
         stream.without_chunks(&mut parsed);
     }
     if status == 101 {
-        response.set(b"upgrade", request.get(b"upgrade").unwrap_or_default());
+        response.set(b"upgrade", http::h2::protocol(request).unwrap_or_default());
         if let Some(key) = request.get(b"sec-websocket-key") {
             response.set(b"sec-websocket-accept", &websocket::answer(key));
         }
