@@ -138,8 +138,8 @@ impl Logger {
 
     /// Logs a connection that ended before a session began: a failed handshake, a wrong PROXY header.
     pub fn refused(&self, proxy: &Proxy, inputs: &Inputs<'_>, why: &str) {
-        /// What HAProxy calls connections on which nobody said anything, or not in time.
-        const SILENT: [u8; 8] = [11, 12, 13, 18, 19, 20, 24, 26];
+        /// What HAProxy calls connections on which nobody said anything, or not in time; 0: a rule refused it before that.
+        const SILENT: [u8; 9] = [0, 11, 12, 13, 18, 19, 20, 24, 26];
         if proxy.options.dont_log_null && SILENT.contains(&inputs.client.error) {
             return;
         }

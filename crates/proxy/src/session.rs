@@ -246,6 +246,10 @@ pub(crate) async fn begin(
         Verdict::Pass => {}
         verdict => {
             txn.count_front(|counters| &counters.denied_sessions);
+            // HAProxy logs a connection that has begun with a header or a handshake, and names the error of these.
+            if preface.proxy || preface.netscaler.is_some() || bind_state.tls.is_some() {
+                txn.world.logger().refused(&config, &txn.plain(), "Success");
+            }
             stream.end_on_drop(verdict.disconnect());
             return None;
         }
