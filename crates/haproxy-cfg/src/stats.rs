@@ -5,10 +5,14 @@ use crate::diagnostics::{Finding, Usage};
 use crate::global::joined;
 use crate::keyword::place::ALL;
 use crate::keyword::{Keyword, field_in, ignored, key};
+use crate::model::action::{Action, Rule};
 use crate::model::proxy::{Algorithm, Compression, Stats};
 use crate::proxy::Draft;
 use crate::rule::{self, list};
 use crate::value::{OFF, ON, SECONDS, text};
+
+/// What a browser shows when it asks for the password, unless a line names another realm.
+const REALM: &str = "HAProxy Statistics";
 
 /// Any `stats` keyword switches the page on. The first one of a section begins a page of its own: nothing of the page
 /// of `defaults` counts for it, neither its address nor its users.
@@ -17,7 +21,7 @@ fn stats(draft: &mut Draft) -> &mut Stats {
     draft.inherits_stats = false;
     draft.proxy.stats.get_or_insert_with(|| Stats {
         uri: "/haproxy?stats".to_owned(),
-        realm: "HAProxy Statistics".to_owned(),
+        realm: REALM.to_owned(),
         users: Vec::new(),
         hides_users: inherited.is_some_and(|page| !page.users.is_empty()),
         rules: Vec::new(),
@@ -100,7 +104,10 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         "allow|deny|auth [if|unless <condition>]",
         ALL,
         |context, draft, args| {
-            let rule = rule::rule(context, args, list::REQUEST)?;
+            let mut rule = rule::rule(context, args, list::REQUEST)?;
+            if let Some(Rule { action: Action::Authenticate(realm), .. }) = &mut rule {
+                realm.get_or_insert_with(|| REALM.to_owned());
+            }
             stats(draft).rules.extend(rule);
             Ok(())
         },

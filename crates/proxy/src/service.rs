@@ -27,10 +27,16 @@ pub(crate) fn is_asked(config: &Proxy, request: &Head) -> bool {
 /// Answers it. `body`: that of the request, complete.
 pub(crate) async fn statistics(proxy: &ProxyState, txn: &mut Transaction, body: &[u8]) -> End {
     let Some(settings) = &proxy.config.stats else { return End::Close };
+    txn.record.server = Some("<STATS>".into());
     let mut at = 0;
     while at < settings.rules.len() {
         match rules::run(&settings.rules, &mut at, txn, Received::default()) {
-            Verdict::Answer { body, .. } => return End::Answer(body),
+            Verdict::Answer { body, denied } => {
+                if denied {
+                    txn.record.termination[0] = b'P';
+                }
+                return End::Answer(body);
+            }
             Verdict::Wait => at += 1,
             _ => {}
         }
@@ -43,7 +49,6 @@ pub(crate) async fn statistics(proxy: &ProxyState, txn: &mut Transaction, body: 
     let (config, request, body) = (Arc::clone(&proxy.config), txn.request.clone(), body.to_vec());
     let write = move |world: &World| stats::answer(world, &config, &request, &body, admin);
     let answer = aside(&txn.world, write).await.flatten();
-    txn.record.server = Some("<STATS>".into());
     (txn.record.queue, txn.record.connect, txn.record.response) = (0, 0, 0);
     match answer {
         Some(answer) => End::Answer(Some(take(txn, answer))),
@@ -56,6 +61,7 @@ pub(crate) async fn metrics(txn: &mut Transaction) -> End {
     let request = txn.request.clone();
     let answer = aside(&txn.world, move |world| stats::prometheus(world, &request)).await;
     txn.record.server = Some("<PROMEX>".into());
+    (txn.record.queue, txn.record.connect, txn.record.response) = (0, 0, 0);
     match answer {
         Some(answer) => End::Answer(Some(take(txn, answer))),
         None => End::Close,
