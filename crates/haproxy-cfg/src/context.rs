@@ -323,9 +323,9 @@ impl<'a> Context<'a> {
         Ok(made)
     }
 
-    /// A format of a log line.
-    pub(crate) fn log_format(&mut self, word: &Word) -> Result<Format, Fault> {
-        let made = self.compiler.format(&word.text, Makes::Line);
+    /// A format that belongs to no rule: of a log line, or of `unique-id`.
+    pub(crate) fn log_format(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {
+        let made = self.compiler.format(&word.text, makes);
         self.note(word.place);
         made.map_err(|error| Self::fault(std::slice::from_ref(word), error))
     }

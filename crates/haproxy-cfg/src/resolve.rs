@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use findings::source::Span;
+use sample::Makes;
 
 use crate::bandwidth;
 use crate::context::Context;
@@ -116,7 +117,7 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
     }
     if let (Some(format), header) = std::mem::take(&mut draft.unique_id) {
         draft.proxy.unique_id =
-            log_format_of(context, &format).map(|format| (Arc::new(format), header));
+            log_format_of(context, &format, Makes::Id).map(|format| (Arc::new(format), header));
     }
     match draft.checks.finish() {
         Ok(checks) => draft.proxy.checks = checks,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sample::Format;
+use sample::{Format, Makes};
 
 use super::{kind, warn};
 use crate::context::Context;
@@ -20,8 +20,12 @@ pub(super) fn format_of(context: &mut Context<'_>, word: &Word) -> Option<Format
 }
 
 /// A format for logs.
-pub(super) fn log_format_of(context: &mut Context<'_>, word: &Word) -> Option<Format> {
-    let format = context.log_format(word);
+pub(super) fn log_format_of(
+    context: &mut Context<'_>,
+    word: &Word,
+    makes: Makes,
+) -> Option<Format> {
+    let format = context.log_format(word, makes);
     context.keep(format)
 }
 
@@ -39,9 +43,10 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
     if proxy.kind == Kind::Backend {
         return;
     }
-    proxy.logs.error_format = draft.error_log.take().and_then(|word| log_format_of(context, &word));
+    proxy.logs.error_format =
+        draft.error_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
     proxy.logs.structured =
-        draft.structured_log.take().and_then(|word| log_format_of(context, &word));
+        draft.structured_log.take().and_then(|word| log_format_of(context, &word, Makes::Line));
     let Some((format, place)) = draft.log.take() else { return };
     let word = |text: &str| Word::made(text, place);
     let format = match format {
@@ -62,7 +67,7 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
         LogFormat::TcpClf => word(small_sections::TCP_CLF_LOG),
         LogFormat::Text(word) => word,
     };
-    proxy.logs.format = log_format_of(context, &format);
+    proxy.logs.format = log_format_of(context, &format, Makes::Line);
     if proxy.logs.targets.is_empty() && !proxy.disabled {
         let message = format!("log format ignored for {what} '{name}' since it has no log address");
         warn(context, Consistency::NoLog, place, message);

@@ -45,6 +45,8 @@ pub enum Makes {
     Line,
     /// A header or a body: bytes that cannot stand there are escaped with `%`, and values have no quotes.
     Message,
+    /// `unique-id`, which is a header too, but has the spaces of a log line.
+    Id,
     /// A variable: values as they are, in quotes if these are wanted.
     Value,
 }
@@ -146,7 +148,7 @@ impl Format {
         while let Some(&byte) = bytes.get(at) {
             let start = at;
             at += 1;
-            if byte == b' ' && makes == Makes::Line {
+            if byte == b' ' && matches!(makes, Makes::Line | Makes::Id) {
                 flush(&mut plain, &mut parts);
                 if !matches!(parts.last(), Some(Part::Space)) {
                     parts.push(Part::Space);
@@ -233,7 +235,7 @@ impl Format {
                         Found::Nothing | Found::NotYet => None,
                     };
                     let text = value.map(Value::into_bytes).unwrap_or_default();
-                    if *makes == Makes::Message {
+                    if matches!(makes, Makes::Message | Makes::Id) {
                         encode::header(&text, *flags, out);
                     } else {
                         encode::text(Some(&text), *flags, out);
