@@ -543,7 +543,7 @@ impl Session {
     /// Sends something before the answer itself. A client that does not take it is cut off, which is noticed
     /// when it is to get its answer.
     pub(crate) async fn send(&mut self, text: &[u8]) {
-        let limits = clock::span(self.txn.front.config.timeouts.client);
+        let limits = self.txn.client_timeout();
         let deadline = clock::now().saturating_add(limits);
         let sent = self.timer.within(deadline, self.client.stream.send(text)).await;
         if sent.is_err()

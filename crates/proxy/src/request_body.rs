@@ -61,7 +61,7 @@ impl Session {
             return Ok(true);
         }
         let deadline = clock::now().saturating_add(time);
-        let silence = clock::span(self.txn.front.config.timeouts.client);
+        let silence = self.txn.client_timeout();
         let came = |input: &[u8]| headers::payload(input, rest.body).len() as u64;
         // As much as a buffer holds beside the head is enough: nobody waits for the rest of a slow upload.
         let room = self.limits().head.saturating_sub(self.txn.request.size());

@@ -294,7 +294,7 @@ impl Session {
 
     /// Sends all of it to the client, who may be slow, but not silent. `false`: it has gone.
     async fn give(&mut self, mut bytes: &[u8]) -> bool {
-        let limits = clock::span(self.txn.front.config.timeouts.client);
+        let limits = self.txn.client_timeout();
         let stream = &mut self.client.stream;
         while !bytes.is_empty() {
             let taken = poll_fn(|context| stream.poll_send(context, bytes, b""));

@@ -198,7 +198,7 @@ impl Session {
             (true, both) if both < NEVER => Some(both),
             _ => None,
         };
-        let client = both.unwrap_or_else(|| span(front.client));
+        let client = both.unwrap_or_else(|| self.txn.client_timeout());
         let server = match &self.txn.service {
             // A script takes the time that it needs.
             Some(_) => NEVER,

@@ -137,6 +137,7 @@ fn facts_of(txn: &Transaction) -> Vec<Fact> {
     let set = |number: i32| Some(number).filter(|it| *it != 0).map(|it| it.to_string());
     add("priority-class", set(overrides.priority.0));
     add("priority-offset", set(overrides.priority.1));
+    add("timeout client", overrides.client_timeout.map(|it| format!("{it}ms")));
     add("timeout server", overrides.timeouts.0.map(|it| format!("{it}ms")));
     add("timeout tunnel", overrides.timeouts.1.map(|it| format!("{it}ms")));
     add(

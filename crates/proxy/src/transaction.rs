@@ -282,6 +282,12 @@ impl Transaction {
         ];
     }
 
+    /// How long the client may be silent during this request.
+    pub(crate) fn client_timeout(&self) -> Millis {
+        let usual = || clock::span(self.front.config.timeouts.client);
+        self.overrides.client_timeout.unwrap_or_else(usual)
+    }
+
     /// A rule denied the response: everybody counts that.
     pub(crate) fn denied_response(&self) {
         self.count_front(|counters| &counters.denied_responses);

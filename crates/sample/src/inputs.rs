@@ -121,6 +121,8 @@ pub struct Overrides {
     pub priority: (i32, i32),
     /// `set-timeout server` and `set-timeout tunnel`, in milliseconds.
     pub timeouts: (Option<u64>, Option<u64>),
+    /// `set-timeout client`, likewise.
+    pub client_timeout: Option<u64>,
     /// `disable-l7-retry`
     pub no_retry: bool,
     /// `set-retries`

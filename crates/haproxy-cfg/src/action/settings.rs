@@ -9,7 +9,9 @@ use super::edit::{Message, edit};
 use super::{Action, Row, action};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
-use crate::rule::list::{ALL, CONNECTION, CONTENT, COUNTING, HTTP, REQUEST, SESSION, TCP};
+use crate::rule::list::{
+    ALL, CONNECTION, CONTENT, COUNTING, HTTP, REQUEST, RESPONSE, SESSION, TCP,
+};
 use crate::rule::{hexadecimal, time};
 
 const EXPRESSION: &str = "<expression>";
@@ -63,17 +65,20 @@ pub(super) static ROWS: &[Row] = &[
             it.priority.1 = number.unwrap_or(0).clamp(-524_287, 524_287) as i32;
         })
     }),
-    action!("set-timeout", "server|tunnel <time or expression>", REQUEST, |context, args| {
-        let of_server = args.choice(&[("server", true), ("tunnel", false)])?;
-        let time = time(context, args)?;
-        set(
-            time,
-            match of_server {
-                true => |it, number| it.timeouts.0 = milliseconds(number),
-                false => |it, number| it.timeouts.1 = milliseconds(number),
-            },
-        )
-    }),
+    action!(
+        "set-timeout",
+        "client|server|tunnel <time or expression>",
+        REQUEST | RESPONSE,
+        |context, args| {
+            let which: [(_, Setter); 3] = [
+                ("client", |it, number| it.client_timeout = milliseconds(number)),
+                ("server", |it, number| it.timeouts.0 = milliseconds(number)),
+                ("tunnel", |it, number| it.timeouts.1 = milliseconds(number)),
+            ];
+            let which = args.choice(&which)?;
+            set(time(context, args)?, which)
+        }
+    ),
     action!("disable-l7-retry", "", REQUEST, |_, _| {
         edit(|message| {
             message.overrides().no_retry = true;
@@ -91,8 +96,11 @@ pub(super) static ROWS: &[Row] = &[
     action!("wait-for-handshake", "", REQUEST, |_, _| edit(|_| Ok(()))),
 ];
 
+/// Puts a number into its place.
+type Setter = fn(&mut Overrides, Option<i64>);
+
 /// Gives the request a number.
-fn set(value: Expression, set: fn(&mut Overrides, Option<i64>)) -> Result<Action, Fault> {
+fn set(value: Expression, set: Setter) -> Result<Action, Fault> {
     edit(move |message| {
         let number = message.number(&value);
         set(message.overrides(), number);

@@ -111,6 +111,10 @@ pub(super) static ROWS: &[Row] = &[
     }),
     Row::new(&["be_server_timeout"], Int, |inputs, _| backend_timeout(inputs, 1).into()),
     Row::new(&["be_tunnel_timeout"], Int, |inputs, _| backend_timeout(inputs, 2).into()),
+    Row::new(&["cur_client_timeout"], Int, |inputs, _| {
+        let usual = || inputs.world.proxy(inputs.frontend).map(|it| it.timeouts[0]);
+        inputs.overrides.client_timeout.or_else(usual).map(number).into()
+    }),
     Row::new(&["cur_server_timeout"], Int, |inputs, _| {
         inputs.overrides.timeouts.0.map(number).or_else(|| timeout_now(inputs, 1)).into()
     }),
