@@ -49,7 +49,7 @@ fn add(counter: usize, index: usize, by: Option<Expression>) -> Result<Action, F
 /// Sets one of the general purpose tags.
 fn set_tag(counter: usize, index: usize, value: Expression) -> Result<Action, Fault> {
     edit(move |message| {
-        let value = message.number(&value).unwrap_or(0) as u64;
+        let Some(value) = message.number(&value).map(|value| value as u64) else { return Ok(()) };
         let Some(tracked) = message.tracked(counter) else { return Ok(()) };
         let set = |data, index| tracked.table.set(&tracked.key, data, index, value, message.now());
         let _ = index == 0 && set(Data::Gpt0, 0) || set(Data::Gpt, index as u32);

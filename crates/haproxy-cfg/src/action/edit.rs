@@ -8,7 +8,7 @@ use std::sync::Arc;
 use balance::Time;
 use http::Head;
 use sample::inputs::{Inputs, Overrides, Tracked};
-use sample::{Expression, Format, Found, Value};
+use sample::{Expression, Format};
 
 use super::Action;
 use crate::arguments::Fault;
@@ -46,11 +46,7 @@ pub trait Message {
 
     /// A number from an expression.
     fn number(&self, expression: &Expression) -> Option<i64> {
-        match expression.eval(&self.inputs()) {
-            Found::Value(Value::Int(number)) => Some(number),
-            Found::Value(value) => std::str::from_utf8(&value.bytes()).ok()?.trim().parse().ok(),
-            _ => None,
-        }
+        expression.eval(&self.inputs()).value()?.to_int()
     }
 }
 

@@ -32,7 +32,9 @@ pub(super) static ROWS: &[Row] = &[
     action!("set-tos", "<0..255 or expression>", COUNTING, |context, args| {
         let tos = hexadecimal(context, args, 255)?;
         edit(move |message| {
-            message.marks().0 = message.number(&tos).map(|tos| tos as u8);
+            if let Some(tos) = message.number(&tos) {
+                message.marks().0 = Some(tos as u8);
+            }
             Ok(())
         })
     })
@@ -41,14 +43,16 @@ pub(super) static ROWS: &[Row] = &[
         context.administers_network = true;
         let mark = hexadecimal(context, args, u32::MAX)?;
         edit(move |message| {
-            message.marks().1 = message.number(&mark).map(|mark| mark as u32);
+            if let Some(mark) = message.number(&mark) {
+                message.marks().1 = Some(mark as u32);
+            }
             Ok(())
         })
     })
     .also(&["set-fc-mark"]),
     action!("set-retries", NUMBER, REQUEST | CONTENT, |context, args| {
         let retries = context.number(args.need("a number or an expression")?)?;
-        set(retries, |it, number| it.retries = number.and_then(|number| number.try_into().ok()))
+        set(retries, |it, number| it.retries = number.try_into().ok())
     }),
     // There is no scheduler whose order it could change.
     action!("set-nice", "<-1024..1024>", COUNTING & !(CONNECTION | SESSION), |_, args| {
@@ -57,12 +61,12 @@ pub(super) static ROWS: &[Row] = &[
     }),
     action!("set-priority-class", EXPRESSION, REQUEST | CONTENT, |context, args| {
         set(context.expression(args.need("an expression")?)?, |it, number| {
-            it.priority.0 = number.unwrap_or(0).clamp(-2047, 2047) as i32;
+            it.priority.0 = number.clamp(-2047, 2047) as i32;
         })
     }),
     action!("set-priority-offset", EXPRESSION, REQUEST | CONTENT, |context, args| {
         set(context.expression(args.need("an expression")?)?, |it, number| {
-            it.priority.1 = number.unwrap_or(0).clamp(-524_287, 524_287) as i32;
+            it.priority.1 = number.clamp(-524_287, 524_287) as i32;
         })
     }),
     action!(
@@ -97,19 +101,21 @@ pub(super) static ROWS: &[Row] = &[
 ];
 
 /// Puts a number into its place.
-type Setter = fn(&mut Overrides, Option<i64>);
+type Setter = fn(&mut Overrides, i64);
 
-/// Gives the request a number.
+/// Gives the request a number. Where the expression finds none, what earlier rules have set stays.
 fn set(value: Expression, set: Setter) -> Result<Action, Fault> {
     edit(move |message| {
-        let number = message.number(&value);
-        set(message.overrides(), number);
+        if let Some(number) = message.number(&value) {
+            set(message.overrides(), number);
+        }
         Ok(())
     })
 }
 
-fn milliseconds(number: Option<i64>) -> Option<u64> {
-    u64::try_from(number?).ok()
+/// `None`: the usual limit counts. Maps have 0 for that.
+fn milliseconds(number: i64) -> Option<u64> {
+    u64::try_from(number).ok().filter(|time| *time > 0)
 }
 
 /// `set-src` and `set-dst`; `end`: 0 where the client comes from, 1 where it leads to.
