@@ -218,15 +218,14 @@ pub(crate) fn redirect(
             "append-slash" => append_slash = true,
             "ignore-empty" => ignore_empty = true,
             "keep-query" => keep_query = true,
-            "set-cookie" => cookie = Some(format!("{}; path=/;", args.text("a cookie")?)),
-            "set-cookie-fmt" => {
-                context.not_acted_on("redirect set-cookie-fmt", word.place);
-                args.need("a format")?;
+            "set-cookie" => {
+                cookie = Some(Format::literal(&format!("{}; path=/;", args.text("a cookie")?)));
             }
+            "set-cookie-fmt" => cookie = Some(context.format(args.need("a format")?)?),
             "clear-cookie" => {
                 let name = args.text("a cookie")?;
                 let equal = if name.contains('=') { "" } else { "=" };
-                cookie = Some(format!("{name}{equal}; path=/; Max-Age=0;"));
+                cookie = Some(Format::literal(&format!("{name}{equal}; path=/; Max-Age=0;")));
             }
             _ => {
                 let message = format!(

@@ -6,6 +6,7 @@ use haproxy_cfg::model::action::{Content, Redirect, RedirectTo, Reply};
 use http::{Head, Version, h1};
 
 use crate::pages;
+use crate::rules::{self, Received};
 use crate::transaction::Transaction;
 
 /// An answer: its head stands in [`Transaction::response`].
@@ -181,6 +182,7 @@ pub(crate) fn redirect(txn: &mut Transaction, rule: &Redirect) -> Option<Body> {
             place.extend_from_slice(query);
         }
     }
+    let cookie = rule.cookie.as_ref().map(|format| rules::text(format, txn, Received::default()));
     let head = &mut txn.response;
     head.begin_response(rule.code, pages::moved(rule.code).as_bytes(), Version::Http11);
     head.add(b"content-length", b"0");
@@ -188,8 +190,8 @@ pub(crate) fn redirect(txn: &mut Transaction, rule: &Redirect) -> Option<Body> {
     if matches!(rule.code, 302 | 303 | 307) {
         head.add(b"cache-control", b"no-cache");
     }
-    if let Some(cookie) = &rule.cookie {
-        head.add(b"set-cookie", cookie.as_bytes());
+    if let Some(cookie) = cookie {
+        head.add(b"set-cookie", &cookie);
     }
     Some(Body::new())
 }

@@ -91,8 +91,8 @@ pub struct Redirect {
     pub append_slash: bool,
     /// `ignore-empty`
     pub ignore_empty: bool,
-    /// `set-cookie` (with `; path=/;`) or `clear-cookie`: the line's value.
-    pub cookie: Option<String>,
+    /// `set-cookie` (with `; path=/;`), `set-cookie-fmt` or `clear-cookie`: the line's value.
+    pub cookie: Option<Format>,
 }
 
 /// How the place of a redirect is made.
