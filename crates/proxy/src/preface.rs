@@ -52,10 +52,11 @@ impl Preface {
             if let Some((from, to)) = found.addresses {
                 pass_for(txn, from, to);
             }
-            if found.authority.is_some() || found.unique_id.is_some() || found.namespace.is_some() {
+            if !found.options.is_empty() {
                 let origin = txn.client.keep_origin();
                 (origin.authority, origin.unique_id) = (found.authority, found.unique_id);
                 origin.namespace = found.namespace;
+                origin.options = Some(found.options.into());
             }
         }
         Ok(())

@@ -28,6 +28,8 @@ pub struct Header {
     pub unique_id: Option<Vec<u8>>,
     /// The network namespace of the client.
     pub namespace: Option<String>,
+    /// All options as they came: kind, length and value of each.
+    pub options: Vec<u8>,
 }
 
 /// What an ended or late connection lacks: closed at once, closed in the middle, nothing in time.
@@ -130,6 +132,7 @@ fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
         _ => rest.len(),
     };
     let mut options = rest.get(options..).unwrap_or_default();
+    header.options = options.to_vec();
     while let [kind, high, low, more @ ..] = options {
         let size = usize::from(u16::from_be_bytes([*high, *low]));
         let (value, next) = more.split_at_checked(size).ok_or(BAD)?;

@@ -55,6 +55,8 @@ pub(crate) enum Kind {
     Word(&'static str),
     /// The name of a variable of the environment: its value.
     Environment,
+    /// The kind of an option of a PROXY header: its number or its name.
+    ProxyOption,
 }
 
 /// An argument, ready for use.

@@ -190,6 +190,8 @@ pub struct Origin {
     pub unique_id: Option<Vec<u8>>,
     /// The network namespace in which the client is.
     pub namespace: Option<String>,
+    /// `fc_pp_tlv`: the options of the PROXY header as they came. The streams of a connection share them.
+    pub options: Option<Arc<[u8]>>,
 }
 
 impl Connection {

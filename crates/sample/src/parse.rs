@@ -305,9 +305,37 @@ impl Compiler<'_> {
                 };
                 Arg::Int(number as i64)
             }
+            Kind::ProxyOption => Arg::Int(
+                option_kind(text)
+                    .ok_or_else(|| wrong("0 to 255, or the name of an option"))?
+                    .into(),
+            ),
             Kind::Environment => {
                 Arg::Text(self.files.environment(text).unwrap_or_default().into_bytes().into())
             }
         })
     }
+}
+
+/// The number of an option of a PROXY header, as `fc_pp_tlv` takes it.
+fn option_kind(text: &str) -> Option<u8> {
+    const NAMES: [(&str, u8); 12] = [
+        ("ALPN", 0x01),
+        ("AUTHORITY", 0x02),
+        ("CRC32C", 0x03),
+        ("NOOP", 0x04),
+        ("UNIQUE_ID", 0x05),
+        ("SSL", 0x20),
+        ("SSL_VERSION", 0x21),
+        ("SSL_CN", 0x22),
+        ("SSL_CIPHER", 0x23),
+        ("SSL_SIG_ALG", 0x24),
+        ("SSL_KEY_ALG", 0x25),
+        ("NETNS", 0x30),
+    ];
+    if let Some(digits) = text.strip_prefix("0x") {
+        return u8::from_str_radix(digits, 16).ok();
+    }
+    let named = NAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
+    named.map(|(_, kind)| *kind).or_else(|| text.parse().ok())
 }

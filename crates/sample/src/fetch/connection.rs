@@ -61,6 +61,12 @@ pub(super) static ROWS: &[Row] = &[
         told(inputs.client, |origin| origin.unique_id.as_deref())
     })
     .needs(CLIENT),
+    Row::new(&["fc_pp_tlv"], Text, |inputs, args| {
+        options(inputs.client, args.int(0)).next().into()
+    })
+    .args(1, &[Kind::ProxyOption])
+    .needs(CLIENT)
+    .each(|inputs, args, visit| options(inputs.client, args.int(0)).any(visit)),
     Row::new(&["bc_src"], Address, |inputs, _| ip(server(inputs).and_then(|it| it.source)))
         .needs(SERVER),
     Row::new(&["bc_src_port"], Int, |inputs, _| port(server(inputs).and_then(|it| it.source)))
@@ -178,6 +184,19 @@ fn tcp(inputs: &Inputs<'_>) -> Option<TcpState> {
 /// What the PROXY header said.
 fn told<'a>(client: &'a Connection, what: fn(&'a Origin) -> Option<&'a [u8]>) -> Found<'a> {
     client.origin.as_deref().and_then(what).map(Value::text).into()
+}
+
+/// The values of the PROXY header's options of one kind.
+fn options(client: &Connection, wanted: Option<i64>) -> impl Iterator<Item = Value<'_>> {
+    let all = client.origin.as_deref().and_then(|origin| origin.options.as_deref());
+    let mut rest = all.unwrap_or_default();
+    let all = std::iter::from_fn(move || {
+        let ([kind, high, low], more) = rest.split_first_chunk()?;
+        let (value, next) = more.split_at_checked(u16::from_be_bytes([*high, *low]).into())?;
+        rest = next;
+        Some((i64::from(*kind), value))
+    });
+    all.filter(move |(kind, _)| Some(*kind) == wanted).map(|(_, value)| Value::text(value))
 }
 
 /// Document root or index of the application that is asked.
