@@ -9,7 +9,7 @@ use crate::model::action::{Action, Rule};
 use crate::model::proxy::{Algorithm, Compression, Stats};
 use crate::proxy::Draft;
 use crate::rule::{self, list};
-use crate::value::{OFF, ON, SECONDS, text};
+use crate::value::{OFF, ON, SECONDS, SIZE, text};
 
 /// What a browser shows when it asks for the password, unless a line names another realm.
 const REALM: &str = "HAProxy Statistics";
@@ -122,6 +122,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         compression(draft).types.extend(args.rest().iter().map(|word| word.text.clone()));
         Ok(())
     }),
+    field_in("compression minsize-res", ALL, SIZE, |it| &mut compression(it).least),
     key("compression offload", "", ALL, |context, draft, args| {
         if context.section == "defaults" {
             let message = "'compression' : 'offload' ignored in 'defaults' section.";
@@ -142,7 +143,6 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             "compression algo-req",
             "compression type-req",
             "compression minsize-req",
-            "compression minsize-res",
             "stats bind-process",
         ],
         ALL,

@@ -159,7 +159,11 @@ fn is_broken(agent: &[u8]) -> bool {
 
 /// Whether a response may be compressed.
 pub(crate) fn may_be(front: &Proxy, back: &Proxy, response: &Head, framing: Framing) -> bool {
-    let has_body = matches!(framing, Framing::Chunked | Framing::Length(1..));
+    let least = settings(front, back).find_map(|it| it.least).unwrap_or(0).max(1);
+    let has_body = match framing {
+        Framing::Length(length) => length >= least,
+        _ => framing == Framing::Chunked,
+    };
     let kind = response.get(b"content-type");
     let begins = |kind: &[u8], with: &[u8]| {
         kind.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with))

@@ -525,6 +525,8 @@ pub struct Compression {
     pub types: Vec<String>,
     /// `offload`: servers are not asked to compress.
     pub offload: bool,
+    /// `minsize-res`: responses that say that they have fewer bytes stay as they are.
+    pub least: Option<u64>,
 }
 
 /// How something is compressed.
