@@ -201,3 +201,21 @@ fn sizes_and_names_are_written() {
     Writer { case: &case }.write(&head, &mut out);
     assert_eq!(out, b"HTTP/1.1 200 OK\r\nX-ID: 1\r\n\r\n");
 }
+
+#[test]
+fn a_lenient_reader_leaves_out_a_field_with_a_space_in_its_name() {
+    let read = |field: &str, lenient| {
+        let input = format!("HTTP/1.1 200 OK\r\nA: 1\r\n{field}\r\nB: 2\r\n\r\n");
+        let (mut head, mut out) = (Head::default(), Vec::new());
+        parse_response(input.as_bytes(), &mut head, b"GET", &Limits::default(), lenient).ok()??;
+        write_head(&head, &mut out);
+        String::from_utf8(out).ok()
+    };
+    for field in ["Content Type: a", "X Transfer-Encoding: chunked", "A b c : d\r\n e"] {
+        assert_eq!(read(field, true).as_deref(), Some("HTTP/1.1 200 OK\r\na: 1\r\nb: 2\r\n\r\n"));
+        assert_eq!(read(field, false), None);
+    }
+    for field in ["No colon", "Transfer-Encoding : chunked", "Content-Length x: 1"] {
+        assert_eq!(read(field, true), None, "{field}");
+    }
+}

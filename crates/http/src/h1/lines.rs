@@ -30,7 +30,8 @@ pub(super) fn read(
     head.clear();
     let input_ends = input.len() < limits.head;
     let input = &input[..input.len().min(limits.head)];
-    let mut reader = Reader { input, at: 0, lenient, folded: false };
+    let drops = lenient && kind == Kind::Response;
+    let mut reader = Reader { input, at: 0, lenient, drops, folded: false };
     match reader.head(head, limits, kind) {
         Ok(()) => {
             head.take_text(&input[..reader.at], reader.folded);
@@ -50,7 +51,7 @@ pub(super) fn read(
 /// Reads the fields of a trailer section, which must be complete.
 pub(super) fn read_trailers(section: &[u8], head: &mut Head) -> Result<(), Malformed> {
     head.clear();
-    let mut reader = Reader { input: section, at: 0, lenient: false, folded: false };
+    let mut reader = Reader { input: section, at: 0, lenient: false, drops: false, folded: false };
     match reader.fields(head, usize::MAX) {
         Ok(()) => {
             head.take_text(section, reader.folded);
@@ -65,6 +66,8 @@ struct Reader<'a> {
     input: &'a [u8],
     at: usize,
     lenient: bool,
+    /// A field with a space inside its name is left out, and is no reason to refuse the message.
+    drops: bool,
     /// Whether a value goes on in the next line.
     folded: bool,
 }
@@ -236,13 +239,16 @@ impl Reader<'_> {
                 return self.bad("too many fields");
             }
             count += 1;
-            head.place_field(name, value);
+            if let Some(name) = name {
+                head.place_field(name, value);
+            }
         }
     }
 
     /// A name and its colon. Lenient, it may hold odd bytes, but never a space: the next parser
     /// might find a `Transfer-Encoding` in it. Space before the colon goes, but where it hides how long a body is.
-    fn name(&mut self) -> Step<Range<usize>> {
+    /// `None`: the field is left out.
+    fn name(&mut self) -> Step<Option<Range<usize>>> {
         let mut name = self.run(is_token)?;
         if self.lenient {
             let rest = self.run(|byte| byte > b' ' && byte != b':' && byte != 0x7f)?;
@@ -250,7 +256,14 @@ impl Reader<'_> {
             let lengths: [&[u8]; 2] = [b"transfer-encoding", b"content-length"];
             let text = &self.input[name.clone()];
             if !(name.is_empty() || lengths.iter().any(|it| text.eq_ignore_ascii_case(it))) {
-                self.spaces()?;
+                let is_spaced = !self.spaces()?.is_empty() && self.peek()? != b':';
+                if is_spaced && self.drops {
+                    self.run(|byte| byte >= b' ' && byte != b':')?;
+                    if self.peek()? == b':' {
+                        self.at += 1;
+                        return Ok(None);
+                    }
+                }
             }
         }
         match self.peek()? {
@@ -258,7 +271,7 @@ impl Reader<'_> {
             b':' if name.len() > LONGEST_NAME => self.bad("the name of a field is too long"),
             b':' => {
                 self.at += 1;
-                Ok(name)
+                Ok(Some(name))
             }
             b' ' | b'\t' => self.bad("a space in or before the name of a field"),
             b'\r' | b'\n' => self.bad("a line without a colon"),
