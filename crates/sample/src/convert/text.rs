@@ -47,12 +47,11 @@ pub(super) fn part(
 /// Where the port begins in `host:port`, with its colon.
 fn colon(host: &[u8]) -> Option<usize> {
     let colon = host.iter().rposition(|&byte| byte == b':')?;
-    let digits = host[colon + 1..].iter().all(u8::is_ascii_digit);
     // A colon within the brackets of IPv6 belongs to the address.
-    (digits && !host[colon..].contains(&b']')).then_some(colon)
+    (!host[colon..].contains(&b']')).then_some(colon)
 }
 
-/// A host without its port.
+/// A host without its port. Servers cut it off also where it is no number, so rules must not see another host then.
 pub(crate) fn host_of(host: &[u8]) -> &[u8] {
     &host[..colon(host).unwrap_or(host.len())]
 }
@@ -60,6 +59,9 @@ pub(crate) fn host_of(host: &[u8]) -> &[u8] {
 /// The port of a host, 0 if there is none.
 pub(crate) fn port_of(host: &[u8]) -> u32 {
     let digits = colon(host).map_or(&b""[..], |at| &host[at + 1..]);
+    if !digits.iter().all(u8::is_ascii_digit) {
+        return 0;
+    }
     digits
         .iter()
         .fold(0_u32, |sum, byte| sum.saturating_mul(10).saturating_add(u32::from(byte - b'0')))
