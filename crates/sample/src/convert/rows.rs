@@ -411,7 +411,7 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["srv_queue"], Some(Text), Some(Int), |value, _, inputs| {
         let name = value.bytes();
         let name = std::str::from_utf8(&name).ok()?;
-        let (backend, server) = name.split_once('/').or(Some((inputs.backend?, name)))?;
+        let (backend, server) = name.split_once('/').or_else(|| Some((inputs.backend?, name)))?;
         Some(Value::Int(i64::from(inputs.world.server(backend, server)?.queued)))
     }),
     Row::new(&["debug"], None, None, |value, _, _| Some(value)).args(0, &[Kind::Text, Kind::Text]),
