@@ -492,7 +492,9 @@ fn one_cookie<'a>(
 /// The host that a request asks, and its path.
 fn base(inputs: &Inputs<'_>, path: fn(&Head) -> &[u8]) -> Option<Vec<u8>> {
     let head = inputs.request?;
-    Some([head.get(b"host").unwrap_or_default(), path(head)].concat())
+    // Of a list the first, as in HAProxy: a comma must not take a request out of a rule's reach.
+    let host = head.get(b"host").and_then(|host| values(host).next());
+    Some([host.unwrap_or_default(), path(head)].concat())
 }
 
 fn hashed(text: Vec<u8>) -> Value<'static> {
