@@ -3,6 +3,8 @@
 
 mod constraints;
 
+use std::net::{Ipv4Addr, Ipv6Addr};
+
 pub use constraints::Violation;
 
 use crate::convert::codes::{STANDARD, from_base64};
@@ -262,6 +264,28 @@ impl<'a> Certificate<'a> {
     pub fn alternative_hosts(&self) -> Vec<String> {
         let hosts = self.alternative_names().filter(|(tag, _)| *tag == constraints::HOST);
         hosts.filter_map(|(_, name)| Some(std::str::from_utf8(name).ok()?.to_owned())).collect()
+    }
+
+    /// Its alternative names as OpenSSL prints them: `DNS:a.example, IP Address:192.0.2.1`. Only hosts, addresses, URIs and
+    /// addresses of mail are told.
+    pub fn printed_names(&self) -> Vec<u8> {
+        let names = self.alternative_names().filter_map(|(tag, name)| match tag {
+            constraints::HOST => Some([b"DNS:", name].concat()),
+            constraints::URI => Some([b"URI:", name].concat()),
+            constraints::MAIL => Some([b"email:", name].concat()),
+            constraints::ADDRESS => {
+                let text = match <[u8; 4]>::try_from(name) {
+                    Ok(four) => Ipv4Addr::from(four).to_string(),
+                    Err(_) => {
+                        let parts = Ipv6Addr::from(<[u8; 16]>::try_from(name).ok()?).segments();
+                        parts.map(|part| format!("{part:X}")).join(":")
+                    }
+                };
+                Some(format!("IP Address:{text}").into_bytes())
+            }
+            _ => None,
+        });
+        names.collect::<Vec<_>>().join(&b", "[..])
     }
 
     /// Its alternative names, with the tags of their kinds.

@@ -176,7 +176,12 @@ static BACK: [Row; 9] = session!(
     "ssl_bc_err",
     "ssl_bc_err_str"
 );
-static REST: [Row; 12] = [
+static REST: [Row; 13] = [
+    Row::new(&["ssl_c_san"], Text, |inputs, _| {
+        let names = parsed(peer(inputs)).map(|it| it.printed_names());
+        names.filter(|names| !names.is_empty()).map(owned).into()
+    })
+    .needs(TLS),
     Row::new(&["ssl_fc_sni"], Text, |inputs, _| {
         client(inputs).and_then(|it| it.sni.as_deref()).map(|it| Value::text(it.as_bytes())).into()
     })

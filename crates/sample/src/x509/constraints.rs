@@ -3,11 +3,11 @@
 use super::{Certificate, Name, SEQUENCE, element, expect, optional};
 
 /// Tags of the kinds of names.
-const MAIL: u8 = 0x81;
+pub(super) const MAIL: u8 = 0x81;
 pub(super) const HOST: u8 = 0x82;
 const DIRECTORY: u8 = 0xa4;
-const URI: u8 = 0x86;
-const ADDRESS: u8 = 0x87;
+pub(super) const URI: u8 = 0x86;
+pub(super) const ADDRESS: u8 = 0x87;
 
 /// Why an authority may not stand above a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
