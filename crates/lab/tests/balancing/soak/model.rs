@@ -134,18 +134,19 @@ impl Service {
 
     /// Machines and their weights in the kernel.
     pub(super) fn destinations(&self, health: &[Health]) -> Vec<(usize, usize)> {
-        let enabled = || self.present().filter(|(_, it)| it.order != Some(Order::Disable));
         let weight = |machine: usize, member: Member| {
-            member.is_up(health[machine]).then_some(match member.order {
+            let serves = member.is_up(health[machine]) && member.order != Some(Order::Disable);
+            serves.then_some(match member.order {
                 Some(Order::Weight(weight)) => weight,
                 _ => member.weight,
             })
         };
-        let sum: usize = enabled().filter_map(|(machine, member)| weight(machine, member)).sum();
+        let sum: usize =
+            self.present().filter_map(|(machine, member)| weight(machine, member)).sum();
         // A quorum that all real servers together cannot reach is lowered.
         let total: usize = self.present().map(|(_, member)| member.weight).sum();
         let is_sorry = self.sorry && sum < self.quorum.min(total.max(1));
-        let members = enabled().filter_map(|(machine, member)| {
+        let members = self.present().filter_map(|(machine, member)| {
             let serving = weight(machine, member).filter(|_| !is_sorry);
             Some((machine, serving.or(self.inhibit.then_some(0))?))
         });
