@@ -66,9 +66,10 @@ pub fn least_descriptors(connections: u32) -> u64 {
     u64::from(connections) * EACH + FEWEST_OTHERS
 }
 
-/// How many connections so many descriptors carry.
+/// How many connections so many descriptors carry. Of few descriptors, few are kept for other things.
 pub fn connections(descriptors: u64) -> u32 {
-    u32::try_from(descriptors.saturating_sub(OTHERS) / EACH).unwrap_or(u32::MAX).max(1)
+    let others = (descriptors / 16).clamp(FEWEST_OTHERS, OTHERS);
+    u32::try_from(descriptors.saturating_sub(others) / EACH).unwrap_or(u32::MAX).max(1)
 }
 
 /// Looks for them all.
@@ -148,15 +149,12 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
 fn too_many_connections(config: &Config, environment: &dyn Environment) -> Option<Finding> {
     let (maxconn, place) = config.global.maxconn.zip(config.global.maxconn_place)?;
     let needs = descriptors(maxconn);
-    let most = || {
-        let text = environment.read(Path::new("/proc/sys/fs/nr_open")).ok()?;
-        String::from_utf8(text).ok()?.trim().parse().ok()
-    };
-    let (has, from, remedy) = match config.global.descriptors {
-        Some(written) => (written, "ulimit-n", "leave `ulimit-n` out: it follows from `maxconn`"),
-        None => (most()?, "fs.nr_open", "lower `maxconn`, or raise the sysctl fs.nr_open"),
-    };
-    let message = format!("{maxconn} connections need {needs} descriptors; {from} allows {has}");
+    // A low `ulimit-n` is no limit: the proxy takes what `maxconn` needs.
+    let text = environment.read(Path::new("/proc/sys/fs/nr_open")).ok()?;
+    let has: u64 = String::from_utf8(text).ok()?.trim().parse().ok()?;
+    let message =
+        format!("{maxconn} connections need {needs} descriptors; fs.nr_open allows {has}");
+    let remedy = "lower `maxconn`, or raise the sysctl fs.nr_open";
     (has < needs).then(|| warning(Outages::Descriptors, place, message).help(remedy))
 }
 

@@ -57,7 +57,7 @@ fn more_connections_than_descriptors() {
     let text = format!("global\n maxconn 1000000\n{rest}");
     one("descriptors", "2000200", &text, "1000000", "500000");
     let text = format!("global\n maxconn 10000\n ulimit-n 10000\n{rest}");
-    one("descriptors", "ulimit-n allows 10000", &text, "ulimit-n 10000", "ulimit-n 20200");
+    assert_eq!(found(&text), []);
     let text = format!("global\n maxconn 4000\n{rest} maxconn 8000\n");
     one("proxy-limit", "'a' may have 8000", &text, "8000", "4000");
 }
@@ -111,6 +111,11 @@ fn an_address_that_the_machine_does_not_get() {
 }
 
 /// The numbers are those of HAProxy 2.6.
+#[test]
+fn few_descriptors_are_left_to_connections() {
+    assert_eq!([16, 256, 1024, 524_288].map(outages::connections), [1, 114, 480, 262_044]);
+}
+
 #[test]
 fn connections_that_fit_into_memory() {
     let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";

@@ -284,7 +284,7 @@ pub(super) fn connections(options: &Options, config: &Config) -> Result<u32, Str
     let wanted = connections.map(|connections| outages::descriptors(connections) + beside);
     let most = global.descriptors.or(global.most_descriptors).unwrap_or(u64::MAX);
     let free = wanted.is_none();
-    let wanted = global.descriptors.or(wanted).unwrap_or(most);
+    let wanted = global.descriptors.max(wanted).unwrap_or(most);
     let has = sys::limits::raise_descriptors(wanted).map_err(|error| error.to_string())?;
     let has = if free { has.min(most) } else { has };
     // Checks are seldom all under way at once: they do not get everything.
