@@ -14,6 +14,7 @@ mod subject;
 mod tests;
 
 use haproxy_cfg::model::Config;
+use keepalived_conf::checks::commands_of;
 use keepalived_conf::model::Model;
 use serde::Serialize;
 
@@ -87,24 +88,25 @@ pub struct Subject<'a> {
     pub proxy: Option<&'a Config>,
 }
 
-type Area = (&'static str, fn(&Subject<'_>, &mut Vec<Complaint>));
+/// A name, who looks at it, and whether the files ask for it.
+type Area = (&'static str, fn(&Subject<'_>, &mut Vec<Complaint>), fn(&Subject<'_>) -> bool);
 
 /// What is looked at, in this order.
 const AREAS: [Area; 14] = [
-    ("programs", programs::rivals),
-    ("firewall", network::firewall),
-    ("interfaces", network::interfaces),
-    ("duplicate addresses", network::duplicates),
-    ("ARP and routes", network::arp),
-    ("kernel", kernel::kernel),
-    ("clock", kernel::clock),
-    ("disks", kernel::disks),
-    ("capabilities", kernel::capabilities),
-    ("announcements", routing::routing),
-    ("IPVS", balancing::balancing),
-    ("scripts", programs::scripts),
-    ("proxy", proxy::proxy),
-    ("certificates", proxy::certificates),
+    ("programs", programs::rivals, |_| true),
+    ("firewall", network::firewall, |it| !it.model.vrrp.is_empty()),
+    ("interfaces", network::interfaces, |it| it.routers().next().is_some()),
+    ("duplicate addresses", network::duplicates, |it| it.routers().next().is_some()),
+    ("ARP and routes", network::arp, |_| true),
+    ("kernel", kernel::kernel, |_| true),
+    ("clock", kernel::clock, |_| true),
+    ("disks", kernel::disks, |_| true),
+    ("capabilities", kernel::capabilities, |_| true),
+    ("announcements", routing::routing, |it| !it.model.announcements.is_empty()),
+    ("IPVS", balancing::balancing, |it| !it.model.virtual_servers.is_empty()),
+    ("scripts", programs::scripts, |it| commands_of(it.model).next().is_some()),
+    ("proxy", proxy::proxy, |it| it.proxy.is_some()),
+    ("certificates", proxy::certificates, |it| !it.facts.certificates.is_empty()),
 ];
 
 /// What came of an examination.
@@ -112,7 +114,7 @@ const AREAS: [Area; 14] = [
 pub struct Examination {
     /// What is wrong, the worst first.
     pub complaints: Vec<Complaint>,
-    /// Areas in which nothing is.
+    /// Areas that the files ask for, and in which nothing is.
     pub fine: Vec<&'static str>,
 }
 
@@ -120,11 +122,11 @@ pub struct Examination {
 #[must_use]
 pub fn examine(subject: &Subject<'_>) -> Examination {
     let mut result = Examination::default();
-    for (area, look) in AREAS {
+    for (area, look, applies) in AREAS {
         let before = result.complaints.len();
         look(subject, &mut result.complaints);
         let is_seen = subject.facts.unseen.iter().all(|(unseen, _)| *unseen != area);
-        if result.complaints.len() == before && is_seen {
+        if result.complaints.len() == before && is_seen && applies(subject) {
             result.fine.push(area);
         }
     }

@@ -72,6 +72,10 @@ fn a_healthy_machine_is_fine_everywhere() {
     let examination = examine(&Subject { facts: &facts, model: &model, proxy: None });
     assert_eq!(examination.complaints, []);
     assert!(examination.fine.contains(&"firewall") && examination.fine.contains(&"clock"));
+    // What the files do not ask for was not looked at.
+    for area in ["announcements", "IPVS", "scripts", "proxy", "certificates"] {
+        assert!(!examination.fine.contains(&area), "{area}");
+    }
 }
 
 #[test]
