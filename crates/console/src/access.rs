@@ -31,8 +31,8 @@ use crate::settings::Token;
 pub(crate) enum Right {
     /// Ask whether this node is healthy.
     Health,
-    /// Ask for this node in short, and for its events. A proof allows no more: it is sent to whoever sends an advert,
-    /// who can use it again for some minutes.
+    /// Ask for this node in short, and for its events. A proof allows no more: without `api_node` it is sent to whoever
+    /// sends an advert, who can use it again for some minutes.
     Node,
     /// Read everything but traffic and the configuration.
     Read,

@@ -1,7 +1,8 @@
 //! The other nodes of the group, whose consoles are asked what they are.
 //!
 //! Their addresses come from `api_node` and from adverts, which anybody on the network can send. So the
-//! token is never sent: a request carries proof that its sender has it, and so does the answer.
+//! token is never sent: a request carries proof that its sender has it, and so does the answer. A proof can be
+//! used again for some minutes, so where `api_node` names the nodes, nobody else is asked.
 //!
 //! ```text
 //!  GET /v1/node, /v1/journal                  ──►
@@ -92,6 +93,13 @@ pub(crate) struct Way {
     pub(crate) nodes: Vec<IpAddr>,
 }
 
+impl Way {
+    /// Whether a node at this address gets a request, and with it a proof.
+    fn leads_to(&self, ip: IpAddr) -> bool {
+        self.nodes.is_empty() || self.nodes.contains(&ip)
+    }
+}
+
 impl Neighbours {
     /// The other nodes. One that cannot be asked is what its adverts say.
     pub(crate) async fn nodes(self: &Rc<Self>, status: &Status, way: &Way) -> Vec<Node> {
@@ -101,12 +109,15 @@ impl Neighbours {
         addresses.sort_unstable();
         addresses.dedup_by_key(|address| address.ip());
         if let Some(port) = way.port {
-            self.ask(addresses.iter().map(|it| with_port(*it, port)), way).await;
+            let asked = addresses.iter().filter(|it| way.leads_to(it.ip()));
+            self.ask(asked.map(|it| with_port(*it, port)), way).await;
         }
         let known = self.0.borrow();
         let mut nodes: Vec<Node> = Vec::new();
         for address in addresses {
-            let known = way.port.and_then(|port| known.get(&with_port(address, port)));
+            // Before a reload it may have been asked.
+            let port = way.port.filter(|_| way.leads_to(address.ip()));
+            let known = port.and_then(|port| known.get(&with_port(address, port)));
             let last = known.and_then(|known| known.node.clone());
             let error = known.and_then(|known| known.error.clone());
             let name = last.as_ref().map_or_else(|| address.ip().to_string(), |it| it.name.clone());
@@ -310,6 +321,30 @@ mod tests {
         assert!(!is_proven(b"secret", &given(b"guessed", now.secs()), now));
         assert!(!is_proven(b"secret", &given(b"secret", now.secs() - 1000), now));
         assert!(!is_proven(b"secret", "secret", now) && !is_proven(b"secret", "", now));
+    }
+
+    #[test]
+    fn where_nodes_are_named_an_advert_gets_no_proof() {
+        let stranger = Peer {
+            address: [127, 0, 0, 66].into(),
+            priority: Some(150),
+            interval: None,
+            heard_ago: Some(0.1),
+            configured: false,
+        };
+        let instance = Instance { peers: vec![stranger], ..Instance::default() };
+        let snapshot = Snapshot { instances: vec![instance], ..Snapshot::default() };
+        let status = Status { failover: Some(snapshot), ..Status::default() };
+        let asked = |nodes: Vec<IpAddr>| {
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let (neighbours, way) =
+                (Rc::<Neighbours>::default(), Way { port: Some(1), nodes, ..Way::default() });
+            tokio::task::LocalSet::new().block_on(&runtime, neighbours.nodes(&status, &way));
+            neighbours.0.take().into_keys().map(|it| it.ip().to_string()).collect::<Vec<_>>()
+        };
+        assert_eq!(asked(vec![]), ["127.0.0.66"]);
+        assert_eq!(asked(vec![[127, 0, 0, 2].into()]), ["127.0.0.2"]);
     }
 
     #[test]

@@ -331,7 +331,7 @@ const API: &[Keyword] = &[
         special("IP", "198.51.100.12", "lb2"),
         "",
         Daemon,
-        "Another node, whose API this one asks for its page. May be repeated.",
+        "Another node, whose API this one asks for its page. May be repeated. Without any, senders of adverts are asked.",
     )
     .global(|g| &mut g.api.nodes)
     .ours(),
