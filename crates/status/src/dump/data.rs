@@ -223,7 +223,13 @@ fn tracker(out: &mut String, t: &Tracker) {
         "file" => put!(out, " Track file = {}", t.name),
         _ => put!(out, " VRRP Track process = {}", t.name),
     }
-    put!(out, "   Status = {}", t.state);
+    let status = match (t.kind.as_str(), t.state.as_str()) {
+        // Exporters know only these two words.
+        ("script", "up") => "GOOD",
+        ("script", _) => "BAD",
+        (_, state) => state,
+    };
+    put!(out, "   Status = {status}");
     if !t.detail.is_empty() {
         put!(out, "   Detail = {}", t.detail);
     }
@@ -273,7 +279,14 @@ mod tests {
             master_down: 3.414_062,
             ..Instance::default()
         };
-        let snapshot = Snapshot { instances: vec![instance], ..Snapshot::default() };
+        let script = |state: &str| Tracker {
+            kind: "script".into(),
+            name: state.into(),
+            state: state.into(),
+            ..Tracker::default()
+        };
+        let trackers = vec![script("up"), script("down")];
+        let snapshot = Snapshot { instances: vec![instance], trackers, ..Snapshot::default() };
         let text = data(&snapshot, &["Router ID = lb1".into()], &|_| "then".into());
         for expected in [
             "------< Global definitions >------\n Router ID = lb1\n",
@@ -284,6 +297,8 @@ mod tests {
             "\n   Virtual Router ID = 51\n",
             "\n   Advert interval = 500 milli-sec\n",
             "\n   Virtual IP (0):\n",
+            "\n VRRP Script = up\n   Status = GOOD\n",
+            "\n VRRP Script = down\n   Status = BAD\n",
         ] {
             assert!(text.contains(expected), "{expected:?} is missing in\n{text}");
         }
