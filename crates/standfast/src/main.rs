@@ -258,10 +258,13 @@ fn server(action: ServerAction) -> Result<String, client::Error> {
 
 /// The output of `keepalived -v`. Exporters and configuration management parse `Keepalived v2.x.y`
 /// followed by a space in the first line, or the first three numbers, to detect supported options;
-/// so that comes first.
+/// so that comes first. They ask for keepalived.json only if they find `--enable-json`.
 fn version() -> String {
     format!(
-        "Keepalived v{KEEPALIVED_VERSION} (compatible): Standfast v{}\n",
+        "Keepalived v{KEEPALIVED_VERSION} (compatible): Standfast v{}\n\n\
+         As if built with: --enable-bfd --enable-dbus --enable-json --enable-regex --enable-snmp\n\n\
+         Config options:  NFTABLES LVS REGEX VRRP VRRP_AUTH VRRP_VMAC JSON BFD SNMP_VRRP SNMP_CHECKER \
+         SNMP_RFCV2 SNMP_RFCV3 DBUS\n",
         env!("CARGO_PKG_VERSION")
     )
 }

@@ -32,6 +32,7 @@ fn version_and_help(stage: &mut Stage) {
         let version = answer.split(' ').nth(1).expect("words");
         assert!(version.starts_with("v2.") && version.split('.').count() == 3, "{answer}");
         assert!(answer.contains("Standfast v") && answer.ends_with('\n'), "{answer}");
+        assert!(answer.contains(" --enable-json ") && answer.contains(" JSON "), "{answer}");
     }
     for (name, words) in [
         ("keepalived", &["--help"][..]),
