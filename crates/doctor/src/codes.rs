@@ -28,6 +28,8 @@ findings::family! {
             "`track_proxy` names a frontend or backend that haproxy.cfg does not have. What is not there never serves: the node stays in FAULT, or with its lowered priority.";
         NobodyLeft = "ST0110" "nobody-keeps-the-address":
             "`track_proxy` names a backend without a weight. When its servers are down they are down for all nodes: each goes to FAULT, nobody has the virtual IP, and clients get no answer instead of a 503. With a weight the node whose proxy reaches servers is preferred, and one keeps the address in any case.";
+        WatchesFile = "ST0111" "watches-a-file":
+            "Given a path, killall and pidof look for processes that run this file, whatever their name. Where haproxy is a link to Standfast, they find the daemon for virtual IPs too: the check never fails, and the node keeps the address without a proxy. Where it is HAProxy's file, and the service standfast-proxy runs, they find nothing: the check always fails.";
         LostSticking = "ST0108" "sticking-not-shared":
             "Clients stay with their server by a stick table that only this node has. After a failover the other node sends them to servers by chance, and sessions that only one server knows are lost. A `peers` section shares the table.";
     }

@@ -267,7 +267,17 @@ impl<'a> Subject<'a> {
                 Some(Watched::Program(name)) if PROXIES.contains(&name.as_str()) => {
                     is_watched = true;
                 }
-                Some(Watched::Program(name)) => {
+                Some(Watched::File(path)) if path.ends_with("/haproxy") => {
+                    is_watched = true;
+                    let message =
+                        format!("`{}` cannot tell whether Standfast's proxy runs", script.name);
+                    found.push(
+                        Finding::warning(Node::WatchesFile, message)
+                            .at(place, format!("looks for processes of the file {path}"))
+                            .help("write `haproxy` without its folder, or `track_proxy` in place of the script"),
+                    );
+                }
+                Some(Watched::Program(name) | Watched::File(name)) => {
                     let own = format!("`{}`", script.name);
                     elsewhere = elsewhere.or(Some((place, own, name)));
                 }

@@ -7,6 +7,8 @@ use std::net::IpAddr;
 pub enum Watched {
     /// Whether a program of this name runs.
     Program(String),
+    /// Whether a process runs this file, under whatever name.
+    File(String),
     /// Whether somebody answers at a port.
     Port {
         /// The address; `None`: this machine by its name.
@@ -36,11 +38,16 @@ fn look(word: &str, rest: &[&str]) -> Option<Watched> {
     let is_name = |(at, word): &(usize, &&str)| {
         !word.starts_with(['-', '>', '<', '2', '$']) && (*at == 0 || rest[at - 1] != "-u")
     };
-    match word.rsplit('/').next().unwrap_or(word) {
+    let command = word.rsplit('/').next().unwrap_or(word);
+    match command {
         "killall" | "pidof" | "pkill" | "pgrep" | "systemctl" | "service" => {
             const VERBS: [&str; 2] = ["is-active", "status"];
             let mut names = rest.iter().enumerate().filter(is_name).map(|(_, name)| *name);
-            named(names.find(|word| !VERBS.contains(word))?)
+            let name = names.find(|word| !VERBS.contains(word))?;
+            match name.starts_with('/') && matches!(command, "killall" | "pidof") {
+                true => Some(Watched::File(name.to_owned())),
+                false => named(name),
+            }
         }
         // `kill -0 $(cat /run/haproxy.pid)`
         _ if word.ends_with(".pid") => named(word.strip_suffix(".pid")?),

@@ -120,6 +120,10 @@ fn health_scripts_must_watch_the_proxy() {
     };
     let is = |name: &str| Some(name.to_owned());
     assert_eq!(with("killall -0 nginx"), is("watches-another-program"));
+    assert_eq!(with("killall -0 /usr/sbin/nginx"), is("watches-another-program"));
+    assert_eq!(with("killall -0 /usr/sbin/haproxy"), is("watches-a-file"));
+    assert_eq!(with("/bin/pidof /usr/sbin/haproxy"), is("watches-a-file"));
+    assert_eq!(with("pgrep -f haproxy"), None);
     assert_eq!(with("curl -f http://192.0.2.100/"), is("asks-the-virtual-ip"));
     assert_eq!(with("curl -f http://127.0.0.1/"), is("asks-closed-port"));
     assert_eq!(with("nc -z 127.0.0.1 8080"), is("asks-closed-port"));
