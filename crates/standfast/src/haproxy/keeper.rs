@@ -21,9 +21,11 @@ use sys::channel::{Channel, Incoming};
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
+use sys::signals::{Signal, Signals};
 
 use super::history::History;
 use super::passing::send;
+use super::start;
 use super::worker::CHANNEL;
 use crate::cli::haproxy::Options;
 use crate::supervisor::ROLE_WORD;
@@ -32,6 +34,8 @@ use crate::supervisor::ROLE_WORD;
 pub(crate) const KEEPER_WORD: &str = "haproxy-files";
 /// The name under which events for the journal come; no file has it. They get no answer.
 const JOURNAL: &str = "";
+/// The name under which the number of a process of `-sf` or `-st` comes that is to be stopped. It gets no answer.
+const PREDECESSOR: &str = ".";
 /// The message that brings a file with the states of servers. It gets no answer.
 pub(super) const STATES: &[u8] = b"states";
 /// Maximum number of messages that are read together.
@@ -51,6 +55,8 @@ pub(super) enum Heard {
     Event(String),
     /// What it knows of its servers.
     States(OwnedFd),
+    /// It serves, and may not tell this process of `-sf` or `-st` to stop.
+    Predecessor(u32),
 }
 
 impl Vault {
@@ -84,6 +90,10 @@ impl Vault {
                 Err(error) => Err(error.to_string()),
                 Ok((file, text)) if file == Path::new(JOURNAL) => {
                     all.push(Heard::Event(text));
+                    continue;
+                }
+                Ok((file, pid)) if file == Path::new(PREDECESSOR) => {
+                    all.extend(pid.parse().map(Heard::Predecessor));
                     continue;
                 }
                 Ok((file, _)) if !self.0.contains(&file) => {
@@ -141,6 +151,15 @@ fn write(file: &Path, text: &[u8]) -> io::Result<()> {
 /// The master has gone, or does not read.
 pub(super) fn tell(channel: &Channel, event: &str) -> io::Result<()> {
     let bytes = postcard::to_stdvec(&(JOURNAL, event)).map_err(io::Error::other)?;
+    send(channel, &bytes, &[])
+}
+
+/// Has the child, which is still root, stop a process of `-sf` or `-st`.
+///
+/// # Errors
+/// The child has gone, or does not read.
+pub(super) fn relieve(channel: &Channel, pid: u32) -> io::Result<()> {
+    let bytes = postcard::to_stdvec(&(PREDECESSOR, pid.to_string())).map_err(io::Error::other)?;
     send(channel, &bytes, &[])
 }
 
@@ -216,6 +235,8 @@ impl proxy::acme::Keeper for Clerk {
 pub(crate) fn run() -> u8 {
     sys::process::set_name(KEEPER_WORD);
     let serve = || -> io::Result<()> {
+        // `pkill -HUP haproxy` and `-sf $(pgrep haproxy)` find this process too. It ends with the proxy.
+        let _signals = Signals::block(&Signal::HAPROXY)?;
         let channel = sys::inherited::take(CHANNEL).and_then(Channel::from_fd)?;
         let mut events = EventLoop::new(Clock::Monotonic)?;
         events.register(&channel, Token(0), Interest::Readable)?;
@@ -231,13 +252,21 @@ pub(crate) fn run() -> u8 {
             }
         };
         let vault = Vault(files);
+        let mut predecessors: Vec<_> = journal.iter().flat_map(start::predecessors).collect();
         let mut history = journal.map(|options| History::start(&options, false));
         loop {
             let mut heard = Vec::new();
             let goes_on = vault.serve(&channel, &mut heard);
             for it in heard {
-                if let (Heard::Event(event), Some(history)) = (it, &mut history) {
-                    history.hear(&event);
+                match (it, &mut history) {
+                    (Heard::Event(event), Some(history)) => history.hear(&event),
+                    // Only those of the command line, and each of them once.
+                    (Heard::Predecessor(pid), _) => {
+                        for (pid, signal) in predecessors.extract_if(.., |it| it.0 == pid) {
+                            let _ = sys::process::signal(pid, signal);
+                        }
+                    }
+                    _ => {}
                 }
             }
             if !goes_on {

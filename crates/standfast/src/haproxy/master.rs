@@ -339,6 +339,8 @@ impl Master {
             match it {
                 Heard::Event(event) => self.history.hear(&event),
                 Heard::States(file) => self.states = Some(file),
+                // The master tells them itself.
+                Heard::Predecessor(_) => {}
                 Heard::Written { file, text } => {
                     let before = self.before.as_mut().map(|(generation, _)| generation);
                     for generation in before.into_iter().chain([&mut self.generation]) {
@@ -383,7 +385,7 @@ impl Master {
                 Err(error) if !self.former.is_empty() => log::warn!("{error}"),
                 written => written?,
             }
-            start::relieve(&self.options);
+            start::relieve(&self.options, None);
             for former in &self.former {
                 let _ = former.child.signal(Signal::DumpData.number());
             }

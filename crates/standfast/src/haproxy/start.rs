@@ -8,11 +8,12 @@ use haproxy_cfg::model::Config;
 use haproxy_cfg::{Environment, HaproxyLevel, Verdict, outages};
 use proxy::listen::{self, Listeners};
 use sys::caps::Capability;
+use sys::channel::Channel;
 use sys::daemon::Starting;
 use sys::memory::LargeSteps;
 use sys::signals::{Signal, Signals};
 
-use super::keeper::Clerk;
+use super::keeper::{self, Clerk};
 use super::record::Recorder;
 use super::serve::Server;
 use super::upgrade::Predecessor;
@@ -184,14 +185,17 @@ fn alone(
         other => other.map_err(|error| format!("[haproxy.main()] Cannot fork: {error}"))?,
     };
     let (clerk, events) = clerk.unzip();
+    let is_root = sys::users::own_ids().0 == 0;
     let mut server = Server::start(options, config, listeners, signals, clerk, None)?;
-    if let Some(events) = events.filter(|_| journal.is_some()) {
+    let events = events.filter(|_| journal.is_some());
+    let privileged = events.as_ref().filter(|_| is_root).and_then(|it| it.try_clone().ok());
+    if let Some(events) = events {
         server.keep_journal(events);
     }
     if let Some(listener) = watched.and_then(|it| it.listener.try_clone().ok()) {
         server.be_watched(listener);
     }
-    relieve(options);
+    relieve(options, privileged.as_ref());
     crate::systemd::ready();
     if let Some(starting) = starting {
         starting.ready().map_err(|error| error.to_string())?;
@@ -251,17 +255,33 @@ pub(super) fn write_pid(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// Tells the processes of `-sf` and `-st` to stop, because we serve.
-pub(super) fn relieve(options: &Options) {
-    tell(options.finish.iter(), Signal::DumpData);
-    tell(options.terminate.iter(), Signal::Terminate);
+/// The processes of `-sf` and `-st`, each with the signal that stops it.
+pub(super) fn predecessors(options: &Options) -> impl Iterator<Item = (u32, Signal)> {
+    let finish = options.finish.iter().map(|pid| (*pid, Signal::DumpData));
+    finish.chain(options.terminate.iter().map(|pid| (*pid, Signal::Terminate)))
+}
+
+/// Tells them to stop, because we serve. `clerk`: the way to a child that is still root, for those that run as
+/// another user than we do by now.
+pub(super) fn relieve(options: &Options, clerk: Option<&Channel>) {
+    for (pid, signal) in predecessors(options) {
+        let told = match (sys::process::signal(pid, signal), clerk) {
+            (Err(_), Some(clerk)) => keeper::relieve(clerk, pid),
+            (told, _) => told,
+        };
+        warn_untold(told, pid, signal);
+    }
 }
 
 fn tell<'a>(pids: impl Iterator<Item = &'a u32>, signal: Signal) {
     for pid in pids {
-        if let Err(error) = sys::process::signal(*pid, signal) {
-            log::warn!("cannot send signal {} to process {pid}: {error}", signal.number());
-        }
+        warn_untold(sys::process::signal(*pid, signal), *pid, signal);
+    }
+}
+
+fn warn_untold(told: io::Result<()>, pid: u32, signal: Signal) {
+    if let Err(error) = told {
+        log::warn!("cannot send signal {} to process {pid}: {error}", signal.number());
     }
 }
 
