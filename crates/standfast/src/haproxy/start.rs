@@ -170,7 +170,11 @@ fn alone(
     watched: Option<&WatchSocket>,
 ) -> Result<Server, String> {
     // Write it before dropping the permission to do so.
-    write_pid(options)?;
+    match write_pid(options) {
+        // HAProxy writes none in the foreground, so entry points of containers name places that cannot be written.
+        Err(error) if !options.background => log::warn!("[haproxy.main()] {error}"),
+        written => written.map_err(|error| format!("[haproxy.main()] {error}"))?,
+    }
     // In the foreground somebody else sees what happens.
     let journal = (options.background && history::is_possible()).then_some(options);
     let clerk = (journal.is_some() || !config.managed.is_empty())
@@ -246,9 +250,8 @@ fn bind(options: &Options, config: &Config, mut inherited: Listeners) -> Option<
 /// It cannot be created.
 pub(super) fn write_pid(options: &Options) -> Result<(), String> {
     let Some(path) = &options.pid_file else { return Ok(()) };
-    let mut file = sys::fsafe::create(path).map_err(|error| {
-        format!("[haproxy.main()] Cannot create pidfile {} : {error}", path.display())
-    })?;
+    let mut file = sys::fsafe::create(path)
+        .map_err(|error| format!("Cannot create pidfile {} : {error}", path.display()))?;
     if let Err(error) = file.write_all(format!("{}\n", std::process::id()).as_bytes()) {
         log::warn!("[haproxy.main()] pidfile {} is empty : {error}", path.display());
     }

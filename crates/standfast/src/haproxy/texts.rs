@@ -17,6 +17,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
         -c check mode : only check config files and exit
         -cc check condition : evaluate a condition and exit
         -n sets the maximum total # of connections
+        -m limits it to what fits into so many megabytes
         -L set local peer name (default to hostname)
         -p writes the pid of the process to this file
         -dr ignores server address resolution failures
@@ -26,7 +27,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
         -S <bind>[,<bind options>...] new master CLI
         --keepalived-conf <file> virtual IPs that can be bound before they are here
                                  (default: /etc/keepalived/keepalived.conf)
-        -de -dp -dS -dG -dR -dL -dM -dD -m -N are accepted and change nothing.
+        -de -dp -dS -dG -dR -dL -dM -dD -N are accepted and change nothing.
 
 ";
 
