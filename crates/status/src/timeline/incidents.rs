@@ -108,15 +108,12 @@ impl Moment {
     /// What it says, without what differs each time: all numbers, unless somebody ordered them.
     pub(super) fn gist(&self) -> String {
         let event = &self.event;
-        let mut text = format!("{} {} {}", self.node, event.kind, self.words());
+        let mut text = format!("{} {}", event.kind, self.words());
         if !matches!(event.kind.as_str(), "order" | "reloaded" | "reload-refused") {
             text.retain(|c| !c.is_ascii_digit());
         }
-        // Its servers are often told apart by a number only.
-        if self.role == PROXY {
-            text.push_str(event.subject.as_deref().unwrap_or_default());
-        }
-        text
+        // Nodes, instances and servers are often told apart by a number only.
+        format!("{} {text} {}", self.node, event.subject.as_deref().unwrap_or_default())
     }
 }
 

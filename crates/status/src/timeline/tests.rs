@@ -184,3 +184,16 @@ fn one_advert_that_came_late_is_no_wrong_clock() {
     heard.peer = at("198.51.100.11");
     assert_eq!(of(vec![said, heard]).clocks, []);
 }
+
+#[test]
+fn nodes_and_instances_that_differ_by_a_number_are_not_one() {
+    let fault = |node: &str, up: f64, name: &str| {
+        let entry = transition(node, up, 0.0, "BACKUP", "FAULT", "script chk is down");
+        change(entry, |record| record.subject = Some(name.into()))
+    };
+    let all = vec![fault("lb1", 1.0, "VI_1"), fault("lb1", 1.1, "VI_2"), fault("lb2", 1.2, "VI_1")];
+    let text = of(all).text(&time);
+    for line in ["lb1: VI_1 BACKUP", "lb1: VI_2 BACKUP", "lb2: VI_1 BACKUP"] {
+        assert!(text.contains(line), "{text}");
+    }
+}
