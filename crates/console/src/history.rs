@@ -89,7 +89,8 @@ pub(crate) async fn timeline(
     let seen = link.status().await?;
     let Excerpt { mut entries, mut left_out } = excerpt(link, wanted.clone()).await?;
     let wanted = Wanted { most: Some(OF_OTHERS), ..wanted };
-    for other in neighbours.journals(&seen.status, way, &wanted).await {
+    for (address, mut other) in neighbours.journals(&seen.status, way, &wanted).await {
+        status::journal::name_apart(&entries, &mut other.entries, &address.to_string());
         entries.extend(other.entries);
         left_out += other.left_out;
     }

@@ -138,13 +138,13 @@ impl Neighbours {
         without_repetitions(nodes, status)
     }
 
-    /// What the journals of the others say. Who does not answer in time is left out.
+    /// What the journals of the others say, each with its address. Who does not answer in time is left out.
     pub(crate) async fn journals(
         self: &Rc<Self>,
         status: &Status,
         way: &Way,
         wanted: &Wanted,
-    ) -> Vec<Excerpt> {
+    ) -> Vec<(IpAddr, Excerpt)> {
         let mut target = format!("/v1/journal?most={}", wanted.most.unwrap_or(SHARE));
         for (name, time) in [("since", wanted.since), ("until", wanted.until)] {
             if let Some(time) = time {
@@ -160,7 +160,8 @@ impl Neighbours {
         let asking = asked.map(|address| {
             let (target, token) = (target.clone(), way.token.clone());
             tokio::task::spawn_local(async move {
-                timeout(ANSWER, ask::<Excerpt>(address, &target, LONGEST_PAST, &token)).await
+                let answer = timeout(ANSWER, ask(address, &target, LONGEST_PAST, &token)).await;
+                answer.map(|answer| answer.map(|excerpt: Excerpt| (address.ip(), excerpt)))
             })
         });
         let mut excerpts = Vec::new();

@@ -79,6 +79,16 @@ fn brief(instance: &Instance, past: &[Entry]) -> Router {
     router
 }
 
+/// Adds its address to the name of each node whose `router_id` an earlier one has too.
+pub(crate) fn name_apart(nodes: &mut [Node]) {
+    let mut names = std::collections::BTreeSet::new();
+    for node in nodes {
+        if let (false, Some(address)) = (names.insert(node.name.clone()), node.address) {
+            node.name = format!("{} ({address})", node.name);
+        }
+    }
+}
+
 /// A virtual router on all nodes.
 pub(crate) struct Row<'a> {
     pub(crate) router: &'a Router,
@@ -208,6 +218,14 @@ mod tests {
         // The other node may have it.
         let unknown = [node("lb1", Some(Fault), 10), node("lb2", None, 0)];
         assert_eq!(found(&unknown), Vec::<String>::new());
+    }
+
+    #[test]
+    fn nodes_with_one_router_id_are_told_apart() {
+        let other = Node { address: Some([198, 51, 100, 12].into()), ..node("LVS", None, 0) };
+        let mut nodes = [node("LVS", None, 0), other];
+        name_apart(&mut nodes);
+        assert_eq!(nodes.map(|node| node.name), ["LVS", "LVS (198.51.100.12)"]);
     }
 
     #[test]

@@ -76,6 +76,7 @@ pub(crate) async fn nodes(console: &Console, status: &Status) -> Nodes {
     let past = console.recent.entries(&console.link).await;
     let mut nodes = vec![nodes::here(status, &past, now())];
     nodes.extend(console.overview.neighbours.nodes(status, &way).await);
+    nodes::name_apart(&mut nodes);
     Nodes { problems: nodes::together(&nodes, now()), nodes }
 }
 

@@ -67,16 +67,25 @@ impl Journals {
                 return Err(Error::None(directory));
             }
         }
-        let mut all = Journal::default();
-        for path in paths.iter().chain(and) {
+        let read = |path: &PathBuf| {
             let read = match path == Path::new("-") {
                 true => Journal::read(io::stdin().lock()),
                 false => Journal::open(path),
             };
-            all.add(read.map_err(|error| Error::File { path: path.clone(), error })?);
+            read.map_err(|error| Error::File { path: path.clone(), error })
+        };
+        let mut all = Journal::default();
+        for path in &paths {
+            all.add(read(path)?);
         }
-        if self.files.is_empty() && and.is_empty() {
+        if self.files.is_empty() {
             journal::name_proxies(&mut all.entries);
+        }
+        let own = all.entries.len();
+        for (number, path) in (2..).zip(and) {
+            let mut other = read(path)?;
+            journal::name_apart(&all.entries[..own], &mut other.entries, &number.to_string());
+            all.add(other);
         }
         Ok(all)
     }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::excerpt::{Excerpt, SHARE, Tail, Wanted, name_proxies};
+pub use self::excerpt::{Excerpt, SHARE, Tail, Wanted, name_apart, name_proxies};
 use crate::{Record, Timestamp};
 
 /// The role of proxies: each writes a journal, although it is no process of the supervisor's.

@@ -1,7 +1,7 @@
 //! The latest events of a machine, from the journals of all its roles and proxies. Each role has its own
 //! share, as it has its own file: ten thousand servers that flap push no failover out of an answer.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
 use std::io::{BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -93,6 +93,15 @@ pub fn name_proxies(entries: &mut [Entry]) {
     };
     for entry in entries.iter_mut().filter(|entry| entry.role == PROXY) {
         entry.node.clone_from(&name);
+    }
+}
+
+/// Adds `mark` to the name in the entries of another machine, where a `known` one has this name too: many nodes have
+/// the `router_id` of the file that they were all copied from.
+pub fn name_apart(known: &[Entry], other: &mut [Entry], mark: &str) {
+    let names: BTreeSet<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
+    for entry in other.iter_mut().filter(|entry| names.contains(entry.node.as_str())) {
+        entry.node = format!("{} ({mark})", entry.node);
     }
 }
 

@@ -197,3 +197,12 @@ fn nodes_and_instances_that_differ_by_a_number_are_not_one() {
         assert!(text.contains(line), "{text}");
     }
 }
+
+#[test]
+fn nodes_with_one_router_id_are_told_apart() {
+    let mut all = vec![transition("LVS", 1.0, 0.0, "MASTER", "FAULT", "x")];
+    let mut other = vec![transition("LVS", 1.1, 0.0, "BACKUP", "MASTER", "y")];
+    crate::journal::name_apart(&all, &mut other, "2");
+    all.extend(other);
+    assert!(of(all).text(&time).contains("LVS (2): A BACKUP"));
+}
