@@ -150,7 +150,22 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
         });
         let is_known = row.cells.iter().all(|cell| cell.is_none_or(|it| it.state.is_some()));
         let problem = Problem { subject: row.router.name.clone(), since, ..Problem::default() };
-        if masters.is_empty() && is_known && !is_short {
+        // In FAULT a node hears no adverts: unless it asks the others, it cannot know what they have.
+        let is_asked = |node: &Node| node.silent.is_some() || !node.version.is_empty();
+        let is_alone = row.states().eq([State::Fault]) && !nodes.iter().skip(1).any(is_asked);
+        if is_alone && is_known && !is_short {
+            found.push(Problem {
+                what: format!(
+                    "it is not known here whether another node has {}",
+                    row.router.address
+                ),
+                why: "this node is in FAULT, and asks no other one".to_owned(),
+                remedy: "look on the other nodes".to_owned(),
+                command: "standfast status".to_owned(),
+                weight: Weight::Degraded,
+                ..problem
+            });
+        } else if masters.is_empty() && is_known && !is_short {
             found.push(Problem {
                 weight: Weight::Outage,
                 what: format!("no node has {}", row.router.address),
@@ -218,6 +233,8 @@ mod tests {
         // The other node may have it.
         let unknown = [node("lb1", Some(Fault), 10), node("lb2", None, 0)];
         assert_eq!(found(&unknown), Vec::<String>::new());
+        let alone = [node("lb1", Some(Fault), 10)];
+        assert_eq!(found(&alone), ["it is not known here whether another node has 198.51.100.100"]);
     }
 
     #[test]

@@ -62,7 +62,10 @@ pub(super) struct VirtualIp {
 impl VirtualIp {
     /// Whether it is sure that no node has it.
     pub(super) fn is_nobodys(&self) -> bool {
-        self.holders.is_empty() && self.nodes.iter().all(|(_, state, _)| state.is_some())
+        // A node that knows of no other one cannot tell.
+        self.holders.is_empty()
+            && self.nodes.len() > 1
+            && self.nodes.iter().all(|(_, state, _)| state.is_some())
     }
 }
 
