@@ -12,6 +12,9 @@ use crate::page::html::plain;
 /// Number of servers that a problem names.
 const NAMED: usize = 3;
 
+/// What follows from a backend without a server.
+const TURNED_AWAY: &str = "clients are turned away, in mode http with status 503";
+
 /// The subject of what concerns a whole proxy.
 pub const PROXY: &str = "haproxy";
 
@@ -347,11 +350,9 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
     let names: Vec<&str> = down.iter().map(|server| server.name.as_str()).collect();
     let all = backend.servers.len();
     let (weight, what, remedy) = match backend.state.as_str() {
-        "DOWN" => (
-            Weight::Outage,
-            format!("{} of {all} servers are down", down.len()),
-            "clients get status 503",
-        ),
+        "DOWN" => {
+            (Weight::Outage, format!("{} of {all} servers are down", down.len()), TURNED_AWAY)
+        }
         _ => (Weight::Degraded, few_down(all, &names), ""),
     };
     found.push(Problem {
@@ -374,7 +375,7 @@ fn withdrawn(backend: &Backend) -> Option<Problem> {
     let server = nameless.unwrap_or(first);
     Some(Problem {
         why: format!("{} is {}, weight {}", server.name, server.state, server.weight),
-        remedy: "its clients get status 503".to_owned(),
+        remedy: TURNED_AWAY.to_owned(),
         command: format!("standfast explain {}", backend.name),
         ..problem(weight, &backend.name, "no server takes clients")
     })
