@@ -42,7 +42,23 @@ pub fn set_umask(mask: u32) {
 /// # Errors
 /// The system's error; `InvalidInput` if it is not a regular file.
 pub fn append(path: &Path, mode: u32) -> io::Result<File> {
-    let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY).bits();
+    append_with(path, mode, 0)
+}
+
+/// The flag of `open` by which each write waits for the disk. It takes the place of `fsync`, for which the kernel ends
+/// a process whose unit has `SystemCallFilter=~@sync`, as HAProxy's own unit proposes.
+pub const WRITE_THROUGH: i32 = OFlag::O_DSYNC.bits();
+
+/// As [`append`], and what is written outlasts a power failure.
+///
+/// # Errors
+/// As [`append`].
+pub fn append_through(path: &Path, mode: u32) -> io::Result<File> {
+    append_with(path, mode, WRITE_THROUGH)
+}
+
+fn append_with(path: &Path, mode: u32, more: i32) -> io::Result<File> {
+    let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY).bits() | more;
     let mut options = OpenOptions::new();
     let file = options.append(true).create(true).mode(mode).custom_flags(flags).open(path)?;
     if file.metadata()?.is_file() {

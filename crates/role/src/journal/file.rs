@@ -88,9 +88,6 @@ impl Keeper {
             return Err(error);
         }
         self.size += text.len() as u64;
-        // What happened before a power failure is what people look for after it. Where this fails the
-        // lines are still in the system's memory.
-        let _ = file.sync_data();
         Ok(is_new)
     }
 
@@ -98,7 +95,8 @@ impl Keeper {
     fn open(&mut self) -> io::Result<()> {
         let path = &self.path;
         make_directory(path)?;
-        let mut file = sys::fsafe::append(path, 0o600)?;
+        // What happened before a power failure is what people look for after it.
+        let mut file = sys::fsafe::append_through(path, 0o600)?;
         self.size = file.metadata()?.len();
         if self.size > 0 && last_byte(path, self.size)? != b'\n' {
             file.write_all(b"\n")?;

@@ -8,7 +8,7 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
@@ -128,21 +128,23 @@ fn write(file: &Path, text: &[u8]) -> io::Result<()> {
     // Of an attempt that a crash has cut short.
     let _ = std::fs::remove_file(&beside);
     let written = (|| {
-        let mut new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
+        let mut new = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .custom_flags(sys::fsafe::WRITE_THROUGH)
+            .open(&beside)?;
         if let Ok(old) = std::fs::metadata(&file) {
             fchown(&new, Some(old.uid()), Some(old.gid()))?;
             new.set_permissions(std::fs::Permissions::from_mode(old.mode() & 0o7777))?;
         }
         new.write_all(text)?;
-        new.sync_all()?;
         std::fs::rename(&beside, &file)
     })();
     if written.is_err() {
         let _ = std::fs::remove_file(&beside);
     }
-    written?;
-    let folder = file.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
+    written
 }
 
 /// Sends an event for the journal; waits while the channel is full.
