@@ -156,6 +156,9 @@ impl Signals {
             return Err(io::Error::from_raw_os_error(result));
         }
         ignore_broken_pipes()?;
+        // Who started us may have left it ignored: the kernel would then keep no exit status of our children.
+        // SAFETY: SIG_DFL installs no handler.
+        unsafe { signal(NixSignal::SIGCHLD, SigHandler::SigDfl) }?;
         // SAFETY: `set` is a live, initialised set.
         let fd = check(unsafe {
             libc::signalfd(-1, &raw const set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK)
