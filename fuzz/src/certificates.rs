@@ -18,7 +18,7 @@ pub fn run(data: &[u8]) {
         assert!(certificate.alternative_hosts().len() <= certificate.hosts().len());
         let _ = certificate.extension(&[0x55, 0x1d, 0x11]);
         let _ = (certificate.critical().count(), certificate.may_sign(), certificate.is_for(b""));
-        let _ = certificate.allows(&certificate, true);
+        let _ = (certificate.allows(&certificate, true), certificate.is_in_scope(data));
         if let Some(response) = Response::parse(data) {
             let _ = response.is_for(&certificate);
         }
@@ -46,7 +46,7 @@ pub fn run(data: &[u8]) {
 }
 
 fn named(name: &Name<'_>) {
-    let _ = (name.content(), name.one_line(), name.spaced(), name.rfc2253());
+    let _ = (name.content(), name.one_line(), name.spaced(), name.rfc2253(), name.plain());
     let _ = (name.entry(b"CN", 1), name.entry(b"CN", -1), name.entry(b"OU", 2));
 }
 

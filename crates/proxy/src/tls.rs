@@ -420,8 +420,7 @@ impl Trusted {
         if let Some(known) = all.iter().find(|it| it.files == files) {
             return Ok(Arc::clone(known));
         }
-        let judge = Judge::new(certificates(authorities)?, tls.revoked.as_deref())?;
-        listed(authorities)?;
+        let judge = Judge::new(authorities, tls.revoked.as_deref())?;
         let made = Arc::new(Self { files, judge });
         all.push(Arc::clone(&made));
         Ok(made)

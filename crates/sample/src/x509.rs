@@ -2,10 +2,12 @@
 //! them. They may be of any version.
 
 mod constraints;
+mod name;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 pub use constraints::Violation;
+pub use name::Name;
 
 use crate::convert::codes::{STANDARD, from_base64};
 
@@ -53,9 +55,7 @@ pub struct Certificate<'a> {
 /// A revocation list.
 #[derive(Clone, Debug)]
 pub struct RevocationList<'a> {
-    /// Whose it is, as [`Name::der`].
-    pub issuer: &'a [u8],
-    /// The same, taken apart.
+    /// Whose it is.
     pub name: Name<'a>,
     /// The algorithm of its signature.
     pub signature: &'static str,
@@ -63,17 +63,11 @@ pub struct RevocationList<'a> {
     pub since: &'a [u8],
     /// When the next one comes at the latest.
     pub until: Option<&'a [u8]>,
-    /// It is for some certificates of its issuer only, or says other things that must be understood.
+    /// It says only what has changed since another one, or other things that must be understood.
     pub is_partial: bool,
+    /// For which certificates of its issuer it is, if not for all: see [`Certificate::is_in_scope`].
+    pub scope: Option<&'a [u8]>,
     entries: &'a [u8],
-}
-
-/// Entries of a distinguished name: short name and value.
-#[derive(Clone, Debug)]
-pub struct Name<'a> {
-    entries: Vec<(&'static str, &'a [u8])>,
-    /// The whole.
-    pub der: &'a [u8],
 }
 
 pub(crate) const SEQUENCE: u8 = 0x30;
@@ -110,6 +104,23 @@ fn each(mut der: &[u8]) -> impl Iterator<Item = &[u8]> {
         let (_, content, rest) = element(der)?;
         der = rest;
         Some(content)
+    })
+}
+
+/// The value of one of these extensions, by its object identifier.
+fn extension<'a>(all: &'a [u8], wanted: &[u8]) -> Option<&'a [u8]> {
+    each(all).find_map(|extension| {
+        let (oid, rest) = expect(extension, 6)?;
+        let (_, rest) = optional(rest, 1);
+        Some(expect(rest, 4).filter(|_| oid == wanted)?.0)
+    })
+}
+
+/// The object identifiers of those among these extensions that must be understood.
+fn critical(all: &[u8]) -> impl Iterator<Item = &[u8]> {
+    each(all).filter_map(|extension| {
+        let (oid, rest) = expect(extension, 6)?;
+        optional(rest, 1).0.is_some_and(|is| is != [0]).then_some(oid)
     })
 }
 
@@ -307,19 +318,12 @@ impl<'a> Certificate<'a> {
 
     /// The value of an extension by its object identifier.
     pub fn extension(&self, wanted: &[u8]) -> Option<&'a [u8]> {
-        each(self.extensions).find_map(|extension| {
-            let (oid, rest) = expect(extension, 6)?;
-            let (_, rest) = optional(rest, 1);
-            Some(expect(rest, 4).filter(|_| oid == wanted)?.0)
-        })
+        extension(self.extensions, wanted)
     }
 
     /// The object identifiers of the extensions that must be understood.
     pub fn critical(&self) -> impl Iterator<Item = &'a [u8]> {
-        each(self.extensions).filter_map(|extension| {
-            let (oid, rest) = expect(extension, 6)?;
-            optional(rest, 1).0.is_some_and(|is| is != [0]).then_some(oid)
-        })
+        critical(self.extensions)
     }
 
     /// It says that it is an authority's: how many other authorities may stand below it.
@@ -353,6 +357,24 @@ impl<'a> Certificate<'a> {
         })
     }
 
+    /// Whether a list with this [`RevocationList::scope`] says all that its issuer has to say of it (RFC 5280, section
+    /// 5.2.5). One for some reasons only does not, nor does one that speaks for other issuers too.
+    pub fn is_in_scope(&self, scope: &[u8]) -> bool {
+        let Some((scope, _)) = expect(scope, SEQUENCE) else { return false };
+        let (point, rest) = optional(scope, 0xa0);
+        let (only_others, rest) = optional(rest, 0x81);
+        let (only_authorities, rest) = optional(rest, 0x82);
+        let leaves_it_out = if self.authority().is_some() { only_others } else { only_authorities };
+        let points = self.extension(&[0x55, 0x1d, 0x1f]).and_then(|it| expect(it, SEQUENCE));
+        let points = each(points.map_or(&[], |(all, _)| all)).filter_map(|it| expect(it, 0xa0));
+        // A point has several addresses, of which one in common is enough.
+        let addresses = |point| each(expect(point, 0xa0).map_or(&[], |(all, _)| all));
+        let mut own = points.flat_map(|(point, _)| addresses(point));
+        rest.is_empty()
+            && leaves_it_out.is_none_or(|is| is == [0])
+            && point.is_none_or(|point| own.any(|own| addresses(point).any(|it| it == own)))
+    }
+
     /// The length of an RSA key in bits.
     pub fn modulus_bits(&self) -> Option<usize> {
         let (modulus, _) = expect(expect(self.key_bits, SEQUENCE)?.0, 2)?;
@@ -364,6 +386,8 @@ impl<'a> Certificate<'a> {
 impl<'a> RevocationList<'a> {
     /// Reads a list. `None`: it is none.
     pub fn parse(der: &'a [u8]) -> Option<Self> {
+        // The issuing distribution point.
+        const SCOPE: &[u8] = &[0x55, 0x1d, 0x1c];
         let (rest, _) = expect(Signed::parse(der)?.content, SEQUENCE)?;
         let (_, rest) = optional(rest, 2);
         let (algorithm_used, rest) = expect(rest, SEQUENCE)?;
@@ -373,16 +397,14 @@ impl<'a> RevocationList<'a> {
         let (long, rest) = optional(rest, 0x18);
         let (entries, rest) = optional(rest, SEQUENCE);
         let extensions = expect(rest, 0xa0).and_then(|(it, _)| expect(it, SEQUENCE));
-        let is_critical = |extension: &[u8]| {
-            expect(extension, 6).is_some_and(|(_, rest)| optional(rest, 1).0 == Some(&[0xff]))
-        };
+        let extensions = extensions.map_or(&[][..], |(all, _)| all);
         Some(Self {
-            issuer: issuer.der,
             name: issuer,
             signature: algorithm(expect(algorithm_used, 6)?.0),
             since,
             until: short.or(long),
-            is_partial: extensions.is_some_and(|(all, _)| each(all).any(is_critical)),
+            is_partial: critical(extensions).any(|it| it != SCOPE),
+            scope: extension(extensions, SCOPE),
             entries: entries.unwrap_or_default(),
         })
     }
@@ -424,100 +446,6 @@ fn algorithm(oid: &[u8]) -> &'static str {
     }
 }
 
-impl<'a> Name<'a> {
-    /// Splits a name off.
-    pub(crate) fn split(whole: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (mut der, after) = expect(whole, SEQUENCE)?;
-        let mut all = Vec::new();
-        while !der.is_empty() {
-            let (mut set, rest) = expect(der, 0x31)?;
-            der = rest;
-            while !set.is_empty() {
-                let (pair, rest) = expect(set, SEQUENCE)?;
-                set = rest;
-                let (oid, value) = expect(pair, 6)?;
-                let name = match oid {
-                    [0x55, 4, 3] => "CN",
-                    [0x55, 4, 4] => "SN",
-                    [0x55, 4, 5] => "serialNumber",
-                    [0x55, 4, 6] => "C",
-                    [0x55, 4, 7] => "L",
-                    [0x55, 4, 8] => "ST",
-                    [0x55, 4, 9] => "street",
-                    [0x55, 4, 10] => "O",
-                    [0x55, 4, 11] => "OU",
-                    [0x55, 4, 12] => "title",
-                    [0x55, 4, 13] => "description",
-                    [0x55, 4, 15] => "businessCategory",
-                    [0x55, 4, 16] => "postalAddress",
-                    [0x55, 4, 17] => "postalCode",
-                    [0x55, 4, 18] => "postOfficeBox",
-                    [0x55, 4, 20] => "telephoneNumber",
-                    [0x55, 4, 41] => "name",
-                    [0x55, 4, 42] => "GN",
-                    [0x55, 4, 43] => "initials",
-                    [0x55, 4, 44] => "generationQualifier",
-                    [0x55, 4, 45] => "x500UniqueIdentifier",
-                    [0x55, 4, 46] => "dnQualifier",
-                    [0x55, 4, 65] => "pseudonym",
-                    [0x55, 4, 72] => "role",
-                    [0x55, 4, 97] => "organizationIdentifier",
-                    [0x2b, 6, 1, 4, 1, 0x82, 0x37, 60, 2, 1, 1] => "jurisdictionL",
-                    [0x2b, 6, 1, 4, 1, 0x82, 0x37, 60, 2, 1, 2] => "jurisdictionST",
-                    [0x2b, 6, 1, 4, 1, 0x82, 0x37, 60, 2, 1, 3] => "jurisdictionC",
-                    [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 2] => "unstructuredName",
-                    [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1] => "emailAddress",
-                    [0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25] => "DC",
-                    [0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1] => "UID",
-                    _ => "UNDEF",
-                };
-                all.push((name, element(value)?.1));
-            }
-        }
-        Some((Self { entries: all, der: &whole[..whole.len() - after.len()] }, after))
-    }
-
-    /// Its entries in DER, without the frame.
-    pub fn content(&self) -> &'a [u8] {
-        expect(self.der, SEQUENCE).map_or(&[], |(content, _)| content)
-    }
-
-    /// `/C=DE/O=Example/CN=client`
-    pub fn one_line(&self) -> Vec<u8> {
-        self.entries
-            .iter()
-            .flat_map(|(name, value)| [b"/", name.as_bytes(), b"=", value].concat())
-            .collect()
-    }
-
-    /// `C = DE, O = Example, CN = client`
-    pub fn spaced(&self) -> String {
-        let text =
-            |(name, value): &(&str, &[u8])| format!("{name} = {}", String::from_utf8_lossy(value));
-        self.entries.iter().map(text).collect::<Vec<_>>().join(", ")
-    }
-
-    /// `CN=client,O=Example,C=DE`
-    pub fn rfc2253(&self) -> Vec<u8> {
-        let parts = self.entries.iter().rev();
-        let parts: Vec<_> =
-            parts.map(|(name, value)| [name.as_bytes(), b"=", &escaped(value)].concat()).collect();
-        parts.join(&b","[..])
-    }
-
-    /// The entry of that name: 1 is the first, −1 the last.
-    pub fn entry(&self, name: &[u8], place: i64) -> Option<&'a [u8]> {
-        let mut all =
-            self.entries.iter().filter(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
-        let found = if place < 0 {
-            all.nth_back(place.unsigned_abs() as usize - 1)
-        } else {
-            all.nth(place.max(1) as usize - 1)
-        };
-        found.map(|(_, value)| *value)
-    }
-}
-
 /// A serial number as OpenSSL tells it: without the zero that DER puts before a first bit that is set.
 pub fn number(serial: &[u8]) -> &[u8] {
     serial.strip_prefix(&[0]).filter(|rest| !rest.is_empty()).unwrap_or(serial)
@@ -526,23 +454,6 @@ pub fn number(serial: &[u8]) -> &[u8] {
 /// The first value of DER, without what follows it.
 pub fn first(der: &[u8]) -> &[u8] {
     expect(der, SEQUENCE).map_or(der, |(_, rest)| &der[..der.len() - rest.len()])
-}
-
-/// A value of a name with the escapes of RFC 2253, section 2.4; what is not ASCII is written in hexadecimal.
-fn escaped(value: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(value.len());
-    for (at, &byte) in value.iter().enumerate() {
-        let first = at == 0;
-        let last = at + 1 == value.len();
-        match byte {
-            b',' | b'+' | b'"' | b'\\' | b'<' | b'>' | b';' => out.extend([b'\\', byte]),
-            b'#' if first => out.extend(b"\\#"),
-            b' ' if first || last => out.extend(b"\\ "),
-            b' '..=b'~' => out.push(byte),
-            _ => out.extend(format!("\\{byte:02X}").as_bytes()),
-        }
-    }
-    out
 }
 
 #[cfg(test)]
@@ -554,22 +465,6 @@ mod tests {
         assert_eq!(number(&[0, 0xff, 1]), [0xff, 1]);
         assert_eq!(number(&[0x7f, 0]), [0x7f, 0]);
         assert_eq!(number(&[0]), [0]);
-    }
-
-    #[test]
-    fn parts_of_names_have_the_words_of_openssl() {
-        for (number, word) in [(9, "street"), (41, "name"), (97, "organizationIdentifier")] {
-            let der = [0x30, 12, 0x31, 10, 0x30, 8, 6, 3, 0x55, 4, number, 12, 1, b'a'];
-            assert_eq!(Name::split(&der).unwrap().0.entries, [(word, &b"a"[..])]);
-        }
-    }
-
-    #[test]
-    fn names_are_escaped() {
-        assert_eq!(escaped(b"Example, Inc."), b"Example\\, Inc.");
-        assert_eq!(escaped(b" #a+b "), b"\\ #a\\+b\\ ");
-        assert_eq!(escaped(b"#1"), b"\\#1");
-        assert_eq!(escaped("M\u{fc}ller".as_bytes()), b"M\\C3\\BCller");
     }
 
     #[test]

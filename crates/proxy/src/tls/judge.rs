@@ -12,7 +12,8 @@ use aws_lc_rs::signature::{
     RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY as SHA1, UnparsedPublicKey,
 };
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
@@ -53,9 +54,10 @@ const FOREIGN: usize = 5;
 #[derive(Debug)]
 pub(super) struct Judge {
     authorities: Vec<CertificateDer<'static>>,
-    /// Those that may sign, by their names.
+    /// Those that may sign, by their plain names.
     signers: HashMap<Vec<u8>, Vec<Signer>>,
-    lists: Vec<List>,
+    /// `None`: there is no `crl-file`, and nobody asks.
+    lists: Option<Vec<List>>,
 }
 
 #[derive(Debug)]
@@ -81,13 +83,26 @@ struct Search<'a> {
     best: Option<Vec<Flaw>>,
 }
 
+/// A revocation list.
 #[derive(Debug)]
 struct List {
-    /// The list itself, if nobody in `ca-file` has signed it: the other side may send who has.
-    unproven: Option<Vec<u8>>,
+    signer: ListSigner,
+    /// The plain name.
     issuer: Vec<u8>,
     until: Option<i64>,
     serials: HashSet<Vec<u8>>,
+    /// See [`RevocationList`].
+    is_partial: bool,
+    scope: Option<Vec<u8>>,
+}
+
+/// Who has signed a list. Its name does not tell: anybody can take one, and an authority keeps it with a new key.
+#[derive(Debug)]
+enum ListSigner {
+    /// The one in `ca-file` with this key.
+    Known(Vec<u8>),
+    /// Nobody there. Here is the list itself: the other side may send who has.
+    Unknown(Vec<u8>),
 }
 
 fn now_of(now: UnixTime) -> i64 {
@@ -96,30 +111,10 @@ fn now_of(now: UnixTime) -> i64 {
 
 impl Judge {
     /// From `ca-file` and `crl-file`.
-    pub(super) fn new(
-        authorities: Vec<CertificateDer<'static>>,
-        revoked: Option<&[u8]>,
-    ) -> Result<Self, String> {
-        use rustls::pki_types::CertificateRevocationListDer as Der;
-        use rustls::pki_types::pem::PemObject as _;
-        let all: Result<Vec<_>, _> = Der::pem_slice_iter(revoked.unwrap_or_default()).collect();
-        let all = all.map_err(|error| format!("crl-file: {error}"))?;
-        let lists = all.iter().map(|der| {
-            let list = RevocationList::parse(der).ok_or("crl-file: a list cannot be read")?;
-            if list.is_partial {
-                return Err("crl-file: lists for a part of the certificates cannot be used");
-            }
-            let by = |it: &Certificate<'_>| it.subject.der == list.issuer && has_listed(it, der);
-            let is_proven =
-                authorities.iter().filter_map(|it| Certificate::parse(it)).any(|it| by(&it));
-            Ok(List {
-                unproven: (!is_proven).then(|| der.to_vec()),
-                issuer: list.issuer.to_vec(),
-                until: list.until.and_then(seconds),
-                serials: list.serials().map(<[u8]>::to_vec).collect(),
-            })
-        });
-        let lists = lists.collect::<Result<_, _>>()?;
+    pub(super) fn new(trusted: &[u8], revoked: Option<&[u8]>) -> Result<Self, String> {
+        let authorities = certificates(trusted)?;
+        listed(trusted)?;
+        let lists = revoked.map(|revoked| lists([revoked, trusted], &authorities)).transpose()?;
         Ok(Self { signers: signers(&authorities), authorities, lists })
     }
 
@@ -129,7 +124,7 @@ impl Judge {
     }
 
     /// Everything that is wrong with a certificate and its authorities: some of it may be ignored, and the rest counts
-    /// all the same. It is good if it stands in `ca-file` itself, or good authorities lead from it to a root there.
+    /// all the same. It is good if good authorities lead from it to a root in `ca-file`, or it stands there without them.
     pub(super) fn flaws(
         &self,
         der: &[u8],
@@ -149,34 +144,39 @@ impl Judge {
             checks: CHECKS,
             best: None,
         };
-        match self.knows(der) {
-            true => search.reach_root(),
-            false => search.climb(),
+        let is_known = self.knows(der);
+        if !(is_known && is_self_issued(&leaf)) {
+            search.climb();
         }
-        let mut flaws = search.best.take().unwrap_or_else(|| {
+        if is_known && search.best.is_none() {
+            search.reach_root();
+        }
+        search.best.take().unwrap_or_else(|| {
             let is_whole = search.sent.last().is_some_and(is_self_issued);
             let number = if is_whole { SELF_SIGNED_IN_CHAIN } else { NO_ISSUER };
-            let first = match self.issued(&leaf, sent) {
-                Ok(()) => Flaw { own: false, number },
-                Err(number) => Flaw { own: true, number },
+            let (first, issuer) = match self.issuer(&leaf, sent) {
+                Ok(issuer) => (Flaw { own: false, number }, Some(issuer)),
+                Err(number) => (Flaw { own: true, number }, None),
             };
-            [first].into_iter().chain(search.flaws()).collect()
-        });
-        flaws.extend(self.revoked(&leaf, sent, now));
-        flaws
+            let revoked = self.revoked(&leaf, issuer.as_ref(), search.now);
+            let revoked = revoked.map(|number| Flaw { own: true, number });
+            [first].into_iter().chain(search.flaws()).chain(revoked).collect()
+        })
     }
 
     /// Looks for who has signed a certificate, among the authorities and the `others` that came with it.
-    fn issued(&self, leaf: &Certificate<'_>, others: &[CertificateDer<'_>]) -> Result<(), u32> {
+    fn issuer<'a>(
+        &'a self,
+        leaf: &Certificate<'_>,
+        others: &'a [CertificateDer<'_>],
+    ) -> Result<Certificate<'a>, u32> {
         if is_self_issued(leaf) && is_signed(&leaf.signed, leaf) {
             return Err(SELF_SIGNED);
         }
-        let mut found = Err(NO_ISSUER);
-        for issuer in
-            self.all(others).filter(|it| it.subject.der == leaf.issuer.der && it.may_sign())
-        {
+        let (mut found, name) = (Err(NO_ISSUER), leaf.issuer.plain());
+        for issuer in self.all(others).filter(|it| it.subject.plain() == name && it.may_sign()) {
             if is_signed(&leaf.signed, &issuer) {
-                return Ok(());
+                return Ok(issuer);
             }
             found = Err(BAD_SIGNATURE);
         }
@@ -192,47 +192,74 @@ impl Judge {
         others.chain(self.authorities.iter().map(|it| &**it)).filter_map(Certificate::parse)
     }
 
-    /// What the lists of their issuers say against the certificates of a chain. Without any list nobody
-    /// asks.
+    /// What the lists of its issuer say against a certificate. Without `issuer` a chain ends with it.
     fn revoked(
         &self,
-        leaf: &Certificate<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Vec<Flaw> {
-        let mut flaws = Vec::new();
-        if self.lists.is_empty() {
-            return flaws;
+        it: &Certificate<'_>,
+        issuer: Option<&Certificate<'_>>,
+        now: i64,
+    ) -> Option<u32> {
+        let (all, name) = (self.lists.as_ref()?, it.issuer.plain());
+        let is_root = issuer.is_none() && is_self_issued(it);
+        let issuer = issuer.or(is_root.then_some(it));
+        let may_be_his = |list: &&List| match &list.signer {
+            ListSigner::Known(key) => issuer.is_none_or(|issuer| issuer.key_bits == key),
+            ListSigner::Unknown(_) => true,
+        };
+        let lists = all.iter().filter(|list| list.issuer == name).filter(may_be_his);
+        if lists.clone().any(|list| list.serials.contains(it.serial)) {
+            return Some(REVOKED);
         }
-        let all: Vec<_> = self.all(intermediates).collect();
-        let mut others = all.clone();
-        let mut chain = vec![(true, leaf.clone())];
-        while let Some((own, it)) = chain.pop() {
-            let lists = || self.lists.iter().filter(|list| list.issuer == it.issuer.der);
-            let good = || lists().filter(|list| list.is_by_issuer_of(&it, &all));
-            let late = |list: &List| list.until.is_some_and(|until| until < now_of(now));
-            let number = if lists().any(|list| list.serials.contains(it.serial)) {
-                Some(REVOKED)
-            } else if is_self_issued(&it) {
-                // The end of the chain: nobody else speaks of it.
-                None
-            } else if lists().next().is_none() {
-                Some(NO_LIST)
-            } else if good().next().is_none() {
-                Some(BAD_LIST)
-            } else {
-                good().all(late).then_some(LIST_EXPIRED)
-            };
-            flaws.extend(number.map(|number| Flaw { own, number }));
-            // Everybody of the issuer's name may be the issuer: the other side sends what it likes, and may
-            // leave out what stands in `ca-file`.
-            let (issuers, rest): (Vec<_>, Vec<_>) =
-                others.into_iter().partition(|other| other.subject.der == it.issuer.der);
-            chain.extend(issuers.into_iter().map(|issuer| (false, issuer)));
-            others = rest;
+        if is_root {
+            // Nobody else speaks of it.
+            return None;
         }
-        flaws
+        let is_for_it =
+            |list: &&List| list.scope.as_ref().is_none_or(|scope| it.is_in_scope(scope));
+        let mut flaw = NO_LIST;
+        for list in lists.filter(|list| !list.is_partial).filter(is_for_it) {
+            let is_forged = matches!(&list.signer, ListSigner::Unknown(der) if !issuer.is_some_and(|by| has_listed(by, der)));
+            match (is_forged, list.until.is_some_and(|until| until < now)) {
+                (false, false) => return None,
+                (false, true) => flaw = LIST_EXPIRED,
+                (true, _) if flaw == NO_LIST => flaw = BAD_LIST,
+                (true, _) => {}
+            }
+        }
+        Some(flaw)
     }
+}
+
+/// The revocation lists of `crl-file` and of `ca-file`: OpenSSL keeps them together.
+fn lists(files: [&[u8]; 2], authorities: &[CertificateDer<'_>]) -> Result<Vec<List>, String> {
+    let read = |pem| CertificateRevocationListDer::pem_slice_iter(pem);
+    // A download that failed, or one in DER. With certificates in it HAProxy starts, and lets nobody in.
+    if read(files[0]).next().is_none() && certificates(files[0]).is_err() {
+        return Err(
+            "crl-file: no revocation list in it; one in DER needs 'openssl crl -inform DER'"
+                .to_owned(),
+        );
+    }
+    let authorities = authorities.iter().filter_map(|it| Certificate::parse(it));
+    let authorities: Vec<_> = authorities.map(|it| (it.subject.plain(), it)).collect();
+    let lists = files.into_iter().flat_map(read).map(|der| {
+        let der = der.map_err(|error| format!("crl-file: {error}"))?;
+        let list = RevocationList::parse(&der).ok_or("crl-file: a list cannot be read")?;
+        let issuer = list.name.plain();
+        let by = authorities.iter().find(|(name, it)| *name == issuer && has_listed(it, &der));
+        Ok(List {
+            signer: match by {
+                Some((_, it)) => ListSigner::Known(it.key_bits.to_vec()),
+                None => ListSigner::Unknown(der.to_vec()),
+            },
+            issuer,
+            until: list.until.and_then(seconds),
+            serials: list.serials().map(<[u8]>::to_vec).collect(),
+            is_partial: list.is_partial,
+            scope: list.scope.map(<[u8]>::to_vec),
+        })
+    });
+    lists.collect()
 }
 
 /// Those of `ca-file` that may sign, by their names.
@@ -240,13 +267,13 @@ fn signers(authorities: &[CertificateDer<'_>]) -> HashMap<Vec<u8>, Vec<Signer>> 
     let all = authorities.iter().enumerate();
     let all = all.filter_map(|(place, der)| Some((place, Certificate::parse(der)?)));
     let all: Vec<_> = all.filter(|(_, it)| it.may_sign()).collect();
+    let names: Vec<_> = all.iter().map(|(_, it)| it.subject.plain()).collect();
     let mut signers = HashMap::<_, Vec<_>>::new();
-    for (place, it) in &all {
-        let is_root = is_self_issued(it)
-            || !all
-                .iter()
-                .any(|(_, by)| by.subject.der == it.issuer.der && is_signed(&it.signed, by));
-        signers.entry(it.subject.der.to_vec()).or_default().push(Signer { place: *place, is_root });
+    for ((place, it), own) in all.iter().zip(&names) {
+        let issuer = it.issuer.plain();
+        let mut others = all.iter().zip(&names).filter(|(_, name)| **name == issuer);
+        let is_root = *own == issuer || !others.any(|((_, by), _)| is_signed(&it.signed, by));
+        signers.entry(own.clone()).or_default().push(Signer { place: *place, is_root });
     }
     signers
 }
@@ -257,12 +284,15 @@ impl Search<'_> {
         let Some((last, _)) = self.chain.last().filter(|_| self.chain.len() <= DEEPEST) else {
             return;
         };
-        let (judge, signed, name) = (self.judge, last.signed, last.issuer.der);
-        let known = judge.signers.get(name).into_iter().flatten().filter_map(|signer| {
+        let (judge, signed, name) = (self.judge, last.signed, last.issuer.plain());
+        let known = judge.signers.get(&name).into_iter().flatten().filter_map(|signer| {
             Some((Certificate::parse(&judge.authorities[signer.place])?, Some(signer)))
         });
         let sent = self.sent.iter().filter(|it| {
-            it.subject.der == name && it.version >= 3 && it.authority().is_some() && it.may_sign()
+            it.subject.plain() == name
+                && it.version >= 3
+                && it.authority().is_some()
+                && it.may_sign()
         });
         let sent: Vec<_> = sent.map(|it| (it.clone(), None)).collect();
         for (issuer, signer) in known.chain(sent) {
@@ -287,7 +317,12 @@ impl Search<'_> {
 
     /// The chain is whole.
     fn reach_root(&mut self) {
-        let flaws = self.flaws();
+        let mut flaws = self.flaws();
+        for (depth, (it, _)) in self.chain.iter().enumerate() {
+            let issuer = self.chain.get(depth + 1).map(|(issuer, _)| issuer);
+            let revoked = self.judge.revoked(it, issuer, self.now);
+            flaws.extend(revoked.map(|number| Flaw { own: depth == 0, number }));
+        }
         if self.best.as_ref().is_none_or(|best| flaws.len() < best.len()) {
             self.best = Some(flaws);
         }
@@ -322,15 +357,6 @@ impl Search<'_> {
     }
 }
 
-impl List {
-    /// Whoever has signed this certificate has signed the list too: anybody can take his name. `all`: who may be it.
-    fn is_by_issuer_of(&self, certificate: &Certificate<'_>, all: &[Certificate<'_>]) -> bool {
-        let Some(der) = &self.unproven else { return true };
-        let mut issuers = all.iter().filter(|it| it.subject.der == self.issuer);
-        issuers.any(|it| is_signed(&certificate.signed, it) && has_listed(it, der))
-    }
-}
-
 /// Something that is wrong with a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flaw {
@@ -347,7 +373,7 @@ fn is_understood(extension: &[u8]) -> bool {
 }
 
 fn is_self_issued(it: &Certificate<'_>) -> bool {
-    it.issuer.der == it.subject.der
+    it.issuer.plain() == it.subject.plain()
 }
 
 /// Whether a certificate is of this time.
@@ -452,8 +478,7 @@ impl Clients {
     ) -> Result<Self, String> {
         let named = authorities[0].map(listed).transpose()?;
         let all = authorities.into_iter().flatten().collect::<Vec<_>>().join(&b'\n');
-        let judge = Judge::new(certificates(&all)?, revoked)?;
-        listed(&all)?;
+        let judge = Judge::new(&all, revoked)?;
         let names = named.map(|named| named.subjects()).unwrap_or_default();
         Ok(Self { is_required: required, names, judge, ignored })
     }

@@ -50,6 +50,8 @@ pub(super) fn rules(tls: &ServerTls) -> Digest {
     }
     let ignored = (&tls.ignored_errors, &tls.ignored_ca_errors);
     all.update(format!("{:?} {ignored:?}", tls.verify).as_bytes());
+    // An empty file is not the same as none.
+    all.update(&[u8::from(tls.revoked.is_some())]);
     all.finish()
 }
 

@@ -33,7 +33,7 @@ impl Certificate<'_> {
             names.extend(entries(b"CN").filter(|name| is_host(name)).map(|name| (HOST, name)));
         }
         names.extend(entries(b"emailAddress").map(|name| (MAIL, name)));
-        if !below.subject.entries.is_empty() {
+        if !below.subject.content().is_empty() {
             names.push((DIRECTORY, below.subject.der));
         }
         for (kind, name) in names {
@@ -103,7 +103,7 @@ fn is_within(kind: u8, name: &[u8], base: &[u8]) -> Option<bool> {
             let (network, mask) = base.split_at(name.len());
             Some(name.iter().zip(network).zip(mask).all(|((a, b), mask)| (a ^ b) & mask == 0))
         }
-        DIRECTORY => Some(plain_entries(name)?.starts_with(&plain_entries(base)?)),
+        DIRECTORY => Some(Name::split(name)?.0.plain().starts_with(&Name::split(base)?.0.plain())),
         _ => None,
     }
 }
@@ -118,15 +118,4 @@ fn is_below(host: &[u8], domain: &[u8]) -> bool {
 /// For mail and URIs a base is one host or, with a dot before it, all hosts of a domain.
 fn is_at(host: &[u8], base: &[u8]) -> bool {
     if base.starts_with(b".") { is_below(host, base) } else { host.eq_ignore_ascii_case(base) }
-}
-
-/// The entries of a distinguished name as they are compared: case, spaces and the width of characters do not count.
-fn plain_entries(der: &[u8]) -> Option<Vec<(&'static str, Vec<u8>)>> {
-    let plain = |value: &[u8]| {
-        let narrow: Vec<_> =
-            value.iter().filter(|&&byte| byte != 0).map(u8::to_ascii_lowercase).collect();
-        let words = narrow.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-        words.collect::<Vec<_>>().join(&b' ')
-    };
-    Some(Name::split(der)?.0.entries.iter().map(|(kind, value)| (*kind, plain(value))).collect())
 }

@@ -1,0 +1,234 @@
+//! Distinguished names: how they are shown, and when two are the same.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
+use super::{SEQUENCE, element, expect};
+
+/// A distinguished name.
+#[derive(Clone, Debug)]
+pub struct Name<'a> {
+    entries: Vec<Entry<'a>>,
+    /// The whole.
+    pub der: &'a [u8],
+}
+
+/// `CN=client`
+#[derive(Clone, Debug)]
+struct Entry<'a> {
+    oid: &'a [u8],
+    /// The kind of string.
+    tag: u8,
+    value: &'a [u8],
+    /// It forms one part of the name with the entry before it.
+    is_joined: bool,
+}
+
+impl<'a> Name<'a> {
+    /// Splits a name off.
+    pub(crate) fn split(whole: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let (mut der, after) = expect(whole, SEQUENCE)?;
+        let mut entries = Vec::new();
+        while !der.is_empty() {
+            let (mut set, rest) = expect(der, 0x31)?;
+            der = rest;
+            let first = entries.len();
+            while !set.is_empty() {
+                let (pair, rest) = expect(set, SEQUENCE)?;
+                set = rest;
+                let (oid, value) = expect(pair, 6)?;
+                let (tag, value, _) = element(value)?;
+                entries.push(Entry { oid, tag, value, is_joined: entries.len() > first });
+            }
+        }
+        Some((Self { entries, der: &whole[..whole.len() - after.len()] }, after))
+    }
+
+    /// Its entries in DER, without the frame.
+    pub fn content(&self) -> &'a [u8] {
+        expect(self.der, SEQUENCE).map_or(&[], |(content, _)| content)
+    }
+
+    /// What is compared: case, spaces and the kind of string do not count (RFC 5280, section 7.1). The result for a
+    /// name that begins with another one begins with the result for that one.
+    pub fn plain(&self) -> Vec<u8> {
+        let mut plain = Vec::new();
+        for entry in &self.entries {
+            let text = entry.text().to_ascii_lowercase();
+            let words = text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+            for part in [entry.oid, &words.collect::<Vec<_>>().join(&b' ')] {
+                plain.extend(part.len().to_be_bytes());
+                plain.extend(part);
+            }
+        }
+        plain
+    }
+
+    /// `/C=DE/O=Example/CN=client`
+    pub fn one_line(&self) -> Vec<u8> {
+        let text = |it: &Entry<'_>| [b"/", it.word().as_bytes(), b"=", it.value].concat();
+        self.entries.iter().flat_map(text).collect()
+    }
+
+    /// `C = DE, O = Example, CN = client`
+    pub fn spaced(&self) -> String {
+        let text =
+            |it: &Entry<'_>| format!("{} = {}", it.word(), String::from_utf8_lossy(it.value));
+        self.entries.iter().map(text).collect::<Vec<_>>().join(", ")
+    }
+
+    /// `CN=client,O=Example,C=DE`
+    pub fn rfc2253(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for entry in self.entries.iter().rev() {
+            out.extend([entry.word().as_bytes(), b"=", &escaped(&entry.text())].concat());
+            out.push(if entry.is_joined { b'+' } else { b',' });
+        }
+        out.pop();
+        out
+    }
+
+    /// The entry of that name: 1 is the first, −1 the last.
+    pub fn entry(&self, name: &[u8], place: i64) -> Option<&'a [u8]> {
+        let mut all =
+            self.entries.iter().filter(|it| it.word().as_bytes().eq_ignore_ascii_case(name));
+        let found = if place < 0 {
+            all.nth_back(place.unsigned_abs() as usize - 1)
+        } else {
+            all.nth(place.max(1) as usize - 1)
+        };
+        found.map(|it| it.value)
+    }
+}
+
+impl<'a> Entry<'a> {
+    /// OpenSSL's short name of its kind, or else the numbers of that.
+    fn word(&self) -> Cow<'static, str> {
+        Cow::Borrowed(match self.oid {
+            [0x55, 4, 3] => "CN",
+            [0x55, 4, 4] => "SN",
+            [0x55, 4, 5] => "serialNumber",
+            [0x55, 4, 6] => "C",
+            [0x55, 4, 7] => "L",
+            [0x55, 4, 8] => "ST",
+            [0x55, 4, 9] => "street",
+            [0x55, 4, 10] => "O",
+            [0x55, 4, 11] => "OU",
+            [0x55, 4, 12] => "title",
+            [0x55, 4, 13] => "description",
+            [0x55, 4, 15] => "businessCategory",
+            [0x55, 4, 16] => "postalAddress",
+            [0x55, 4, 17] => "postalCode",
+            [0x55, 4, 18] => "postOfficeBox",
+            [0x55, 4, 20] => "telephoneNumber",
+            [0x55, 4, 41] => "name",
+            [0x55, 4, 42] => "GN",
+            [0x55, 4, 43] => "initials",
+            [0x55, 4, 44] => "generationQualifier",
+            [0x55, 4, 45] => "x500UniqueIdentifier",
+            [0x55, 4, 46] => "dnQualifier",
+            [0x55, 4, 65] => "pseudonym",
+            [0x55, 4, 72] => "role",
+            [0x55, 4, 97] => "organizationIdentifier",
+            [0x2b, 6, 1, 4, 1, 0x82, 0x37, 60, 2, 1, 1] => "jurisdictionL",
+            [0x2b, 6, 1, 4, 1, 0x82, 0x37, 60, 2, 1, 2] => "jurisdictionST",
+            [0x2b, 6, 1, 4, 1, 0x82, 0x37, 60, 2, 1, 3] => "jurisdictionC",
+            [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 2] => "unstructuredName",
+            [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1] => "emailAddress",
+            [0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25] => "DC",
+            [0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1] => "UID",
+            [0x2a, 0x85, 3, 3, 0x81, 3, 1, 1] => "INN",
+            [0x2a, 0x85, 3, 100, 1] => "OGRN",
+            [0x2a, 0x85, 3, 100, 3] => "SNILS",
+            [0x2a, 0x85, 3, 100, 5] => "OGRNIP",
+            other => return Cow::Owned(dotted(other)),
+        })
+    }
+
+    /// Its value in UTF-8.
+    fn text(&self) -> Cow<'a, [u8]> {
+        // Bytes for each character of TeletexString, BMPString and UniversalString.
+        let width = match self.tag {
+            0x14 => 1,
+            0x1e => 2,
+            0x1c => 4,
+            _ => return Cow::Borrowed(self.value),
+        };
+        let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, &it| sum << 8 | u32::from(it));
+        let character =
+            |bytes| char::from_u32(number(bytes)).unwrap_or(char::REPLACEMENT_CHARACTER);
+        Cow::Owned(self.value.chunks(width).map(character).collect::<String>().into_bytes())
+    }
+}
+
+/// An object identifier as `1.2.3`.
+fn dotted(oid: &[u8]) -> String {
+    let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, &it| sum << 7 | u128::from(it & 0x7f));
+    let mut numbers = oid.split_inclusive(|byte| byte & 0x80 == 0).map(number);
+    // The first one stands for two.
+    let both = numbers.next().unwrap_or(0);
+    let first = (both / 40).min(2);
+    let mut text = format!("{first}.{}", both - first * 40);
+    for number in numbers {
+        // Writing to memory cannot fail.
+        let _ = write!(text, ".{number}");
+    }
+    text
+}
+
+/// A value of a name with the escapes of RFC 2253, section 2.4; what is not ASCII is written in hexadecimal.
+fn escaped(value: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(value.len());
+    for (at, &byte) in value.iter().enumerate() {
+        let first = at == 0;
+        let last = at + 1 == value.len();
+        match byte {
+            b',' | b'+' | b'"' | b'\\' | b'<' | b'>' | b';' => out.extend([b'\\', byte]),
+            b'#' if first => out.extend(b"\\#"),
+            b' ' if first || last => out.extend(b"\\ "),
+            b' '..=b'~' => out.push(byte),
+            _ => out.extend(format!("\\{byte:02X}").as_bytes()),
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A name of one entry.
+    fn der(number: u8, tag: u8, value: &[u8]) -> Vec<u8> {
+        let n = value.len() as u8;
+        [&[0x30, n + 11, 0x31, n + 9, 0x30, n + 7, 6, 3, 0x55, 4, number, tag, n], value].concat()
+    }
+
+    #[test]
+    fn parts_of_names_have_the_words_of_openssl() {
+        let words =
+            [(9, "street"), (41, "name"), (97, "organizationIdentifier"), (120, "2.5.4.120")];
+        for (number, word) in words {
+            let der = der(number, 12, b"a");
+            assert_eq!(Name::split(&der).unwrap().0.spaced(), format!("{word} = a"));
+        }
+        assert_eq!(dotted(&[0x2b, 6, 1, 4, 1, 0x82, 0x37]), "1.3.6.1.4.1.311");
+    }
+
+    #[test]
+    fn the_kind_of_string_does_not_make_another_name() {
+        let plain = |tag, value| Name::split(&der(3, tag, value)).unwrap().0.plain();
+        let usual = plain(12, "a \u{fc}".as_bytes());
+        assert_eq!(plain(0x14, b" A  \xfc"), usual);
+        assert_eq!(plain(0x1e, b"\0a\0 \0\xfc"), usual);
+        assert_ne!(plain(0x13, b"a u"), usual);
+        assert!(!usual.starts_with(&plain(12, b"a")));
+    }
+
+    #[test]
+    fn names_are_escaped() {
+        assert_eq!(escaped(b"Example, Inc."), b"Example\\, Inc.");
+        assert_eq!(escaped(b" #a+b "), b"\\ #a\\+b\\ ");
+        assert_eq!(escaped(b"#1"), b"\\#1");
+        assert_eq!(escaped("M\u{fc}ller".as_bytes()), b"M\\C3\\BCller");
+    }
+}
