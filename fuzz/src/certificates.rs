@@ -3,7 +3,7 @@
 
 use sample::handshake::{ClientHello, ServerHello};
 use sample::ocsp::Response;
-use sample::x509::{self, Certificate, Name, RevocationList, Signed};
+use sample::x509::{self, Certificate, Name, Purpose, RevocationList, Signed};
 
 pub fn run(data: &[u8]) {
     if let Some(signed) = Signed::parse(data) {
@@ -17,7 +17,12 @@ pub fn run(data: &[u8]) {
         let _ = (x509::key_parts(certificate.whole_key), x509::numbers(certificate.key_bits));
         assert!(certificate.alternative_hosts().len() <= certificate.hosts().len());
         let _ = certificate.extension(&[0x55, 0x1d, 0x11]);
-        let _ = (certificate.critical().count(), certificate.may_sign(), certificate.is_for(b""));
+        let _ = (
+            certificate.critical().count(),
+            certificate.may_sign(),
+            certificate.is_for(Purpose::Client),
+        );
+        let _ = certificate.has_key_for(Purpose::Server);
         let _ = (certificate.allows(&certificate, true), certificate.is_in_scope(data));
         if let Some(response) = Response::parse(data) {
             let _ = response.is_for(&certificate);

@@ -485,7 +485,9 @@ impl ServerCertVerifier for Verifier {
         let Some(certificate) = x509::Certificate::parse(end_entity) else {
             return Err(CertificateError::BadEncoding.into());
         };
-        if let Some(flaw) = judge.flaws(end_entity, intermediates, judge::SERVER, now).first() {
+        if let Some(flaw) =
+            judge.flaws(end_entity, intermediates, x509::Purpose::Server, now).first()
+        {
             return Err(judge::error(flaw.number));
         }
         let called = Some(server_name).filter(|name| **name != unnamed()).map(ServerName::to_str);

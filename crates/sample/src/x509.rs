@@ -70,7 +70,20 @@ pub struct RevocationList<'a> {
     entries: &'a [u8],
 }
 
+/// What a certificate is shown for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// Its owner is a client of TLS.
+    Client,
+    /// Its owner is a server.
+    Server,
+}
+
 pub(crate) const SEQUENCE: u8 = 0x30;
+
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
+/// The extension `nsCertType`.
+pub const NETSCAPE_KIND: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1, 1];
 
 /// Splits the first element off: its tag, its content, what follows.
 pub(crate) fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
@@ -341,20 +354,42 @@ impl<'a> Certificate<'a> {
         if self.version < 3 {
             return self.issuer.der == self.subject.der;
         }
-        let usage = self.extension(&[0x55, 0x1d, 0x0f]);
-        let signs =
-            usage.map(|it| matches!(expect(it, 3), Some(([_, bits, ..], _)) if bits & 4 != 0));
+        let signs = self.has_any(KEY_USAGE, 4);
         if self.extension(&[0x55, 0x1d, 0x13]).is_some() {
             return self.authority().is_some() && signs != Some(false);
         }
         signs == Some(true)
     }
 
-    /// Its extended key usage has this object identifier, or it has none.
-    pub fn is_for(&self, purpose: &[u8]) -> bool {
-        self.extension(&[0x55, 0x1d, 0x25]).is_none_or(|usage| {
-            expect(usage, SEQUENCE).is_some_and(|(all, _)| each(all).any(|it| it == purpose))
-        })
+    /// Its extended key usage allows this, or it has none.
+    pub fn is_for(&self, purpose: Purpose) -> bool {
+        let fits = |usage: &[u8]| match usage {
+            [0x2b, 6, 1, 5, 5, 7, 3, 2] => purpose == Purpose::Client,
+            // The others are Netscape's and Microsoft's "server gated cryptography" of old authorities.
+            [0x2b, 6, 1, 5, 5, 7, 3, 1]
+            | [0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 4, 1]
+            | [0x2b, 6, 1, 4, 1, 0x82, 0x37, 10, 3, 3] => purpose == Purpose::Server,
+            _ => false,
+        };
+        self.extension(&[0x55, 0x1d, 0x25])
+            .is_none_or(|usage| expect(usage, SEQUENCE).is_some_and(|(all, _)| each(all).any(fits)))
+    }
+
+    /// Its own key may be used for this in a handshake, by its key usage and Netscape's kind of certificate.
+    pub fn has_key_for(&self, purpose: Purpose) -> bool {
+        // Signatures and agreements on keys; a server's key may also be one that encrypts keys.
+        let (usages, kind) = match purpose {
+            Purpose::Client => (0x88, 0x80),
+            Purpose::Server => (0xa8, 0x40),
+        };
+        self.has_any(KEY_USAGE, usages) != Some(false)
+            && self.has_any(NETSCAPE_KIND, kind) != Some(false)
+    }
+
+    /// Whether the first byte of an extension of bits has one of these. `None`: there is no such extension.
+    fn has_any(&self, extension: &[u8], wanted: u8) -> Option<bool> {
+        let bits = expect(self.extension(extension)?, 3);
+        Some(matches!(bits, Some(([_, bits, ..], _)) if bits & wanted != 0))
     }
 
     /// Whether a list with this [`RevocationList::scope`] says all that its issuer has to say of it (RFC 5280, section

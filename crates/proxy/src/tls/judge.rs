@@ -17,7 +17,9 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use sample::x509::{Certificate, RevocationList, Signed, Violation, seconds};
+use sample::x509::{
+    Certificate, NETSCAPE_KIND, Purpose, RevocationList, Signed, Violation, seconds,
+};
 
 use super::{PROVIDER, certificates, listed};
 
@@ -32,16 +34,13 @@ const LIST_EXPIRED: u32 = 12;
 const SELF_SIGNED: u32 = 18;
 const SELF_SIGNED_IN_CHAIN: u32 = 19;
 const NO_ISSUER: u32 = 20;
+const LEAF_UNVERIFIED: u32 = 21;
 const REVOKED: u32 = 23;
 const PATH_TOO_LONG: u32 = 25;
 const OTHER_PURPOSE: u32 = 26;
 const NOT_UNDERSTOOD: u32 = 34;
 const NAME_NOT_PERMITTED: u32 = 47;
 const NAME_EXCLUDED: u32 = 48;
-
-/// What a certificate is shown for: the object identifier in its extended key usage.
-pub(super) const SERVER: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
-const CLIENT: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 
 /// No chain has more authorities.
 const DEEPEST: usize = 8;
@@ -73,7 +72,7 @@ struct Search<'a> {
     judge: &'a Judge,
     /// What came with the certificate.
     sent: Vec<Certificate<'a>>,
-    purpose: &'a [u8],
+    purpose: Purpose,
     now: i64,
     /// From the certificate upwards. `true`: that one stands in `ca-file`.
     chain: Vec<(Certificate<'a>, bool)>,
@@ -129,7 +128,7 @@ impl Judge {
         &self,
         der: &[u8],
         sent: &[CertificateDer<'_>],
-        purpose: &[u8],
+        purpose: Purpose,
         now: UnixTime,
     ) -> Vec<Flaw> {
         let Some(leaf) = Certificate::parse(der) else {
@@ -160,7 +159,10 @@ impl Judge {
             };
             let revoked = self.revoked(&leaf, issuer.as_ref(), search.now);
             let revoked = revoked.map(|number| Flaw { own: true, number });
-            [first].into_iter().chain(search.flaws()).chain(revoked).collect()
+            // OpenSSL tells both, and who ignores only one of them lets no stranger in.
+            let second = (first == Flaw { own: true, number: NO_ISSUER })
+                .then_some(Flaw { number: LEAF_UNVERIFIED, ..first });
+            [first].into_iter().chain(second).chain(search.flaws()).chain(revoked).collect()
         })
     }
 
@@ -338,7 +340,8 @@ impl Search<'_> {
             let between = below.clone().count().saturating_sub(1);
             let numbers = [
                 dated(it, self.now).err(),
-                (!it.is_for(self.purpose)).then_some(OTHER_PURPOSE),
+                (!it.is_for(self.purpose) || depth == 0 && !it.has_key_for(self.purpose))
+                    .then_some(OTHER_PURPOSE),
                 (!is_known && !it.critical().all(is_understood)).then_some(NOT_UNDERSTOOD),
                 it.authority().is_some_and(|most| most < between).then_some(PATH_TOO_LONG),
             ];
@@ -370,6 +373,7 @@ pub(super) struct Flaw {
 /// lists are; and those of policies, which HAProxy does not ask for.
 fn is_understood(extension: &[u8]) -> bool {
     matches!(extension, [0x55, 0x1d, 0x0f | 0x25 | 0x11 | 0x13 | 0x1e..=0x21 | 0x24 | 0x36])
+        || extension == NETSCAPE_KIND
 }
 
 fn is_self_issued(it: &Certificate<'_>) -> bool {
@@ -498,7 +502,7 @@ impl Clients {
     /// if nothing is.
     pub(super) fn judge(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> [u32; 2] {
         let Some((leaf, intermediates)) = chain.split_first() else { return [0; 2] };
-        let flaws = self.judge.flaws(leaf, intermediates, CLIENT, now);
+        let flaws = self.judge.flaws(leaf, intermediates, Purpose::Client, now);
         [true, false].map(|own| flaws.iter().find(|it| it.own == own).map_or(0, |it| it.number))
     }
 
@@ -523,7 +527,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let flaws = self.judge.flaws(end_entity, intermediates, CLIENT, now);
+        let flaws = self.judge.flaws(end_entity, intermediates, Purpose::Client, now);
         match flaws.iter().find(|flaw| !self.is_ignored(flaw)) {
             None => Ok(ClientCertVerified::assertion()),
             Some(flaw) => Err(error(flaw.number)),
