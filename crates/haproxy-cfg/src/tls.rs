@@ -207,7 +207,14 @@ fn read_authorities(context: &Context<'_>, word: &Word, path: &Path) -> Result<P
         }
         None => found = context.file(word, &path.to_string_lossy())?.to_vec(),
     }
-    Ok(PemFile { path: path.to_string_lossy().into(), pem: found.into() })
+    Ok(PemFile { path: path.to_string_lossy().into(), pem: without_marks(found).into() })
+}
+
+/// Windows writes a byte order mark, which would hide the block behind it. Files that were joined have several.
+fn without_marks(pem: Vec<u8>) -> Vec<u8> {
+    const MARK: &str = "\u{feff}";
+    let text = String::from_utf8_lossy(&pem);
+    if text.contains(MARK) { text.replace(MARK, "").into_bytes() } else { pem }
 }
 
 /// `ca-sign-file`: a certificate with its key, which may lie beside it.
@@ -340,10 +347,6 @@ pub(crate) fn certificate(
             ));
         }
     };
-    // Windows writes a byte order mark.
-    if pem.starts_with(b"\xef\xbb\xbf") {
-        pem.drain(..3);
-    }
     let has = |pem: &[u8], what: &[u8]| pem.windows(what.len()).any(|part| part == what);
     if !has(&pem, b"PRIVATE KEY-----") {
         let beside = context.extras.beside(path, "key");
@@ -371,6 +374,7 @@ pub(crate) fn certificate(
             }
         }
     }
+    let pem = without_marks(pem);
     let labels = ["BEGIN CERTIFICATE", "BEGIN TRUSTED CERTIFICATE", "BEGIN X509 CERTIFICATE"];
     if !labels.iter().any(|label| has(&pem, label.as_bytes())) {
         return Err(bad(
