@@ -4,16 +4,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::global::socket;
 use crate::keyword::{Keyword, SectionInfo, apply, done, field, ignored, key, place::ANY};
 use crate::model::Config;
 use crate::model::bind::Endpoint;
-use crate::model::section::{Hold, LogForward, Mailers, Program, Resolvers, Ring};
-use crate::reader::Section;
+use crate::model::section::{Hold, LogForward, Mailers, Program, Resolvers, Ring, RingServer};
+use crate::reader::{Prefix, Section};
 use crate::rule::Answer;
 use crate::value::{CHOICE, COUNT, SIZE, TIME, TIMEOUT, put, range, set};
-use crate::{bind, log, reply};
+use crate::{bind, log, reply, server};
 
 /// Words that begin a section.
 pub(crate) const KINDS: &[&str] = &[
@@ -182,34 +183,53 @@ pub(crate) static RING: &[&[Keyword<Ring>]] = &[&[
     field("size", SIZE, |it| &mut it.size),
     field("format", CHOICE, |it| &mut it.format),
     field("maxlen", range(1, 65535), |it| &mut it.length),
-    key("server", "<name> <address> [log-proto legacy|octet-count]", ANY, |context, it, args| {
-        args.text("<name> and <addr>[:<port>] as arguments")?;
-        let address = socket(context, args, Some(514))?;
-        let mut counted = false;
-        while let Some(word) = args.word() {
-            match word.text.as_str() {
-                "log-proto" => {
-                    counted = args.choice(&[("legacy", false), ("octet-count", true)])?;
-                }
-                other => context.not_acted_on(&format!("{other} of a ring's server"), word.place),
-            }
-        }
-        it.servers.push((address, counted));
-        Ok(())
-    }),
+    key("server", "<name> <address> [log-proto legacy|octet-count] [<option>…]", ANY, ring_server),
     // A server that is away gets its lines later, and lines that no longer fit are dropped.
     done(&["description", "timeout connect", "timeout server", "timeout client"], ANY),
     ignored(&["backing-file"], ANY),
 ]];
 
+/// Of the options of other servers those of TLS count.
+fn ring_server(
+    context: &mut Context<'_>,
+    ring: &mut Ring,
+    args: &mut Args<'_>,
+) -> Result<(), Fault> {
+    let name = args.need("<name> and <addr>[:<port>] as arguments")?;
+    let address = socket(context, args, Some(514))?;
+    let mut words = vec![name.clone(), name.with_text(&address.to_string())];
+    let mut counted = false;
+    while let Some(word) = args.word() {
+        match word.text.as_str() {
+            "log-proto" => counted = args.choice(&[("legacy", false), ("octet-count", true)])?,
+            _ => words.push(word.clone()),
+        }
+    }
+    context.begin("ring", &ring.name);
+    let mut line = Args::new("server", args.place, &words, Prefix::None);
+    let server = server::line(&server::Draft::new(), context, &mut line)?;
+    args.warnings.append(&mut line.warnings);
+    let tls = server.tls.filter(|tls| tls.traffic);
+    let sni = tls.as_ref().and_then(|tls| tls.sni.as_ref());
+    let others = [
+        ("sni without str()", sni.is_some_and(|sni| sni.constant().is_none())),
+        ("check", server.check.enabled),
+        ("disabled", server.disabled),
+        ("resolvers", server.resolvers.is_some()),
+        ("send-proxy", server.send_proxy.is_some()),
+        ("source", server.source.is_some()),
+    ];
+    for (what, _) in others.iter().filter(|(_, is_asked)| *is_asked) {
+        context.not_acted_on(&format!("{what} of a ring's server"), args.place);
+    }
+    ring.servers.push(RingServer { address, counted, tls });
+    Ok(())
+}
+
 /// `log-forward`
 pub(crate) static LOG_FORWARD: &[&[Keyword<LogForward>]] = &[&[
     key("bind", "<address>[,…] [<option>…]", ANY, |context, it, args| {
-        let bind = bind::line(context, args)?;
-        if bind.tls.is_some() {
-            context.not_acted_on("ssl of a log-forward", args.place);
-        }
-        it.binds.push(bind);
+        it.binds.push(bind::line(context, args)?);
         Ok(())
     }),
     key("dgram-bind", "<address>[,…] [<option>…]", ANY, |context, it, args| {

@@ -6,6 +6,7 @@
 pub(crate) mod forward;
 pub(crate) mod line;
 mod outlet;
+mod stream;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -16,6 +17,7 @@ use std::time::{Duration, SystemTime};
 
 use haproxy_cfg::model::log::{Logging, Sink, Target};
 use haproxy_cfg::model::proxy::Mode;
+use haproxy_cfg::model::server::ClientTls;
 use haproxy_cfg::model::{Config, Global, Proxy};
 use sample::inputs::Inputs;
 use sample::record::Record;
@@ -79,7 +81,8 @@ impl Logger {
         }
         let followers = config.rings.iter().map(|ring| {
             let servers = ring.servers.iter();
-            let outlets = servers.map(|(to, counted)| self.outlet(&Sink::Tcp(*to, *counted)));
+            let outlets = servers
+                .map(|it| self.outlet(&Sink::Tcp(it.address, it.counted), it.tls.as_deref()));
             (ring.name.clone(), outlets.collect())
         });
         *self.0.followers.write().unwrap_or_else(PoisonError::into_inner) = followers.collect();
@@ -88,7 +91,7 @@ impl Logger {
         let scripts = config.applications.iter().flat_map(|it| &it.logs.targets);
         let mut wanted: Vec<Arc<Outlet>> = Vec::new();
         for target in config.global.logs.iter().chain(targets).chain(others).chain(scripts) {
-            wanted.push(self.outlet(&target.sink));
+            wanted.push(self.outlet(&target.sink, None));
         }
         {
             let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
@@ -230,7 +233,7 @@ impl Logger {
                 crate::state::count(&self.0.dropped);
             }
         };
-        push(&self.outlet(sink));
+        push(&self.outlet(sink, None));
         if let Sink::Ring(name) = sink {
             let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
             followers.get(name).into_iter().flatten().for_each(|outlet| push(outlet));
@@ -246,14 +249,14 @@ impl Logger {
         ranges.iter().any(|(first, last)| (*first..=*last).contains(number))
     }
 
-    fn outlet(&self, sink: &Sink) -> Arc<Outlet> {
+    fn outlet(&self, sink: &Sink, tls: Option<&ClientTls>) -> Arc<Outlet> {
         let find =
-            |outlets: &[Arc<Outlet>]| outlets.iter().find(|outlet| outlet.sink == *sink).cloned();
+            |outlets: &[Arc<Outlet>]| outlets.iter().find(|outlet| outlet.is(sink, tls)).cloned();
         let found = find(&self.0.outlets.read().unwrap_or_else(PoisonError::into_inner));
         found.unwrap_or_else(|| {
             let mut outlets = self.0.outlets.write().unwrap_or_else(PoisonError::into_inner);
             find(&outlets).unwrap_or_else(|| {
-                let outlet = Outlet::open(sink.clone(), &self.0.dropped, &self.0.rings);
+                let outlet = Outlet::open(sink.clone(), tls, &self.0.dropped, &self.0.rings);
                 outlets.push(Arc::clone(&outlet));
                 outlet
             })

@@ -457,11 +457,7 @@ impl Shared {
             let section = Arc::new(section.clone());
             for bind in &section.binds {
                 let taken = bind.endpoints.iter().filter_map(|endpoint| {
-                    Some((
-                        left.take(endpoint, &bind.network)?,
-                        Arc::clone(&section),
-                        bind.accept_proxy,
-                    ))
+                    Some((left.take(endpoint, &bind.network)?, Arc::clone(&section), bind.clone()))
                 });
                 forwards.extend(taken);
             }
@@ -488,11 +484,10 @@ impl Shared {
                         }
                     });
                 }
-                for (listener, section, proxied) in forwards {
+                for (listener, section, bind) in forwards {
                     let (name, logger) = (listener.to_string(), logger.clone());
                     listening.spawn_local(async move {
-                        if let Err(error) = forward::serve(listener, logger, section, proxied).await
-                        {
+                        if let Err(error) = forward::serve(listener, logger, section, bind).await {
                             log::error!("log-forward {name}: {error}");
                         }
                     });
@@ -568,6 +563,17 @@ fn entrances(
     config: &Config,
     lines: &LineCounters,
 ) -> Result<Vec<(usize, Arc<BindState>)>, String> {
+    for ring in &config.rings {
+        for settings in ring.servers.iter().filter_map(|server| server.tls.as_ref()) {
+            tls::connecting(settings).map_err(|error| format!("ring {}: {error}", ring.name))?;
+        }
+    }
+    for it in &config.forwards {
+        for settings in it.binds.iter().filter_map(|bind| bind.tls.as_ref()) {
+            tls::Acceptor::new(settings)
+                .map_err(|error| format!("log-forward {}: {error}", it.name))?;
+        }
+    }
     let mut all = Vec::new();
     for (place, proxy) in config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
         for server in &proxy.servers {

@@ -355,7 +355,7 @@ fn unnamed() -> ServerName<'static> {
 
 /// A server's name for rustls. What cannot be the name of a host, such as `example.com:8443`, becomes an
 /// address that no certificate has.
-fn server_name(name: Option<&str>) -> ServerName<'static> {
+pub(crate) fn server_name(name: Option<&str>) -> ServerName<'static> {
     let Some(name) = name else { return unnamed() };
     let known = ServerName::try_from(name.to_owned()).ok().filter(|known| *known != unnamed());
     known.unwrap_or_else(|| IpAddr::V4(Ipv4Addr::BROADCAST).into())

@@ -100,6 +100,13 @@ impl Expression {
         }
     }
 
+    /// Its text, if it is `str(…)` alone.
+    pub fn constant(&self) -> Option<&str> {
+        use crate::args::Args as _;
+        let is_constant = self.0.text.starts_with("str(") && self.0.steps.is_empty();
+        is_constant.then(|| std::str::from_utf8(self.0.args[..].text(0)).ok()).flatten()
+    }
+
     /// What its converters make of a value, in place of what it would find.
     pub fn convert<'a>(&'a self, value: Value<'a>, inputs: &Inputs<'a>) -> Option<Value<'a>> {
         self.0.convert(value, inputs)

@@ -141,6 +141,17 @@ pub struct Ring {
     pub format: LineFormat,
     /// `maxlen`
     pub length: usize,
-    /// `server` lines, which get all lines by TCP; `true`: with `log-proto octet-count`.
-    pub servers: Vec<(SocketAddr, bool)>,
+    /// `server` lines, which get all lines by TCP.
+    pub servers: Vec<RingServer>,
+}
+
+/// A `server` of a `ring`.
+#[derive(Clone, Debug)]
+pub struct RingServer {
+    /// Where it is.
+    pub address: SocketAddr,
+    /// `log-proto octet-count`
+    pub counted: bool,
+    /// `ssl` and what belongs to it.
+    pub tls: Option<Box<super::server::ClientTls>>,
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use haproxy_cfg::model::bind::Endpoint;
+use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::log::{LineFormat, Target};
 use haproxy_cfg::model::section::LogForward;
 use tokio::io::AsyncReadExt as _;
@@ -12,14 +12,17 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
 use super::{Logger, level, line};
+use crate::buffer::Buffer;
 use crate::listen::Listener;
 use crate::proxy_protocol;
+use crate::stream::{Socket, Stream};
+use crate::tls::{self, Acceptor};
 
 /// The longest line that is taken from a stream.
 const LONGEST: usize = 65536;
 
 /// Serves one socket of a section, as long as it is polled. Call it on a `LocalSet` or its like.
-/// `proxied`: streams begin with a PROXY header.
+/// `bind`: the line of the socket.
 ///
 /// # Errors
 /// The socket cannot be used.
@@ -27,7 +30,7 @@ pub(crate) async fn serve(
     listener: Listener,
     logger: Logger,
     section: Arc<LogForward>,
-    proxied: bool,
+    bind: Bind,
 ) -> io::Result<()> {
     let socket = listener.socket.try_clone()?;
     if matches!(listener.endpoint, Endpoint::Datagram(_)) {
@@ -43,6 +46,8 @@ pub(crate) async fn serve(
     let socket = std::net::TcpListener::from(socket);
     socket.set_nonblocking(true)?;
     let socket = TcpListener::from_std(socket)?;
+    let tls = bind.tls.as_deref().map(Acceptor::new).transpose().map_err(io::Error::other)?;
+    let (tls, proxied) = (tls.map(Arc::new), bind.accept_proxy);
     let room = Arc::new(Semaphore::new(section.connections as usize));
     loop {
         let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return Ok(()) };
@@ -50,30 +55,29 @@ pub(crate) async fn serve(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (logger, section) = (logger.clone(), Arc::clone(&section));
-        tokio::spawn(async move {
+        let (logger, section, tls) = (logger.clone(), Arc::clone(&section), tls.clone());
+        tokio::task::spawn_local(async move {
             // Who has gone has said everything.
-            let _ = stream(client, &logger, &section, proxied).await;
+            let _ = stream(client, &logger, &section, proxied, tls.as_deref()).await;
             drop(permit);
         });
     }
 }
 
 async fn stream(
-    mut client: TcpStream,
+    client: TcpStream,
     logger: &Logger,
     section: &LogForward,
-    mut proxied: bool,
+    proxied: bool,
+    tls: Option<&Acceptor>,
 ) -> io::Result<()> {
     let patience = section.timeout.unwrap_or(Duration::MAX);
-    let mut input = Vec::new();
-    while tokio::time::timeout(patience, client.read_buf(&mut input)).await?? > 0 {
+    let mut client = tokio::time::timeout(patience, greet(client.into(), proxied, tls)).await??;
+    let (mut input, mut news) = (Vec::new(), Buffer::default());
+    while tokio::time::timeout(patience, news.fill(&mut client)).await?? > 0 {
+        input.extend_from_slice(news.bytes());
+        news.clear();
         let mut rest = &input[..];
-        if proxied {
-            let header = proxy_protocol::read(rest).map_err(|_| io::ErrorKind::InvalidData)?;
-            let Some(header) = header else { continue };
-            (rest, proxied) = (&rest[header.length..], false);
-        }
         while let Some((message, after)) = first(rest) {
             logger.forward(&section.targets, message);
             rest = after;
@@ -84,6 +88,30 @@ async fn stream(
         }
     }
     Ok(())
+}
+
+/// What comes before the lines: a PROXY header, then the handshake of TLS.
+async fn greet(
+    mut socket: Socket,
+    mut proxied: bool,
+    tls: Option<&Acceptor>,
+) -> io::Result<Stream> {
+    let mut input = Vec::new();
+    while proxied {
+        if socket.read_buf(&mut input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if let Some(header) =
+            proxy_protocol::read(&input).map_err(|_| io::ErrorKind::InvalidData)?
+        {
+            socket.unread(&input[header.length..]);
+            proxied = false;
+        }
+    }
+    match tls {
+        Some(acceptor) => Ok(tls::accept(acceptor, socket).await?.0),
+        None => Ok(Stream::Plain(socket)),
+    }
 }
 
 /// The first message of a stream and what follows it: `LENGTH MESSAGE`, or up to an end of line

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, IoSlice, Write as _};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr as UnixAddress, UnixDatagram};
@@ -12,8 +12,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use haproxy_cfg::model::log::Sink;
+use haproxy_cfg::model::server::ClientTls;
 use nix::sys::socket::{MsgFlags, MultiHeaders, sendmmsg};
 use tokio::sync::Notify;
+
+use super::stream::Stream;
 
 /// Bytes that may wait for a target.
 const ROOM: usize = 4 << 20;
@@ -23,17 +26,9 @@ const GATHER: Duration = Duration::from_millis(5);
 const TOGETHER: usize = 128;
 /// A receiver that takes nothing for so long loses the rest of the batch.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// So many bytes are written at once to a stream, and again if the connection breaks.
-const PIECE: usize = 16 << 10;
 /// A pipe takes so many bytes in one piece (`PIPE_BUF`). In a longer write, what other processes write to it
 /// may land in the middle of a line.
 const ATOMIC: usize = 4096;
-/// A syslog server that takes no connection or no bytes for so long is asked anew.
-const PATIENCE_OF_STREAMS: Duration = Duration::from_secs(5);
-/// Time between two attempts.
-const AGAIN: Duration = Duration::from_secs(1);
-/// A syslog server that no configuration names any more gets so many further attempts.
-const LAST_ATTEMPTS: u32 = 30;
 /// Size of a ring that no `ring` section gives one.
 const RING: usize = 1 << 20;
 
@@ -86,7 +81,9 @@ struct Queue {
 /// A target.
 #[derive(Debug)]
 pub(super) struct Outlet {
-    pub(super) sink: Sink,
+    sink: Sink,
+    /// A server of a ring may speak TLS.
+    tls: Option<Box<ClientTls>>,
     queue: Mutex<Queue>,
     /// There is something to send.
     filled: Condvar,
@@ -96,14 +93,20 @@ pub(super) struct Outlet {
 
 impl Outlet {
     /// Opens a target and starts its thread.
-    pub(super) fn open(sink: Sink, dropped: &Arc<AtomicU64>, rings: &Arc<Rings>) -> Arc<Self> {
+    pub(super) fn open(
+        sink: Sink,
+        tls: Option<&ClientTls>,
+        dropped: &Arc<AtomicU64>,
+        rings: &Arc<Rings>,
+    ) -> Arc<Self> {
         let outlet = Arc::new(Self {
             sink,
+            tls: tls.cloned().map(Box::new),
             queue: Mutex::default(),
             filled: Condvar::new(),
             emptied: Condvar::new(),
         });
-        let way = Way::open(&outlet.sink, rings);
+        let way = Way::open(&outlet.sink, tls, rings);
         let (ours, dropped) = (Arc::clone(&outlet), Arc::clone(dropped));
         let started =
             std::thread::Builder::new().name("log".into()).spawn(move || ours.run(way, &dropped));
@@ -114,6 +117,15 @@ impl Outlet {
             );
         }
         outlet
+    }
+
+    /// Whether it leads there, and in that way.
+    pub(super) fn is(&self, sink: &Sink, tls: Option<&ClientTls>) -> bool {
+        self.sink == *sink
+            && match (&self.tls, tls) {
+                (Some(own), Some(tls)) => crate::tls::is_same(own, tls) && own.sni == tls.sni,
+                (own, tls) => own.is_none() && tls.is_none(),
+            }
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
@@ -189,7 +201,7 @@ enum Way {
 }
 
 impl Way {
-    fn open(sink: &Sink, rings: &Arc<Rings>) -> Self {
+    fn open(sink: &Sink, tls: Option<&ClientTls>, rings: &Arc<Rings>) -> Self {
         match sink {
             Sink::Udp(to) => Self::Udp(udp(*to).ok(), *to),
             Sink::Unix(path) => Self::local(UnixAddress::from_pathname(path)),
@@ -204,7 +216,10 @@ impl Way {
                 }
                 Self::File(owned.ok().map(|it| Box::new(File::from(it)) as _))
             }
-            Sink::Tcp(to, counted) => Self::Tcp(Stream { to: *to, counted: *counted, open: None }),
+            // Settings that cannot be used were refused with their file.
+            Sink::Tcp(to, counted) => {
+                Stream::new(*to, *counted, tls).map_or(Self::File(None), Self::Tcp)
+            }
             Sink::Ring(name) => {
                 rings.add(name);
                 Self::Ring(Arc::clone(rings), name.clone())
@@ -264,7 +279,7 @@ impl Way {
                     all
                 }
             }
-            Self::Tcp(stream) => stream.send(batch, over),
+            Self::Tcp(stream) => all - stream.send(batch.lines(), over),
             Self::Ring(rings, name) => {
                 rings.push(name, batch.lines());
                 0
@@ -279,71 +294,6 @@ fn send_together(socket: &UdpSocket, lines: &[[IoSlice<'_>; 1]]) -> nix::Result<
     let nowhere_else = vec![None; lines.len()];
     let flags = MsgFlags::MSG_NOSIGNAL;
     sendmmsg(socket.as_raw_fd(), &mut headers, lines, nowhere_else, [], flags).map(Iterator::count)
-}
-
-/// A connection to a syslog server. Lines wait until it takes them.
-struct Stream {
-    to: SocketAddr,
-    /// The length of each line is told, instead of an end of line.
-    counted: bool,
-    open: Option<TcpStream>,
-}
-
-impl Stream {
-    fn send(&mut self, batch: &Batch, over: &dyn Fn() -> bool) -> u64 {
-        let mut bytes = Vec::new();
-        let mut left = LAST_ATTEMPTS;
-        let (mut sent, mut lines) = (0, batch.lines().enumerate().peekable());
-        while let Some((number, line)) = lines.next() {
-            if self.counted {
-                let line = line.strip_suffix(b"\n").unwrap_or(line);
-                // Writing to memory cannot fail.
-                let _ = write!(bytes, "{} ", line.len());
-                bytes.extend_from_slice(line);
-            } else {
-                bytes.extend_from_slice(line);
-            }
-            if bytes.len() >= PIECE || lines.peek().is_none() {
-                while self.write(&bytes).is_err() {
-                    self.open = None;
-                    left -= u32::from(over());
-                    if left == 0 {
-                        return (batch.ends.len() - sent) as u64;
-                    }
-                    std::thread::sleep(AGAIN);
-                }
-                bytes.clear();
-                sent = number + 1;
-            }
-        }
-        0
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.open.as_ref().is_some_and(has_ended) {
-            self.open = None;
-        }
-        let stream = match &mut self.open {
-            Some(stream) => stream,
-            None => {
-                let stream = TcpStream::connect_timeout(&self.to, PATIENCE_OF_STREAMS)?;
-                stream.set_write_timeout(Some(PATIENCE_OF_STREAMS))?;
-                self.open.insert(stream)
-            }
-        };
-        stream.write_all(bytes)
-    }
-}
-
-/// The server has closed the connection: what is written now would be lost. It says nothing else.
-fn has_ended(stream: &TcpStream) -> bool {
-    let _ = stream.set_nonblocking(true);
-    let ended = match stream.peek(&mut [0]) {
-        Ok(length) => length == 0,
-        Err(error) => error.kind() != io::ErrorKind::WouldBlock,
-    };
-    let _ = stream.set_nonblocking(false);
-    ended
 }
 
 fn udp(to: SocketAddr) -> io::Result<UdpSocket> {
@@ -452,7 +402,7 @@ mod tests {
     fn a_syslog_server_that_comes_back_gets_what_was_logged_meanwhile() {
         let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let to = server.local_addr().unwrap();
-        let outlet = Outlet::open(Sink::Tcp(to, true), &Arc::default(), &Arc::default());
+        let outlet = Outlet::open(Sink::Tcp(to, true), None, &Arc::default(), &Arc::default());
         let read = |length| {
             let mut got = vec![0; length];
             server.accept().unwrap().0.read_exact(&mut got).unwrap();

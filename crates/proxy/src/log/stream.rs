@@ -1,0 +1,183 @@
+//! Log lines for a syslog server that takes them by TCP, with or without TLS. They wait until it takes them.
+
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use haproxy_cfg::model::server::ClientTls;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
+use sample::Expression;
+
+use crate::tls;
+
+/// So many bytes are written at once, and again if the connection breaks.
+const PIECE: usize = 16 << 10;
+/// An attempt to connect or to write lasts so long.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Time between two attempts.
+const AGAIN: Duration = Duration::from_secs(1);
+/// A server that no configuration names any more gets so many further attempts.
+const LAST_ATTEMPTS: u32 = 30;
+
+/// The way to one server.
+pub(super) struct Stream {
+    to: SocketAddr,
+    /// The length of each line is told, instead of an end of line.
+    counted: bool,
+    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    open: Option<Connection>,
+    /// The log has told that handshakes fail.
+    has_complained: bool,
+}
+
+struct Connection {
+    socket: TcpStream,
+    tls: Option<Box<ClientConnection>>,
+}
+
+impl Stream {
+    /// # Errors
+    /// The settings of TLS cannot be used.
+    pub(super) fn new(
+        to: SocketAddr,
+        counted: bool,
+        tls: Option<&ClientTls>,
+    ) -> Result<Self, String> {
+        let secure = |settings: &ClientTls| {
+            let name = settings.sni.as_ref().and_then(Expression::constant);
+            tls::connecting(settings).map(|config| (config, tls::server_name(name)))
+        };
+        let tls = tls.map(secure).transpose()?;
+        Ok(Self { to, counted, tls, open: None, has_complained: false })
+    }
+
+    /// Returns how many lines were sent. `over`: nobody writes there any more.
+    pub(super) fn send<'a>(
+        &mut self,
+        lines: impl Iterator<Item = &'a [u8]>,
+        over: &dyn Fn() -> bool,
+    ) -> u64 {
+        let mut bytes = Vec::new();
+        let mut left = LAST_ATTEMPTS;
+        let (mut sent, mut lines) = (0, (1..).zip(lines).peekable());
+        while let Some((number, line)) = lines.next() {
+            if self.counted {
+                let line = line.strip_suffix(b"\n").unwrap_or(line);
+                // Writing to memory cannot fail.
+                let _ = write!(bytes, "{} ", line.len());
+                bytes.extend_from_slice(line);
+            } else {
+                bytes.extend_from_slice(line);
+            }
+            if bytes.len() < PIECE && lines.peek().is_some() {
+                continue;
+            }
+            self.open.take_if(Connection::has_ended);
+            let mut rest = &bytes[..];
+            while let Err(error) = self.write(&mut rest) {
+                left -= u32::from(over());
+                // A server that is only slow keeps its connection: it may have got half a line.
+                let is_slow =
+                    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted);
+                if !is_slow || left == 0 {
+                    (self.open, rest) = (None, &bytes[..]);
+                }
+                if left == 0 {
+                    return sent;
+                }
+                if self.open.is_none() {
+                    std::thread::sleep(AGAIN);
+                }
+            }
+            bytes.clear();
+            sent = number;
+        }
+        sent
+    }
+
+    fn write(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
+        let open = match self.open.take() {
+            Some(open) => open,
+            None => self.connect()?,
+        };
+        self.open.insert(open).write(bytes)
+    }
+
+    fn connect(&mut self) -> io::Result<Connection> {
+        let mut socket = TcpStream::connect_timeout(&self.to, PATIENCE)?;
+        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        let Some((config, name)) = self.tls.clone() else {
+            return Ok(Connection { socket, tls: None });
+        };
+        let mut tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
+        while tls.is_handshaking() {
+            tls.complete_io(&mut socket).inspect_err(|error| {
+                if !std::mem::replace(&mut self.has_complained, true) {
+                    log::warn!("log lines for {} wait: {}", self.to, tls::objection(error));
+                }
+            })?;
+        }
+        self.has_complained = false;
+        Ok(Connection { socket, tls: Some(Box::new(tls)) })
+    }
+}
+
+impl Connection {
+    /// Writes all. After an error `bytes` are those that are left.
+    fn write(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
+        loop {
+            let taken = match &mut self.tls {
+                Some(tls) if tls.wants_write() => tls.write_tls(&mut self.socket).map(|_| 0)?,
+                _ if bytes.is_empty() => return Ok(()),
+                Some(tls) => tls.writer().write(bytes)?,
+                None => self.socket.write(bytes)?,
+            };
+            *bytes = &bytes[taken..];
+        }
+    }
+
+    /// The server has closed the connection: what is written now would be lost. It says nothing else, but for
+    /// tickets of TLS.
+    fn has_ended(&mut self) -> bool {
+        let _ = self.socket.set_nonblocking(true);
+        let heard = match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(&mut [0; 512]),
+            None => self.socket.peek(&mut [0]),
+        };
+        let _ = self.socket.set_nonblocking(false);
+        heard.map_or_else(|error| error.kind() != ErrorKind::WouldBlock, |length| length == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpListener};
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_server_that_stalls_gets_each_line_once_and_whole() {
+        let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let mut stream = Stream::new(server.local_addr().unwrap(), false, None).unwrap();
+        let open = stream.connect().unwrap();
+        open.socket.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
+        socket2::SockRef::from(&open.socket).set_send_buffer_size(1 << 16).unwrap();
+        stream.open = Some(open);
+        let lines: Vec<_> = (0..2000).map(|number| format!("{number:999}\n")).collect();
+        let all = lines.concat();
+        let (stalled, stall) = mpsc::channel();
+        let sender = std::thread::spawn(move || {
+            // It asks this after each attempt that has failed.
+            stream.send(lines.iter().map(String::as_bytes), &|| stalled.send(()).is_err())
+        });
+        stall.recv_timeout(Duration::from_secs(30)).unwrap();
+        let mut got = String::new();
+        server.accept().unwrap().0.read_to_string(&mut got).unwrap();
+        assert!(got == all, "{} of {} bytes", got.len(), all.len());
+        assert_eq!(sender.join().unwrap(), 2000);
+    }
+}
