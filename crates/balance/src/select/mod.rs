@@ -170,6 +170,7 @@ impl<T> Pool<T> {
         self.queues.rearrange(&places);
         self.served = self.servers.iter().map(|it| it.served).sum();
         self.regroup();
+        self.hash_again();
     }
 
     /// What the server at a place is known by.
@@ -290,6 +291,7 @@ impl<T> Pool<T> {
             return Vec::new();
         }
         let moved = self.queues.release(server, self.settings.redispatch);
+        self.hash_again();
         if !(self.settings.redispatch && self.group.is_empty()) {
             return Vec::new();
         }
@@ -297,6 +299,18 @@ impl<T> Pool<T> {
             self.queues.leave(*ticket);
         }
         moved
+    }
+
+    /// Who has lost the server that it waited for goes where its hash leads now, like the requests that come after it.
+    fn hash_again(&mut self) {
+        if self.settings.algorithm != Algorithm::Hash || self.group.is_empty() {
+            return;
+        }
+        for (ticket, hash) in self.queues.hashed() {
+            if let Some(server) = self.by_hash(hash, None) {
+                self.queues.send_to(ticket, server);
+            }
+        }
     }
 
     /// `set weight`: 0 to 256. Call [`Self::next`] afterwards.

@@ -23,13 +23,15 @@ struct Place {
     ticket: Ticket,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Waiter {
     line: Line,
     place: Place,
     /// The client belongs to the server that it waits for; with `force` to no other.
     returning: bool,
     force: bool,
+    /// See [`Wish::hash`].
+    hash: Option<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -61,8 +63,8 @@ impl Queues {
         let since = now.as_millis() as i64 + i64::from(wish.offset);
         let place = Place { class: wish.class, since, ticket };
         self.lines.entry(line).or_default().insert(place);
-        self.waiters
-            .insert(ticket, Waiter { line, place, returning, force: returning && wish.force });
+        let (force, hash) = (returning && wish.force, wish.hash);
+        self.waiters.insert(ticket, Waiter { line, place, returning, force, hash });
         ticket
     }
 
@@ -114,6 +116,21 @@ impl Queues {
             }
             self.lines.entry(waiter.line).or_default().insert(waiter.place);
         }
+    }
+
+    /// Those in the backend's line who have a hash.
+    pub(super) fn hashed(&self) -> Vec<(Ticket, u32)> {
+        let places = self.lines.get(&Line::Backend).into_iter().flatten();
+        places.filter_map(|it| Some((it.ticket, self.waiters.get(&it.ticket)?.hash?))).collect()
+    }
+
+    /// Somebody waits for this server from now on, and keeps its turn.
+    pub(super) fn send_to(&mut self, ticket: Ticket, server: usize) {
+        let Some(&waiter) = self.waiters.get(&ticket) else { return };
+        self.leave(ticket);
+        let line = Line::Server(server);
+        self.lines.entry(line).or_default().insert(waiter.place);
+        self.waiters.insert(ticket, Waiter { line, returning: false, ..waiter });
     }
 
     /// A server cannot be used any more: who can goes over to the backend's line, and is returned.

@@ -435,6 +435,21 @@ fn a_balance_factor_limits_how_unequal_hashes_may_be() {
 }
 
 #[test]
+fn who_waits_for_a_server_that_dies_follows_its_hash() {
+    let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
+    let mut pool = Pool::new(by(Algorithm::Hash), members);
+    let wish = Wish { hash: Some(3), ..Wish::default() };
+    assert_eq!(pool.ask(&wish, START), Answer::Server(0));
+    let [Answer::Wait(first), Answer::Wait(second)] = [(); 2].map(|()| pool.ask(&wish, START))
+    else {
+        panic!("the server is full");
+    };
+    pool.set_usable(0, Usable::No);
+    assert_eq!([pool.next(START), pool.next(START)], [Some((first, 2)), None]);
+    assert_eq!(pool.give_back(2, START), Some((second, 2)));
+}
+
+#[test]
 fn fullconn_moves_the_limit_between_minconn_and_maxconn() {
     let member = Member { maxconn: 10, minconn: 2, ..Member::default() };
     let settings = Settings { fullconn: 20, ..Settings::default() };
