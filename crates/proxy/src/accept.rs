@@ -415,6 +415,10 @@ pub(crate) fn admit(
     process.connections.fetch_add(1, Ordering::Relaxed);
     count(&process.connections_total);
     process.connection_rate.count();
+    // At once where no rule can refuse it: the next clients are accepted before this one is served.
+    if bound.front.config.connection_rules.is_empty() {
+        process.count_session(bound.bind_state.tls.is_some());
+    }
     bound.front.front.connection_rate.count();
     count(&bound.front.front.connections_total);
     bound.bind_state.connections.fetch_add(1, Ordering::Relaxed);

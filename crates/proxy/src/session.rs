@@ -226,6 +226,11 @@ pub(crate) async fn begin(
         }
     }
 
+    // Without rules it was counted when it was accepted.
+    if !config.connection_rules.is_empty() {
+        process.count_session(bind_state.tls.is_some());
+    }
+
     // Headers of other proxies, then TLS.
     txn.stage = Stage::Session;
     if let Err(NoHeader(number, why)) =
@@ -255,7 +260,6 @@ pub(crate) async fn begin(
         }
     }
     txn.stage = Stage::Request;
-    process.session_rate.count();
     txn.count(balance::stick::Data::SessionCount, 1);
     let alpn = txn.client.tls.as_ref().and_then(|tls| tls.alpn.as_deref());
     let speaks = match (bind_state.bind.protocol.as_deref(), alpn) {
@@ -297,7 +301,6 @@ async fn secure(
                 true => txn.count_front(|counters| &counters.tls[1]),
                 false => process.key_rate.count(),
             }
-            process.tls_rate.count();
             txn.client.tls = Some(session);
             txn.record.tls = true;
             Some(stream)

@@ -193,6 +193,15 @@ impl Process {
         self.reserve.measure();
     }
 
+    /// `tcp-request connection` has let a client in. It counts before its handshake, which is the work that the limits
+    /// are for.
+    pub(crate) fn count_session(&self, tls: bool) {
+        self.session_rate.count();
+        if tls {
+            self.tls_rate.count();
+        }
+    }
+
     /// More new connections than `maxconnrate` and its siblings allow came in the last second.
     pub fn is_hurried(&self, tls: bool) -> bool {
         let rates = [&self.connection_rate, &self.session_rate, &self.tls_rate];
