@@ -212,7 +212,9 @@ impl Session {
             let server = slot.as_ref().map(Slot::server);
             if let Some(server) = server {
                 self.txn.record.server = Some(Arc::clone(&server.config.name));
-                if !self.txn.server.as_ref().is_some_and(|old| Arc::ptr_eq(old, server)) {
+                let is_it = |it: &Arc<ServerState>| it.is(server);
+                let wished = wish.server.and_then(|place| back.servers.get(place));
+                if !self.txn.server.as_ref().is_some_and(is_it) && !wished.is_some_and(is_it) {
                     count(&server.counters.chosen);
                     count(&back.back.chosen);
                 }
@@ -302,6 +304,9 @@ impl Session {
             let elsewhere = self.again(back, slot.as_ref(), attempts);
             if elsewhere {
                 slot = None;
+            } else if let Some(slot) = &slot {
+                // For the server each try is a session.
+                count(&slot.server().counters.sessions_total);
             }
             // Where nobody else is left the next one is the same server: it may just be starting again.
             let same = !elsewhere || lock(&back.pool).usable().0 <= 1;

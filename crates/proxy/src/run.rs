@@ -27,6 +27,8 @@ use crate::{accept, api, clock, guarded, health, peers, restore, script, tls, un
 pub struct Options {
     /// Connections of the process, at most.
     pub maxconn: u32,
+    /// `-m`, in megabytes.
+    pub memory: Option<u64>,
     /// `-q`
     pub quiet: bool,
     /// What the process that ended in our place had told [`Proxy::keep_states`] last. It counts, and no
@@ -100,6 +102,7 @@ impl Proxy {
         clock::tick();
         let process = Arc::new(Process::new());
         process.allow(options.maxconn.max(1));
+        process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
         let config = Arc::new(config);
         let openings = openings(&config, &listeners, &process.lines).map_err(StartError)?;
         let world = Arc::new(World::new(Arc::clone(&config), Arc::clone(&process), None, 1));

@@ -108,6 +108,8 @@ pub struct Process {
     pub(crate) maxconn: AtomicU32,
     /// The most that may ever be allowed: descriptors and memory are there for so many.
     pub(crate) hard_maxconn: AtomicU32,
+    /// The megabytes of `-m`; 0: without limit.
+    pub(crate) memory: AtomicU64,
     /// Requests since the start; numbers `%rt`.
     pub requests: AtomicU64,
     /// New connections, sessions and TLS sessions in the last second.

@@ -34,6 +34,8 @@ pub struct Proxy {
     pub mode: Mode,
     /// `disabled`
     pub disabled: bool,
+    /// An operator has said `shutdown frontend`.
+    pub is_shut_down: bool,
     /// `description`
     pub description: Option<String>,
     /// `timeout …`

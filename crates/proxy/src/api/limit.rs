@@ -52,7 +52,7 @@ pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
 /// `shutdown frontend`: its sockets go, so that another process may have them.
 pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
     match frontend(call) {
-        Ok(frontend) if frontend.config.binds.is_empty() => {
+        Ok(frontend) if frontend.config.is_shut_down => {
             Err("Frontend was already shut down.\n".to_owned())
         }
         Ok(frontend) => {
@@ -60,7 +60,9 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
             let closed = call.proxy.amend(&mut |config| {
                 let all = config.proxies.iter_mut();
                 for proxy in all.filter(|it| it.kind.is_frontend() && it.name == *name) {
-                    Arc::make_mut(proxy).binds.clear();
+                    let proxy = Arc::make_mut(proxy);
+                    proxy.binds.clear();
+                    proxy.is_shut_down = true;
                 }
             });
             closed.map_err(|error| error + "\n")?;

@@ -135,8 +135,7 @@ pub(crate) fn objects<'a>(world: &'a World, wanted: &Selection) -> Vec<Object<'a
 
 fn frontend<'a>(world: &World, proxy: &'a ProxyState, wanted: &Selection, now: Time) -> Object<'a> {
     let limit = frontend_limit(world, proxy);
-    let status = if proxy.config.binds.is_empty() {
-        // `shutdown frontend`
+    let status = if proxy.config.is_shut_down {
         "STOP"
     } else if proxy.paused.load(Relaxed) {
         "PAUSED"

@@ -95,6 +95,7 @@ impl Server {
         let maxconn = start::settle(options, &config)?;
         let running = run::Options {
             maxconn,
+            memory: options.memory,
             quiet: options.quiet,
             states,
             succeeds: !options.finish.is_empty(),
