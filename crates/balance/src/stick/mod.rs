@@ -168,6 +168,12 @@ impl Table {
         })?
     }
 
+    /// Adds one to a counter, and not to its rate. Otherwise like [`Self::add`].
+    pub fn count(&self, key: &Key, data: Data, now: Time) -> Option<u64> {
+        let (place, period) = self.place(data, 0)?;
+        self.change(key, now, |entry| entry.values[place].add(1, period, now))
+    }
+
     /// Sets a value, and makes the entry where there is none. `false`: the table does not store it, or
     /// is full.
     pub fn set(&self, key: &Key, data: Data, index: u32, value: u64, now: Time) -> bool {

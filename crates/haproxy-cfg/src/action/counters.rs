@@ -49,7 +49,9 @@ fn add(counter: usize, index: usize, by: Option<Expression>) -> Result<Action, F
 /// Sets one of the general purpose tags.
 fn set_tag(counter: usize, index: usize, value: Expression) -> Result<Action, Fault> {
     edit(move |message| {
-        let Some(value) = message.number(&value).map(|value| value as u64) else { return Ok(()) };
+        let Some(value) = message.number(&value) else { return Ok(()) };
+        // A tag has 32 bits, also for peers.
+        let value = u64::from(value as u32);
         let Some(tracked) = message.tracked(counter) else { return Ok(()) };
         let set = |data, index| tracked.table.set(&tracked.key, data, index, value, message.now());
         let _ = index == 0 && set(Data::Gpt0, 0) || set(Data::Gpt, index as u32);

@@ -39,6 +39,8 @@ enum What {
     Kilo(Data),
     /// Adds one first.
     Increment(Data),
+    /// Adds one to `conn_cnt` first, and nothing to `conn_rate`.
+    Connection,
     /// Sets it to 0, and gives what it was.
     Clear(Data),
     /// Something is followed.
@@ -71,7 +73,7 @@ impl What {
             "kbytes_in" => Self::Kilo(Data::BytesInCount),
             "kbytes_out" => Self::Kilo(Data::BytesOutCount),
             "bytes_in_cnt" | "bytes_out_cnt" => return None,
-            "updt_conn_cnt" if whose == Whose::Source => Self::Increment(Data::ConnectionCount),
+            "updt_conn_cnt" if whose == Whose::Source => Self::Connection,
             "trackers" if whose != Whose::Source => Self::Trackers,
             "tracked" if matches!(whose, Whose::Given | Whose::Fixed(_)) => Self::Tracked,
             "idle" if whose == Whose::Value => Self::Idle,
@@ -100,6 +102,7 @@ impl What {
                 if matches!(self, Self::Kilo(_)) { value / 1024 } else { value }
             }
             Self::Increment(data) => table.add(key, data, index, 1, now)?,
+            Self::Connection => table.count(key, Data::ConnectionCount, now)?,
             Self::Clear(data) => {
                 let before = table.get(key, data, index, now)?;
                 table.set(key, data, index, 0, now);
@@ -160,7 +163,9 @@ impl Counter {
 
     pub(crate) fn needs(self) -> Needs {
         match self.what {
-            What::Increment(_) | What::Clear(_) => Needs::EFFECT.union(Needs::CLIENT),
+            What::Increment(_) | What::Connection | What::Clear(_) => {
+                Needs::EFFECT.union(Needs::CLIENT)
+            }
             _ => Needs::CLIENT,
         }
     }
