@@ -306,6 +306,12 @@ impl Listeners {
         self.iter().map(missing).collect()
     }
 
+    /// Addresses that have several sockets.
+    pub fn repeated(&self) -> impl Iterator<Item = &Endpoint> {
+        let mut seen = HashSet::new();
+        self.iter().map(|it| &it.endpoint).filter(move |it| !seen.insert(*it))
+    }
+
     /// Takes the socket of an address out. Quick for who asks in their order, as the next file does.
     pub fn take(&mut self, endpoint: &Endpoint, network: &Network) -> Option<Listener> {
         let same = |it: &Listener| it.endpoint == *endpoint && it.network == *network;

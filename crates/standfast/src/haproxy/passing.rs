@@ -8,6 +8,7 @@
 //!                  "refused: …"   why a reload changes nothing
 //! ```
 
+use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
@@ -97,7 +98,10 @@ impl Generation {
         held: &[&Listeners],
         channel: &Channel,
     ) -> io::Result<()> {
-        let new = listeners.not_in_all(held);
+        // The worker finds its own by their addresses. Of two with the same one it might keep the one that we close.
+        let repeated: HashSet<_> = held.iter().flat_map(|held| held.repeated()).collect();
+        let new = listeners.iter().zip(listeners.not_in_all(held));
+        let new: Vec<_> = new.map(|(it, new)| new || repeated.contains(&it.endpoint)).collect();
         let bytes = postcard::to_stdvec(&(self, &new)).map_err(io::Error::other)?;
         let file = sys::memfd::sealed("haproxy-configuration", &bytes)?;
         send(channel, b"c", &[file.as_fd()])?;
@@ -293,5 +297,26 @@ mod tests {
         assert!(matches!(inbox.read(&worker), Ok(Heard::Refusal(it)) if it == "it is empty"));
         drop(master);
         assert!(matches!(inbox.read(&worker).unwrap(), Heard::Closed));
+    }
+
+    #[test]
+    fn of_two_sockets_of_one_address_master_and_worker_keep_the_same() {
+        let endpoint = Endpoint::Ip(SocketAddr::from(([198, 51, 100, 1], 80)));
+        let socket = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().into();
+        let mut one = Listeners::default();
+        one.add(endpoint.clone(), Network::default(), socket());
+        let mut two = one.clone();
+        two.add(endpoint, Network::default(), socket());
+        let (master, worker) = Channel::pair().unwrap();
+        let mut own = Listeners::default();
+        for (now, held) in [(&one, &Listeners::default()), (&two, &one), (&one, &two)] {
+            let generation = Generation::new(Options::default(), Record::default(), now);
+            generation.send(now, &[held], &master).unwrap();
+            let Ok(Heard::Generation(came, new)) = Inbox::default().read(&worker) else {
+                panic!("cut")
+            };
+            own = came.listeners(own, new).unwrap();
+        }
+        assert_eq!(own.as_known(&one).not_in_all(&[&one]), [false]);
     }
 }
