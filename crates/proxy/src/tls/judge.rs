@@ -157,7 +157,7 @@ impl Judge {
                 Ok(issuer) => (Flaw { own: false, number }, Some(issuer)),
                 Err(number) => (Flaw { own: true, number }, None),
             };
-            let revoked = self.revoked(&leaf, issuer.as_ref(), search.now);
+            let revoked = self.revoked(&leaf, issuer.as_ref().as_slice(), search.now);
             let revoked = revoked.map(|number| Flaw { own: true, number });
             // OpenSSL tells both, and who ignores only one of them lets no stranger in.
             let second = (first == Flaw { own: true, number: NO_ISSUER })
@@ -194,33 +194,33 @@ impl Judge {
         others.chain(self.authorities.iter().map(|it| &**it)).filter_map(Certificate::parse)
     }
 
-    /// What the lists of its issuer say against a certificate. Without `issuer` a chain ends with it.
-    fn revoked(
-        &self,
-        it: &Certificate<'_>,
-        issuer: Option<&Certificate<'_>>,
-        now: i64,
-    ) -> Option<u32> {
+    /// What the lists of its issuer say against a certificate. `above`: the chain goes on with these.
+    fn revoked(&self, it: &Certificate<'_>, above: &[&Certificate<'_>], now: i64) -> Option<u32> {
         let (all, name) = (self.lists.as_ref()?, it.issuer.plain());
-        let is_root = issuer.is_none() && is_self_issued(it);
-        let issuer = issuer.or(is_root.then_some(it));
+        // An issuer that has signed its own other key stands there twice, and may sign lists with either.
+        let issuers: Vec<_> = above.iter().take_while(|by| by.subject.plain() == name).collect();
         let may_be_his = |list: &&List| match &list.signer {
-            ListSigner::Known(key) => issuer.is_none_or(|issuer| issuer.key_bits == key),
+            ListSigner::Known(key) => {
+                issuers.is_empty() || issuers.iter().any(|by| by.key_bits == key)
+            }
             ListSigner::Unknown(_) => true,
         };
         let lists = all.iter().filter(|list| list.issuer == name).filter(may_be_his);
         if lists.clone().any(|list| list.serials.contains(it.serial)) {
             return Some(REVOKED);
         }
-        if is_root {
-            // Nobody else speaks of it.
+        if above.is_empty() && is_self_issued(it) {
+            // Nobody else speaks of a root.
             return None;
         }
         let is_for_it =
             |list: &&List| list.scope.as_ref().is_none_or(|scope| it.is_in_scope(scope));
         let mut flaw = NO_LIST;
         for list in lists.filter(|list| !list.is_partial).filter(is_for_it) {
-            let is_forged = matches!(&list.signer, ListSigner::Unknown(der) if !issuer.is_some_and(|by| has_listed(by, der)));
+            let is_forged = match &list.signer {
+                ListSigner::Known(_) => false,
+                ListSigner::Unknown(der) => !issuers.iter().any(|by| has_listed(by, der)),
+            };
             match (is_forged, list.until.is_some_and(|until| until < now)) {
                 (false, false) => return None,
                 (false, true) => flaw = LIST_EXPIRED,
@@ -273,8 +273,13 @@ fn signers(authorities: &[CertificateDer<'_>]) -> HashMap<Vec<u8>, Vec<Signer>> 
     let mut signers = HashMap::<_, Vec<_>>::new();
     for ((place, it), own) in all.iter().zip(&names) {
         let issuer = it.issuer.plain();
-        let mut others = all.iter().zip(&names).filter(|(_, name)| **name == issuer);
-        let is_root = *own == issuer || !others.any(|((_, by), _)| is_signed(&it.signed, by));
+        let others =
+            all.iter().zip(&names).filter(|((other, _), name)| other != place && **name == issuer);
+        let mut others = others.map(|((_, by), _)| by).peekable();
+        // One that has its issuer's name may be signed by another key of that issuer.
+        let is_root = others.peek().is_none()
+            || *own == issuer && is_signed(&it.signed, it)
+            || !others.any(|by| is_signed(&it.signed, by));
         signers.entry(own.clone()).or_default().push(Signer { place: *place, is_root });
     }
     signers
@@ -320,9 +325,9 @@ impl Search<'_> {
     /// The chain is whole.
     fn reach_root(&mut self) {
         let mut flaws = self.flaws();
-        for (depth, (it, _)) in self.chain.iter().enumerate() {
-            let issuer = self.chain.get(depth + 1).map(|(issuer, _)| issuer);
-            let revoked = self.judge.revoked(it, issuer, self.now);
+        let chain: Vec<_> = self.chain.iter().map(|(it, _)| it).collect();
+        for (depth, it) in chain.iter().enumerate() {
+            let revoked = self.judge.revoked(it, &chain[depth + 1..], self.now);
             flaws.extend(revoked.map(|number| Flaw { own: depth == 0, number }));
         }
         if self.best.as_ref().is_none_or(|best| flaws.len() < best.len()) {
