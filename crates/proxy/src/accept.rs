@@ -326,7 +326,7 @@ pub(crate) fn pause(front: &ProxyState, listeners: &Listeners, pause: bool) -> b
         front.paused.store(true, Ordering::Relaxed);
     }
     for bind in &front.config.binds {
-        for listener in listeners.iter().filter(|it| bind.endpoints.contains(&it.endpoint)) {
+        for listener in listeners.iter().filter(|it| it.is_of(bind)) {
             let socket = SockRef::from(&*listener.socket);
             match listener.endpoint {
                 // Others have this socket too: it is not enough to close it. A unix socket would never listen again.

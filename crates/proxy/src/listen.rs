@@ -30,6 +30,13 @@ pub struct Listener {
     pub socket: Arc<OwnedFd>,
 }
 
+impl Listener {
+    /// Whether it is a socket of that line. Other lines may have the same address on other interfaces.
+    pub(crate) fn is_of(&self, bind: &Bind) -> bool {
+        bind.endpoints.contains(&self.endpoint) && bind.network == self.network
+    }
+}
+
 /// An address cannot be listened on.
 #[derive(Debug, thiserror::Error)]
 #[error("Starting {owner}: cannot bind socket ({}) [{address}]", reason(.error))]

@@ -69,7 +69,7 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
             // Others have these sockets too (the master): nobody listens on them any more. A reload does.
             let binds = &frontend.config.binds;
             for listener in call.proxy.listeners().iter() {
-                if binds.iter().any(|bind| bind.endpoints.contains(&listener.endpoint)) {
+                if binds.iter().any(|bind| listener.is_of(bind)) {
                     let _ = socket2::SockRef::from(&listener.as_fd()).shutdown(Shutdown::Both);
                 }
             }
