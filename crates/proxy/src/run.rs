@@ -566,21 +566,12 @@ fn entrances(
     config: &Config,
     lines: &LineCounters,
 ) -> Result<Vec<(usize, Arc<BindState>)>, String> {
-    for ring in &config.rings {
-        for settings in ring.servers.iter().filter_map(|server| server.tls.as_ref()) {
-            tls::connecting(settings).map_err(|error| format!("ring {}: {error}", ring.name))?;
-        }
-    }
-    for it in &config.forwards {
-        for settings in it.binds.iter().filter_map(|bind| bind.tls.as_ref()) {
-            tls::Acceptor::new(settings)
-                .map_err(|error| format!("log-forward {}: {error}", it.name))?;
-        }
-    }
+    check_sections(config)?;
     let mut all = Vec::new();
     for (place, proxy) in config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
         for server in &proxy.servers {
-            if let Some(settings) = server.tls.as_ref().filter(|tls| tls.traffic) {
+            let is_checked = server.check.enabled && server.check.tls == Some(true);
+            if let Some(settings) = server.tls.as_ref().filter(|tls| tls.traffic || is_checked) {
                 tls::connecting(settings)
                     .map_err(|error| format!("server {}/{}: {error}", proxy.name, server.name))?;
             }
@@ -596,6 +587,29 @@ fn entrances(
         }
     }
     Ok(all)
+}
+
+/// Whether the settings of TLS can be used that `ring`, `log-forward` and `peers` have.
+fn check_sections(config: &Config) -> Result<(), String> {
+    for it in &config.rings {
+        for settings in it.servers.iter().filter_map(|server| server.tls.as_ref()) {
+            tls::connecting(settings).map_err(|error| format!("ring {}: {error}", it.name))?;
+        }
+    }
+    let peers = || config.peers.iter().filter(|it| it.is_active());
+    for it in peers() {
+        let all = it.peers.iter().filter_map(|peer| peer.tls.as_ref());
+        for settings in all.filter(|tls| tls.traffic) {
+            tls::connecting(settings).map_err(|error| format!("peers {}: {error}", it.name))?;
+        }
+    }
+    let forwards = config.forwards.iter().map(|it| ("log-forward", &it.name, &it.binds));
+    for (kind, name, binds) in forwards.chain(peers().map(|it| ("peers", &it.name, &it.binds))) {
+        for settings in binds.iter().filter_map(|bind| bind.tls.as_ref()) {
+            tls::Acceptor::new(settings).map_err(|error| format!("{kind} {name}: {error}"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Finds the socket of each address of each `bind` line.
