@@ -276,7 +276,7 @@ impl Section {
         let _ = stream.set_nodelay(true);
         let mut stream = match &peer.tls {
             Some(config) => {
-                let name = peer.server.tls.as_ref().and_then(|tls| tls.host.as_deref());
+                let name = peer.server.tls.as_ref().and_then(|tls| tls.sni.as_ref()?.constant());
                 tls::connect(config, name, stream.into()).await?.0
             }
             None => Stream::Plain(stream.into()),
