@@ -235,6 +235,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         bind.quic = Some(quic);
     }
     if ssl {
+        tls.certificates.extend(context.certificates.iter().cloned());
         if tls.certificates.is_empty() {
             let message = format!("no SSL certificate specified for {what} (use 'crt')");
             return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.place, "")));

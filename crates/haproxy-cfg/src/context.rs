@@ -18,7 +18,7 @@ use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::keyword::Indexes;
 use crate::lexer::Word;
 use crate::model::acme::Managed;
-use crate::model::bind::{PemFile, ServerTls, Versions};
+use crate::model::bind::{Certificate, PemFile, ServerTls, Versions};
 use crate::model::fcgi::Application;
 use crate::model::proxy::Capture;
 use crate::model::section::Cache;
@@ -47,6 +47,8 @@ pub(crate) struct Context<'a> {
     pub(crate) applications: Vec<Arc<Application>>,
     /// Certificates of `crt-store` sections.
     pub(crate) stored: Vec<Stored>,
+    /// `ssl-f-use` of the frontend that is being read.
+    pub(crate) certificates: Vec<Certificate>,
     /// What `ca-file` and `crl-file` name.
     pub(crate) authorities: BTreeMap<PathBuf, PemFile>,
     /// Certificates that authorities make.
@@ -122,6 +124,7 @@ impl<'a> Context<'a> {
             caches: Vec::new(),
             applications: Vec::new(),
             stored: Vec::new(),
+            certificates: Vec::new(),
             authorities: BTreeMap::new(),
             managed: Vec::new(),
             section: "global".to_owned(),

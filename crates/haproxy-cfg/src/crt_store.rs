@@ -81,6 +81,12 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     lines(SECTION, section, context, &mut draft);
 }
 
+/// Reads the arguments of a `load` line that stands in no section.
+pub(crate) fn unnamed(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(), Fault> {
+    let (crt_base, key_base) = (context.crt_base.clone(), context.key_base.clone());
+    load(context, &mut Draft { name: String::new(), crt_base, key_base }, args)
+}
+
 fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
     let mut load = Load::default();
     options(LOAD, "'load'", context, &mut load, args)?;

@@ -170,6 +170,9 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         draft.proxy.binds.push(bind);
         Ok(())
     }),
+    key("ssl-f-use", "crt <file> [<option>…]", FRONT & OWN, |context, _, args| {
+        crate::tls::of_frontend(context, args)
+    }),
     key("server", "<name> <address>[:<port>] [<option>…]", BACK & OWN, |context, draft, args| {
         context.saved.file = draft.state_path(context);
         let server = server::line(&draft.server, context, args)?;

@@ -27,8 +27,9 @@ pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] = &[global::KEYW
 pub(crate) static PROXY: &[&[crate::keyword::Keyword<Draft>]] =
     &[proxy::KEYWORDS, option::OPTIONS, crate::check::OPTIONS, stats::KEYWORDS];
 
-/// Where the state of servers is read from.
-const STATE_FILES: [&str; 2] = ["load-server-state-from-file", "server-state-file-name"];
+/// Lines that others above them need: `init-addr last` of servers the state file, and `bind` the certificates.
+const READ_FIRST: [&str; 3] =
+    ["load-server-state-from-file", "server-state-file-name", "ssl-f-use"];
 
 /// What has a name, and where.
 type Names = HashMap<Arc<str>, Vec<(Kind, Span)>>;
@@ -290,8 +291,7 @@ fn one(
     }
     let site = SectionInfo { place, section: &word.text, name: text };
     let mut lines = acls::together(&section.lines);
-    // `init-addr last` of the servers above them needs these.
-    lines.sort_by_key(|line| !STATE_FILES.contains(&line.words[0].text.as_str()));
+    lines.sort_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     for line in lines {
         if kind.is_none() && name.is_none() && rules_need_a_name(line) {
             let message =
@@ -303,6 +303,7 @@ fn one(
         apply(PROXY, site, context, &mut draft, line);
     }
     acls::unused(section, context);
+    context.certificates.clear();
     let [request, response] = std::mem::take(&mut context.captures);
     draft.proxy.captured_request = request;
     draft.proxy.captured_response = response;

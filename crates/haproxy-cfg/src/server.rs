@@ -150,6 +150,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     field("error-limit", COUNT, |it| &mut it.server.error_limit),
+    field("hash-key", CHOICE, |it| &mut it.server.hash_key),
+    field("init-state", CHOICE, |it| &mut it.server.initial),
     field("on-error", CHOICE, |it| &mut it.server.on_error),
     field("on-marked-down", words(&[("shutdown-sessions", true)]), |it| {
         &mut it.server.shut_when_down
@@ -280,10 +282,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("client-sigalgs", "<list>"),
     ignored_option("ech", "<file>"),
     ignored_option("guid", "<text>"),
-    ignored_option("hash-key", "<key>"),
     ignored_option("healthcheck", "<section>"),
     ignored_option("idle-ping", "<time>"),
-    ignored_option("init-state", "<state>"),
     ignored_option("ktls", "<on>"),
     ignored_option("log-bufsize", "<size>"),
     ignored_option("log-proto", "<protocol>"),

@@ -420,29 +420,65 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
             None => ("", rest),
         };
         let words: Vec<_> = options.split_whitespace().map(|part| word.with_text(part)).collect();
-        let settings = match words.is_empty() {
-            true => None,
-            false => {
-                let mut own = OwnTls::default();
-                let mut args = Args::new("crt-list", word.place, &words, Prefix::None);
-                let what = format!("'crt-list {}'", word.text);
-                crate::keyword::options(TABLES, &what, context, &mut own, &mut args)?;
-                Some(Arc::new(own))
-            }
-        };
         let names = rest.split_whitespace().take_while(|word| !word.starts_with('#'));
         let names: Vec<String> = names.map(str::to_lowercase).collect();
-        let wish = settings.as_ref().map(|own: &Arc<OwnTls>| own.wish.clone()).unwrap_or_default();
-        let found = certificates(context, &word.with_text(path), &names, &wish)?;
-        let options: Vec<_> = words.iter().map(|word| word.text.as_str()).collect();
-        let listed =
-            Listed { list: word.text.as_str().into(), line: number, options: options.join(" ") };
-        let listed = Some(Arc::new(listed));
-        list.extend(found.into_iter().map(|it| Certificate {
-            settings: settings.clone(),
-            listed: listed.clone(),
-            ..it
-        }));
+        list.extend(listed(context, (word, number), &word.with_text(path), &words, &names)?);
     }
     Ok(list)
+}
+
+/// `ssl-f-use crt <file> [<option>…]`: a line of the list that all `bind … ssl` lines of its frontend have.
+pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(), Fault> {
+    let (mut file, mut files, mut options) = (None, Vec::new(), Vec::new());
+    while let Some(word) = args.word() {
+        match word.text.as_str() {
+            "crt" => file = Some((word, args.need("a certificate file")?)),
+            "key" | "ocsp" | "issuer" | "sctl" => {
+                files.extend([word.clone(), args.need("a file")?.clone()]);
+            }
+            _ => options.push(word.clone()),
+        }
+    }
+    let (keyword, file) = file.ok_or_else(|| args.missing("'crt' with a file"))?;
+    if !files.is_empty() {
+        files.extend([keyword.clone(), file.clone()]);
+        crate::crt_store::unnamed(
+            context,
+            &mut Args::new("load", file.place, &files, Prefix::None),
+        )?;
+    }
+    let list = file.with_text(&format!("@{}", context.name));
+    let last = context.certificates.first().and_then(|it| it.listed.as_ref());
+    let line = last.map_or(1, |last| last.line + 1);
+    let found = listed(context, (&list, line), file, &options, &[])?;
+    // As in HAProxy 3.2 the last line has the default certificate.
+    context.certificates.splice(..0, found);
+    Ok(())
+}
+
+/// The certificates of one line of a list, each with the line's options.
+fn listed(
+    context: &mut Context<'_>,
+    (list, line): (&Word, u32),
+    file: &Word,
+    options: &[Word],
+    names: &[String],
+) -> Result<Vec<Certificate>, Fault> {
+    let settings = match options.is_empty() {
+        true => None,
+        false => {
+            let mut own = OwnTls::default();
+            let mut args = Args::new("crt-list", list.place, options, Prefix::None);
+            let what = format!("'crt-list {}'", list.text);
+            crate::keyword::options(TABLES, &what, context, &mut own, &mut args)?;
+            Some(Arc::new(own))
+        }
+    };
+    let wish = settings.as_ref().map(|own: &Arc<OwnTls>| own.wish.clone()).unwrap_or_default();
+    let found = certificates(context, file, names, &wish)?;
+    let options: Vec<_> = options.iter().map(|word| word.text.as_str()).collect();
+    let listed = Listed { list: list.text.as_str().into(), line, options: options.join(" ") };
+    let listed = Some(Arc::new(listed));
+    let complete = |it| Certificate { settings: settings.clone(), listed: listed.clone(), ..it };
+    Ok(found.into_iter().map(complete).collect())
 }

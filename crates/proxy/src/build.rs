@@ -385,6 +385,7 @@ fn member(server: &ServerState, now: Option<(&Arc<ServerState>, Member)>) -> Mem
     let usable = lock(&server.health).usable();
     let mut member = Member {
         id: config.id,
+        key: server.ring_key(),
         weight: config.weight,
         backup: config.backup,
         maxconn: config.maxconn,
@@ -453,6 +454,7 @@ fn health_settings(server: &Server) -> health::Settings {
         error_limit: server.error_limit,
         on_error: server.on_error,
         slow_start: server.slow_start,
+        initial: server.initial,
         disabled: server.disabled,
         added: server.added,
         weight: server.weight,

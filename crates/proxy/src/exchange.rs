@@ -71,6 +71,7 @@ impl Session {
             None => self.ask(back, keep_server, rest).await?,
         };
         let Asked { mut link, slot, mut up, parsed, interim } = asked;
+        self.txn.record.server_status = self.txn.response.status();
         self.judge_answer();
         crate::script::service::learn(&mut self.txn);
         if matches!(self.txn.response.status(), 401 | 407) {

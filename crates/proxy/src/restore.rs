@@ -86,6 +86,7 @@ fn number(fields: &[&str], place: usize) -> Option<u32> {
 fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
     set_state(server, fields)?;
     put_back(server, fields);
+    proxy.follow_address(server);
     follow_health(proxy, server)?;
     set_weight(proxy, server, fields)
 }

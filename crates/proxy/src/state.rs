@@ -11,13 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use balance::Time;
+use balance::hash::avalanche;
 use balance::health::Health;
 use balance::select::{Pool, Ticket};
 use balance::stick::Table;
 use haproxy_cfg::model::bind::Endpoint;
-use haproxy_cfg::model::server::{Cookie, Server};
+use haproxy_cfg::model::server::{Cookie, HashKey, Server};
 use haproxy_cfg::model::{Config, Proxy};
-use sample::xxh64;
+use sample::{xxh32, xxh64};
 use tokio::sync::oneshot;
 
 use crate::cache::Cache;
@@ -317,9 +318,31 @@ impl ProxyState {
         let near = self.servers.iter().position(|it| std::ptr::eq(&**it, server));
         pool.find(near.unwrap_or(0), |it| it.is(server))
     }
+
+    /// A server has another address: with `hash-key` that is another place on the ring.
+    pub(crate) fn follow_address(&self, server: &ServerState) {
+        let Some(key) = server.ring_key() else { return };
+        let mut pool = lock(&self.pool);
+        if let Some(place) = self.place(&pool, server) {
+            pool.set_key(place, Some(key));
+        }
+    }
 }
 
 impl ServerState {
+    /// What `hash-key` makes of its address, as HAProxy does. `None`: its `id` counts.
+    pub(crate) fn ring_key(&self) -> Option<u32> {
+        let seed = match self.config.hash_key {
+            HashKey::Id => return None,
+            HashKey::Address => 0,
+            HashKey::AddressAndPort => avalanche(self.port().into()),
+        };
+        Some(match self.address()?.ip() {
+            IpAddr::V4(ip) => avalanche(seed.wrapping_add(u32::from_le_bytes(ip.octets()))),
+            IpAddr::V6(ip) => xxh32(&ip.octets(), seed),
+        })
+    }
+
     /// The same server, perhaps with other settings: it is what it counts.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.counters, &other.counters)

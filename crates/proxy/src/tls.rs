@@ -250,6 +250,14 @@ pub async fn accept(
     Ok((Stream::Tls(Box::new(TlsStream::Server(stream)), Secured::begin()), tls))
 }
 
+fn curve_name(group: rustls::NamedGroup) -> &'static str {
+    match group {
+        rustls::NamedGroup::secp256r1 => "SECP256R1",
+        rustls::NamedGroup::secp384r1 => "SECP384R1",
+        other => other.as_str().unwrap_or_default(),
+    }
+}
+
 fn txn(session: &rustls::CommonState) -> Box<inputs::Tls> {
     let suite = session.negotiated_cipher_suite().map(|suite| suite.suite());
     let suite = suite.and_then(|suite| suite.as_str()).unwrap_or_default();
@@ -260,6 +268,7 @@ fn txn(session: &rustls::CommonState) -> Box<inputs::Tls> {
         },
         cipher: openssl_name(suite),
         key_bits: if suite.contains("128") { 128 } else { 256 },
+        curve: session.negotiated_key_exchange_group().map_or("", |it| curve_name(it.name())),
         alpn: session.alpn_protocol().map(<[u8]>::to_vec),
         sni: None,
         resumed: session.handshake_kind() == Some(rustls::HandshakeKind::Resumed),

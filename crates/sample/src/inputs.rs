@@ -221,6 +221,8 @@ pub struct Tls {
     pub cipher: String,
     /// Bits of the cipher's key.
     pub key_bits: u32,
+    /// The group of the key exchange, by OpenSSL's name in capitals; empty: there was none.
+    pub curve: &'static str,
     /// The protocol that was agreed on.
     pub alpn: Option<Vec<u8>>,
     /// The name that the client asked for.

@@ -63,6 +63,8 @@ pub struct Record {
     pub total: i64,
     /// `%ST`; 0 prints as `-1` in HTTP when no response was sent.
     pub status: u16,
+    /// The status that the server sent, whatever rules have made of it; 0: none.
+    pub server_status: u16,
     /// `%B`: bytes to the client; `%U`: bytes from it.
     pub bytes_read: u64,
     /// See [`Self::bytes_read`].
@@ -151,6 +153,7 @@ impl Record {
             active: 0,
             total: 0,
             status: 0,
+            server_status: 0,
             bytes_read: 0,
             bytes_uploaded: 0,
             request_cookie: None,

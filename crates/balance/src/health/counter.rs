@@ -46,6 +46,11 @@ impl Counter {
     /// Up, but the next failure takes it down: a server that was not checked yet.
     pub(super) fn doubt(&mut self) {
         self.up = true;
+        self.waver();
+    }
+
+    /// One result to the contrary changes it.
+    pub(super) fn waver(&mut self) {
         self.against = self.needed() - 1;
     }
 

@@ -9,7 +9,9 @@ mod verdict;
 
 pub use agent::{Report, parse_weight};
 pub use counter::Counter;
-pub use types::{Cause, Change, Event, OnError, Order, Outcome, Settings, State, Tail, View};
+pub use types::{
+    Cause, Change, Event, Initial, OnError, Order, Outcome, Settings, State, Tail, View,
+};
 pub use verdict::{Status, Verdict};
 
 use crate::Time;
@@ -53,7 +55,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// A server at the start: up until a check says otherwise, unless it is `disabled`.
+    /// A server at the start: as `init-state` says, unless it is `disabled`.
     pub fn new(settings: Settings, now: Time) -> Self {
         let mut health = Self {
             state: State::Running,
@@ -67,6 +69,7 @@ impl Health {
             changed: now,
             settings,
         };
+        health.state = health.begin();
         if health.settings.disabled {
             let by_file = if health.settings.added { 0 } else { admin::DISABLED };
             health.admin = admin::MAINTAINED | by_file;
@@ -74,6 +77,17 @@ impl Health {
             health.check.settle(false);
         }
         health
+    }
+
+    /// Forgets all checks. Returns the state until the next one.
+    fn begin(&mut self) -> State {
+        let initial = self.settings.initial;
+        let is_up = matches!(initial, Initial::FullyUp | Initial::Up);
+        self.check.settle(is_up);
+        if matches!(initial, Initial::Up | Initial::Down) {
+            self.check.waver();
+        }
+        if is_up { State::Running } else { State::Stopped }
     }
 
     /// Other settings (a reload): what is known of the server stays.
@@ -100,8 +114,8 @@ impl Health {
         } else if disabled && !self.settings.disabled && self.admin & admin::DISABLED != 0 {
             self.admin &= !(admin::MAINTAINED | admin::DISABLED);
             if self.state == State::Stopped && !self.is_maintained() {
-                self.check.doubt();
-                self.enter(State::Running, now);
+                let state = self.begin();
+                self.enter(state, now);
             }
         }
     }
@@ -333,9 +347,8 @@ impl Health {
             self.check.settle(false);
             changes.push(Change::Maintained { was_up, cause: cause.clone() });
         } else if !maintained && was_maintained {
-            // As at the start: up, until the first check says otherwise.
-            self.check.doubt();
-            let tracked = self.tracked.map_or(State::Running, |view| view.state);
+            let own = self.begin();
+            let tracked = self.tracked.map_or(own, |view| view.state);
             let state = match tracked {
                 _ if !self.agent.allows() => State::Stopped,
                 State::Starting => State::Running,

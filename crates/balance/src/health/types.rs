@@ -30,6 +30,8 @@ pub struct Settings {
     pub on_error: OnError,
     /// `slowstart`
     pub slow_start: Option<Duration>,
+    /// `init-state`
+    pub initial: Initial,
     /// `disabled`
     pub disabled: bool,
     /// It was added by the runtime API: its checks and its agent begin when somebody orders it.
@@ -38,6 +40,20 @@ pub struct Settings {
     pub track: Option<Arc<str>>,
     /// `weight`: agents speak of percents of it.
     pub weight: u32,
+}
+
+/// What a server is before its first check: at the start, and after maintenance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Initial {
+    /// Up, until `fall` checks have failed.
+    FullyUp,
+    /// Up, until one check has failed.
+    #[default]
+    Up,
+    /// Down, until one check has passed.
+    Down,
+    /// Down, until `rise` checks have passed.
+    FullyDown,
 }
 
 impl Default for Settings {
@@ -53,6 +69,7 @@ impl Default for Settings {
             error_limit: 10,
             on_error: OnError::default(),
             slow_start: None,
+            initial: Initial::default(),
             disabled: false,
             added: false,
             track: None,

@@ -64,20 +64,20 @@ pub(super) struct Ring {
 }
 
 impl Ring {
-    /// From the id and the number of points of each server, in the order of their places.
+    /// From the key and the number of points of each server, in the order of their places.
     fn new(servers: impl Iterator<Item = (u32, u32)> + Clone) -> Self {
         let all = servers.clone().enumerate();
         Self {
-            points: all.flat_map(|(server, (id, count))| points(server, id, 0..count)).collect(),
+            points: all.flat_map(|(server, (key, count))| points(server, key, 0..count)).collect(),
             counts: servers.map(|(_, count)| count).collect(),
         }
     }
 
     /// Gives a server so many points. This takes time for the difference, not for the whole ring.
-    fn set(&mut self, server: usize, (id, count): (u32, u32)) {
+    fn set(&mut self, server: usize, (key, count): (u32, u32)) {
         let before = std::mem::replace(&mut self.counts[server], count);
-        self.points.extend(points(server, id, before..count));
-        for point in points(server, id, count..before) {
+        self.points.extend(points(server, key, before..count));
+        for point in points(server, key, count..before) {
             self.points.remove(&point);
         }
     }
@@ -98,20 +98,30 @@ impl Ring {
     }
 }
 
-/// The points with these numbers of the server that has this place and id.
-fn points(server: usize, id: u32, numbers: Range<u32>) -> impl Iterator<Item = (u32, u32)> {
-    let first = id.wrapping_mul(256 * SCALE);
-    numbers.map(move |number| (avalanche(first.wrapping_add(number)), server as u32))
+/// The points with these numbers of the server that has this place and key.
+fn points(server: usize, key: u32, numbers: Range<u32>) -> impl Iterator<Item = (u32, u32)> {
+    numbers.map(move |number| (avalanche(key.wrapping_add(number)), server as u32))
 }
 
 impl<T> Pool<T> {
+    /// Moves a server on the ring: its address has changed.
+    pub fn set_key(&mut self, server: usize, key: Option<u32>) {
+        if let Some(it) = self.servers.get_mut(server).filter(|it| it.member.key != key) {
+            it.member.key = key;
+            self.lay_out(None);
+        }
+    }
+
     /// Makes what follows from who is in the group with which weight. `changed`: the only server that differs.
     pub(super) fn lay_out(&mut self, changed: Option<usize>) {
         let Self { settings, servers, group, map, ring, .. } = self;
         let is_hash = settings.algorithm == Algorithm::Hash;
         let has_ring = is_hash && settings.hash.consistent;
         if has_ring {
-            let share = |it: &Server<T>| (it.member.id, if it.used { it.weight() } else { 0 });
+            let share = |it: &Server<T>| {
+                let key = it.member.key.unwrap_or(it.member.id.wrapping_mul(256 * SCALE));
+                (key, if it.used { it.weight() } else { 0 })
+            };
             match changed {
                 Some(server) => ring.set(server, share(&servers[server])),
                 None => *ring = Ring::new(servers.iter().map(share)),

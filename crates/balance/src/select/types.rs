@@ -48,6 +48,8 @@ pub enum Algorithm {
 pub struct Member {
     /// `id`: where it stands on the ring of consistent hashing, and its turn in `first`.
     pub id: u32,
+    /// `hash-key`: where it stands on the ring instead.
+    pub key: Option<u32>,
     /// `weight`, 0 to 256.
     pub weight: u32,
     /// `backup`
@@ -66,6 +68,7 @@ impl Default for Member {
     fn default() -> Self {
         Self {
             id: 1,
+            key: None,
             weight: 1,
             backup: false,
             maxconn: 0,

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use balance::health::OnError;
+pub use balance::health::{Initial, OnError};
 use findings::source::Span;
 use sample::Expression;
 
@@ -56,6 +56,10 @@ pub struct Server {
     pub maxqueue: u32,
     /// `slowstart`
     pub slow_start: Option<Duration>,
+    /// `hash-key`
+    pub hash_key: HashKey,
+    /// `init-state`
+    pub initial: Initial,
     /// `check`, `agent-check` and what belongs to them.
     pub check: super::check::ServerCheck,
     /// `track`: the backend and the server whose state this one takes.
@@ -151,6 +155,33 @@ impl Default for Port {
     fn default() -> Self {
         Self::Offset(0)
     }
+}
+
+/// What decides where a server stands on the ring of `hash-type consistent`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HashKey {
+    /// Its `id`.
+    #[default]
+    Id,
+    /// Its address: all nodes agree, in whatever order DNS has told them the servers.
+    Address,
+    /// Its address and port.
+    AddressAndPort,
+}
+
+impl Choice for HashKey {
+    const WORDS: &'static [(&'static str, Self)] =
+        &[("id", Self::Id), ("addr", Self::Address), ("addr-port", Self::AddressAndPort)];
+}
+
+impl Choice for Initial {
+    const WORDS: &'static [(&'static str, Self)] = &[
+        ("fully-up", Self::FullyUp),
+        ("up", Self::Up),
+        ("down", Self::Down),
+        ("fully-down", Self::FullyDown),
+        ("none", Self::Up),
+    ];
 }
 
 impl Choice for OnError {

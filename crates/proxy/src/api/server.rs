@@ -317,6 +317,7 @@ fn move_to(call: &Call<'_>, it: &Named, address: &str, word: &str, port: &str) -
     *now = Some(SocketAddr::new(ip, new_port));
     drop(now);
     it.server.idle.empty();
+    it.proxy.follow_address(&it.server);
     let world = &call.world;
     crate::health::tell(world, &it.proxy, &it.server, Event::Resolved(true), None);
     Ok(format!("{said} by 'stats socket command'\n"))

@@ -316,6 +316,7 @@ impl Group {
         let old = server.address.write().unwrap_or_else(PoisonError::into_inner).replace(new);
         if old != Some(new) {
             server.idle.empty();
+            self.proxy.follow_address(server);
         }
         if let Some((_, weight)) = answer.service.filter(|_| !server.config.ignores_weight) {
             let mut pool = lock(&self.proxy.pool);

@@ -44,7 +44,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// XXH32.
-pub(crate) fn xxh32(bytes: &[u8], seed: u32) -> u32 {
+pub fn xxh32(bytes: &[u8], seed: u32) -> u32 {
     twox_hash::XxHash32::oneshot(seed, bytes)
 }
 

@@ -210,6 +210,16 @@ pub(super) static ROWS: &[Row] = &[
         text::chunks(&it, args.text(0), args.int(1).unwrap_or(0), args.int(2) == Some(1), to_hex)
     })
     .args(0, &[Kind::Text, Kind::Int, Kind::Int]),
+    bytes!("le2dec", Text, |it, args| {
+        text::chunks(&it, args.text(0), args.int(1)?.min(8), args.int(2) == Some(1), |chunk| {
+            let number = chunk.iter().rfold(0_u64, |sum, &byte| sum << 8 | u64::from(byte));
+            number.to_string().into_bytes()
+        })
+    })
+    .args(2, &[Kind::Text, Kind::Int, Kind::Int]),
+    bytes!("base2", Text, |it, _args| {
+        it.iter().flat_map(|byte| format!("{byte:08b}").into_bytes()).collect()
+    }),
     bytes!("be2dec", Text, |it, args| {
         text::chunks(&it, args.text(0), args.int(1)?.min(8), args.int(2) == Some(1), |chunk| {
             let number = chunk.iter().fold(0_u64, |sum, &byte| sum << 8 | u64::from(byte));

@@ -55,15 +55,15 @@ enum What {
 impl What {
     fn from_name(name: &str, whose: Whose) -> Option<Self> {
         let data = |name| Data::from_word(name).filter(|data| *data != Data::ServerKey);
+        if let Some(name) = name.strip_prefix("inc_") {
+            return name.starts_with("gpc").then(|| data(name).map(Self::Increment))?;
+        }
+        if let Some(name) = name.strip_prefix("clr_") {
+            return name.starts_with("gpc").then(|| data(name).map(Self::Clear))?;
+        }
         if whose != Whose::Value {
             if let Some(name) = name.strip_prefix("get_") {
                 return name.starts_with("gp").then(|| data(name).map(Self::Read))?;
-            }
-            if let Some(name) = name.strip_prefix("inc_") {
-                return name.starts_with("gpc").then(|| data(name).map(Self::Increment))?;
-            }
-            if let Some(name) = name.strip_prefix("clr_") {
-                return name.starts_with("gpc").then(|| data(name).map(Self::Clear))?;
             }
             if name.starts_with("gp") && !name.ends_with("_rate") {
                 return None;

@@ -211,6 +211,10 @@ pub(super) static ROWS: &[Row] = &[
         inputs.response.map(|head| number(head.status())).into()
     })
     .needs(RESPONSE),
+    Row::new(&["server_status"], Int, |inputs, _| {
+        Some(inputs.record.server_status).filter(|status| *status != 0).map(number).into()
+    })
+    .needs(RESPONSE),
     Row::new(&["http_first_req"], Bool, |inputs, _| Value::Bool(inputs.first_request).into()),
     Row::new(&["unique-id"], Text, |inputs, _| {
         inputs.unique_id().map(|id| Value::Text(id.into())).into()

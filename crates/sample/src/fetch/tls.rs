@@ -176,7 +176,9 @@ static BACK: [Row; 9] = session!(
     "ssl_bc_err",
     "ssl_bc_err_str"
 );
-static REST: [Row; 13] = [
+static REST: [Row; 15] = [
+    Row::new(&["ssl_fc_curve"], Text, |inputs, _| curve(client(inputs))).needs(TLS),
+    Row::new(&["ssl_bc_curve"], Text, |inputs, _| curve(server(inputs))).needs(SERVER),
     Row::new(&["ssl_c_san"], Text, |inputs, _| {
         let names = parsed(peer(inputs)).map(|it| it.printed_names());
         names.filter(|names| !names.is_empty()).map(owned).into()
@@ -234,6 +236,11 @@ pub(super) fn client<'a>(inputs: &Inputs<'a>) -> Option<&'a Tls> {
 pub(super) fn server<'a>(inputs: &Inputs<'a>) -> Option<&'a Tls> {
     let connection: &'a Connection = inputs.server?;
     connection.tls.as_deref()
+}
+
+fn curve(tls: Option<&Tls>) -> Found<'static> {
+    let name = tls.map(|it| it.curve).filter(|name| !name.is_empty());
+    name.map(|name| Value::text(name.as_bytes())).into()
 }
 
 fn verified<'a>(inputs: &Inputs<'a>, which: fn([u32; 2]) -> u32) -> Found<'a> {
