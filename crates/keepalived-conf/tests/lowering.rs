@@ -1,15 +1,17 @@
 //! What a configuration means: defaults, what settings demand of one another, and what is said.
 
+#[path = "lowering/addresses.rs"]
+mod addresses;
+
 use std::net::IpAddr;
 use std::time::Duration;
 
 use keepalived_conf::diagnostic::{Class, Code, Language};
-use keepalived_conf::lower::{BuiltinNames, Lowered, NameKind, NameTables, lower};
+use keepalived_conf::lower::{BuiltinNames, Lowered, lower};
 use keepalived_conf::model::track::ParamMatch;
-use keepalived_conf::model::vrrp::{Auth, OwnDevice, Transport, Version};
+use keepalived_conf::model::vrrp::{Auth, Transport, Version};
 use keepalived_conf::model::{Family, Instance, Origin, Tracked};
 use keepalived_conf::{Options, load_text};
-use routing::{AddressFlags, FOREVER, Metric, RouteKind, RouteMode, RuleAction};
 
 fn read(text: &str) -> Lowered {
     let loaded = load_text(text, &Options::default());
@@ -244,64 +246,6 @@ fn what_nothing_can_replace() {
 }
 
 #[test]
-fn more_addresses_than_an_advert_lists() {
-    let list: String = (0..300).map(|n| format!("10.0.{}.{}/32\n", n / 200, n % 200)).collect();
-    let text = format!(
-        "vrrp_instance V {{\n interface eth0\n virtual_router_id 5\n virtual_ipaddress {{\n{list}}}\n \
-         virtual_ipaddress_excluded {{\n 10.9.9.9\n }}\n}}\n"
-    );
-    let lowered = read(&text);
-    let i = &lowered.model.vrrp[0];
-    assert_eq!((i.vips.len(), i.excluded.len()), (255, 46));
-    assert_eq!(i.excluded[0].ip(), "10.0.1.55".parse::<IpAddr>().unwrap());
-    assert_eq!(codes(&lowered), [Language::OutOfRange]);
-}
-
-#[test]
-fn addresses_and_their_options() {
-    let text = "static_ipaddress {\n 192.0.2.1\n 192.0.2.2/24 brd + dev eth1 scope link label eth1:v\n \
-                2001:db8::1\n 2001:db8::2/64 home preferred_lft 60 -nodad\n 192.0.2.3/33\n \
-                192.0.2.4/24 wobble\n host/24\n 2001:db8::3/128 preferred_lft forever\n}\n";
-    let lowered = read(text);
-    let a = &lowered.model.static_addresses;
-    assert_eq!(
-        codes(&lowered),
-        [Language::OutOfRange, Language::UnknownOption, Language::BadAddress]
-    );
-    assert_eq!(a[0].to_string_for_test(), "192.0.2.1/32 eth0");
-    assert_eq!(a[1].to_string_for_test(), "192.0.2.2/24 eth1");
-    assert_eq!((a[1].kernel.scope, a[1].kernel.label.as_deref()), (253, Some("eth1:v")));
-    assert_eq!(a[2].kernel.preferred_lft, 0, "a /128 is no source address");
-    assert_eq!(a[3].kernel.preferred_lft, 60);
-    assert_eq!((a[2].kernel.flags, a[3].kernel.flags), (AddressFlags::NODAD, AddressFlags::HOME));
-    assert_eq!(a[4].network.prefix, 32);
-    assert_eq!((a.len(), a[6].kernel.preferred_lft), (7, FOREVER));
-}
-
-#[test]
-fn a_broadcast_address_needs_host_bits() {
-    let lowered = read(
-        "static_ipaddress {\n 192.0.2.1 brd +\n 192.0.2.2/31 brd -\n 192.0.2.4/30 brd +\n \
-         192.0.2.9 brd 192.0.2.255\n}\n",
-    );
-    let broadcasts: Vec<_> =
-        lowered.model.static_addresses.iter().map(|a| a.kernel.broadcast).collect();
-    let ip = |last| Some([192, 0, 2, last].into());
-    assert_eq!(broadcasts, [None, None, ip(7), ip(255)]);
-    assert_eq!(codes(&lowered), [Language::NoEffect, Language::NoEffect]);
-}
-
-trait ForTest {
-    fn to_string_for_test(&self) -> String;
-}
-
-impl ForTest for keepalived_conf::model::Address {
-    fn to_string_for_test(&self) -> String {
-        format!("{} {}", self.network, self.interface.as_deref().unwrap_or("-"))
-    }
-}
-
-#[test]
 fn authentication() {
     let auth = |lines: &str| {
         let (i, said) = instance(lines);
@@ -378,92 +322,6 @@ fn unicast() {
     assert_eq!(i.transport, Transport::Unicast { peers: vec![] });
     let (i, said) = instance("use_vmac\nunicast_peer {\n 192.0.2.2\n }");
     assert_eq!((i.vmac_xmit_base, said), (true, vec![Language::Conflict]));
-}
-
-#[test]
-fn vmac_names_and_macs() {
-    let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 5\n use_vmac\n virtual_ipaddress {\n 192.0.2.1\n }\n}\n\
-                vrrp_instance B {\n interface eth0\n virtual_router_id 5\n use_vmac\n virtual_ipaddress {\n fe80::1\n }\n}\n\
-                vrrp_instance C {\n interface eth0\n virtual_router_id 6\n use_vmac vip 02:00:00:00:01\n virtual_ipaddress {\n 192.0.2.2\n }\n}\n";
-    let lowered = read(text);
-    let device = |n: usize| lowered.model.vrrp[n].own_device.as_ref().expect("a device");
-    assert_eq!(
-        (device(0).name(), device(1).name(), device(2).name()),
-        ("vrrp.5", "vrrp6.5", "vip")
-    );
-    assert!(matches!(device(2), OwnDevice::Vmac { mac: Some([2, 0, 0, 0, 1, 6]), .. }));
-}
-
-/// As Keepalived does it.
-#[test]
-fn each_vmac_has_a_name_of_its_own() {
-    let names = |globals: &str, lines: [&str; 2]| {
-        let instance = |name: &str, vrid: u8, line: &str| {
-            format!(
-                "vrrp_instance {name} {{\n interface eth{vrid}\n virtual_router_id {vrid}\n {line}
- virtual_ipaddress {{\n 192.0.2.{vrid}\n 198.51.100.{vrid} dev eth7 use_vmac\n }}\n}}\n"
-            )
-        };
-        let [a, b] = [instance("A", 1, lines[0]), instance("B", 2, lines[1])];
-        let lowered = read(&format!("global_defs {{\n{globals}\n}}\n{a}{b}"));
-        let addresses = lowered.model.vrrp.iter().flat_map(Instance::all_addresses);
-        let devices: Vec<_> = addresses.map(|it| it.device().unwrap()).collect();
-        (devices.join(" "), codes(&lowered))
-    };
-    let doubled = names("", ["use_vmac vip", "use_vmac vip"]);
-    assert_eq!(doubled, ("vip vrrp.1 vrrp.2 vrrp1.2".to_owned(), vec![Language::Conflict]));
-    let (taken, _) = names("", ["use_vmac", "use_vmac vrrp.1"]);
-    assert_eq!(taken, "vrrp1.1 vrrp2.1 vrrp.1 vrrp.2");
-    let (long, _) = names(" vmac_prefix external-vips", ["use_vmac", "use_vmac"]);
-    assert_eq!(long, "external-vips.1 external-vip1.1 external-vips.2 external-vip1.2");
-}
-
-/// As Keepalived names them, and shares them out.
-#[test]
-fn vmacs_of_addresses() {
-    let globals = "global_defs {\n vmac_prefix own\n vmac_addr_prefix oth\n}\n";
-    let vips = "198.51.100.100
- 198.51.100.101 use_vmac
- 198.51.100.102 dev eth0 use_vmac
- 203.0.113.100 dev eth1 use_vmac
- 203.0.113.101 dev eth1
- 192.0.2.100 dev eth2
- }
- virtual_ipaddress_excluded {
- 2001:db8::5 dev eth1
- 2001:db8::6 use_vmac
- 2001:db8::7";
-    let held = |lines: &str| -> Vec<String> {
-        let model = read(&format!(
-            "{globals}vrrp_instance A {{\n interface eth0\n virtual_router_id 51\n{lines}
- virtual_ipaddress {{\n{vips}\n }}\n}}\n"
-        ))
-        .model;
-        model.vrrp[0].all_addresses().map(|it| it.device().unwrap().to_owned()).collect()
-    };
-    let expected = "eth0 oth.51 oth.51 oth1.51 eth1 eth2 eth1 oth6.51 eth0";
-    assert_eq!(held("").join(" "), expected);
-    let expected = "own.51 own.51 own.51 oth.51 eth1 eth2 eth1 oth6.51 eth0";
-    assert_eq!(held(" use_vmac").join(" "), expected);
-    let expected = "eth0 oth.51 oth.51 oth1.51 oth1.51 oth2.51 oth6.51 oth3.51 oth3.51";
-    assert_eq!(held(" use_vmac_addr").join(" "), expected);
-}
-
-/// The kernel takes a MAC once on each interface.
-#[test]
-fn routers_share_a_vmac_with_the_same_mac() {
-    let router = |name: &str, interface: &str, lines: &str| {
-        format!(
-            "vrrp_instance {name} {{\n interface {interface}\n virtual_router_id 5\n{lines}\n}}\n"
-        )
-    };
-    let model = read(
-        &(router("A", "eth0", " virtual_ipaddress {\n 192.0.2.1 dev eth1 use_vmac\n }")
-            + &router("B", "eth1", " use_vmac vip\n virtual_ipaddress {\n 192.0.2.2\n }")),
-    )
-    .model;
-    assert_eq!(model.vrrp[0].vips[0].device(), Some("vip"));
-    assert_eq!(model.address_vmacs, []);
 }
 
 #[test]
@@ -573,73 +431,6 @@ fn scripts_and_their_users() {
 }
 
 #[test]
-fn routes() {
-    let lowered = read(
-        "static_routes {\n 10.1.0.0/16 via 192.0.2.1 dev eth0 table 77 metric 5 src 192.0.2.9\n \
-         blackhole 10.2.0.0/16\n default via fe80::1 dev eth0\n inet6 default dev eth0\n \
-         10.3.0.0/16 via 192.0.2.1 or 192.0.2.2 dev eth0\n 10.4.0.0/16 via nowhere\n \
-         10.5.0.0/16 table nosuch\n 2001:db8::/64 src 192.0.2.1 dev eth0\n dev eth0\n \
-         10.6.0.0/16 dev eth0 mtu lock 1400 append scope host protocol static\n \
-         10.7.0.0/16 nexthop via 192.0.2.1 weight 2 nexthop dev eth1 onlink\n 10.8.0.0/16 dev eth0 what\n}\n",
-    );
-    let r = &lowered.model.static_routes;
-    assert_eq!(r.len(), 7);
-    assert_eq!(
-        (r[0].table, r[0].metric, r[0].hops[0].gateway),
-        (77, Some(5), Some("192.0.2.1".parse().unwrap()))
-    );
-    assert_eq!(
-        (r[1].kind, r[1].destination.to_string()),
-        (RouteKind::Blackhole, "10.2.0.0/16".to_owned())
-    );
-    assert_eq!((r[2].family(), r[3].family()), (Family::V6, Family::V6));
-    let hops: Vec<_> = r[4]
-        .hops
-        .iter()
-        .map(|n| (n.gateway.unwrap().to_string(), n.interface.as_deref()))
-        .collect();
-    assert_eq!(
-        hops,
-        [("192.0.2.1".to_owned(), Some("eth0")), ("192.0.2.2".to_owned(), Some("eth0"))]
-    );
-    assert_eq!((r[5].mode, r[5].scope, r[5].protocol), (RouteMode::Append, Some(254), 4));
-    assert!(r[5].metrics.locked.contains(&Metric::Mtu));
-    assert_eq!(r[5].metrics.values, [(Metric::Mtu, 1400)].into());
-    assert_eq!((r[6].hops.len(), r[6].hops[0].weight, r[6].hops[1].onlink), (2, 2, true));
-}
-
-#[test]
-fn rules() {
-    let lowered = read(
-        "static_rules {\n from 10.0.0.0/8 table 5\n to 10.0.0.0/8 lookup main priority 7\n \
-         from 10.0.0.0/8 priority 5 goto 3\n from 10.0.0.0/8\n fwmark 5/0xff iif eth0 table 9 priority 1\n \
-         from 10.0.0.0/8 l3mdev table 4\n from 10.2./16 table 5\n sport 80 table 5 priority 6\n \
-         to 2001:db8::/32 from 10.0.0.0/8 table 4\n from all blackhole\n}\n",
-    );
-    let r = &lowered.model.static_rules;
-    let priorities: Vec<_> = r.iter().filter_map(|r| r.priority).collect();
-    assert_eq!(priorities, [16384, 7, 1, 6, 16383]);
-    assert_eq!(r[1].action, RuleAction::Lookup(254));
-    assert_eq!((r[2].fwmark, r[2].iif.as_deref()), (Some((5, 255)), Some("eth0")));
-    assert_eq!(r[3].sport, Some(80..=80), "a single port is a range of one");
-    assert_eq!(r[4].action, RuleAction::Blackhole);
-}
-
-#[test]
-fn names_of_the_machine() {
-    struct Machine;
-    impl NameTables for Machine {
-        fn lookup(&self, kind: NameKind, name: &str) -> Option<u32> {
-            (kind == NameKind::Table && name == "blue").then_some(1234)
-        }
-    }
-    let loaded =
-        load_text("static_routes {\n 10.0.0.0/8 dev eth0 table blue\n}\n", &Options::default());
-    assert_eq!(lower(&loaded.tree, &Machine).model.static_routes[0].table, 1234);
-    assert_eq!(codes(&lower(&loaded.tree, &BuiltinNames)), [Language::UnknownName]);
-}
-
-#[test]
 fn an_unknown_block_is_skipped_as_a_whole() {
     let lowered = read(&router("foo {\n bar 1\n priority 7\n }\nadvert_int 3"));
     assert_eq!(codes(&lowered), [Language::UnknownKeyword]);
@@ -713,31 +504,6 @@ fn a_sync_group_says_for_its_members_whether_changes_of_priority_are_told() {
     assert!(told("", "notify_priority_changes off", "notify_priority_changes"));
 }
 
-#[test]
-fn an_announced_address_is_a_host_of_its_own() {
-    let text = |address: &str, tracked: &str| {
-        format!(
-            "vrrp_script chk {{\n script /bin/true\n weight 5\n}}\nannounce_instance web {{\n \
-             virtual_ipaddress {{\n 198.51.100.80\n {address}\n }}\n track_script {{\n chk {tracked}\n }}\n}}\n"
-        )
-    };
-    let lowered = read(&text("2001:db8::80", ""));
-    assert_eq!(codes(&lowered), []);
-    let [web] = &lowered.model.announcements[..] else { panic!("{lowered:?}") };
-    assert_eq!((web.addresses.len(), web.drain_time), (2, Duration::from_secs(2)));
-    assert_eq!(web.tracks.scripts[0].weight.value, 0, "there is no priority");
-    assert_eq!(codes(&read(&text("", "weight 7"))), [Language::NoEffect]);
-    for wrong in ["198.51.100.0/24", "198.51.100.81 dev eth0"] {
-        let lowered = read(&text(wrong, ""));
-        assert_eq!(codes(&lowered), [Language::BadAddress], "{wrong}");
-        assert_eq!(lowered.model.announcements[0].addresses.len(), 1);
-    }
-    let router = router("").replace(" V ", " web ");
-    let both = read(&(text("", "") + &router));
-    assert!(codes(&both).contains(&Language::Conflict), "{both:?}");
-    assert!(both.model.announcements.is_empty());
-}
-
 /// Weight 0 would make a failure of the script FAULT, on all nodes at once perhaps.
 #[test]
 fn a_script_keeps_a_weight_that_is_too_large() {
@@ -747,18 +513,6 @@ fn a_script_keeps_a_weight_that_is_too_large() {
         assert_eq!(lowered.model.scripts[0].weight.value, read_as);
         assert_eq!(codes(&lowered), [Language::OutOfRange]);
     }
-}
-
-#[test]
-fn digits_in_front_are_a_prefix_length() {
-    let address = |written: &str| {
-        let lowered = read(&format!("static_ipaddress {{\n {written} dev eth0\n}}\n"));
-        assert_eq!(codes(&lowered), [Language::OutOfRange], "{written}");
-        lowered.model.static_addresses[0].network.to_string()
-    };
-    assert_eq!(address("192.0.2.1/24;"), "192.0.2.1/24");
-    assert_eq!(address("192.0.2.1/x"), "192.0.2.1/32");
-    assert_eq!(address("192.0.2.1/240"), "192.0.2.1/32");
 }
 
 /// Keepalived passes over the line. With the script's own weight, 0 perhaps, a failure would be FAULT on
@@ -774,19 +528,4 @@ fn a_reference_whose_first_option_is_wrong_is_not_tracked() {
     assert_eq!(tracked("chk weight=0"), (0, vec![Language::UnknownOption]));
     assert_eq!(tracked("chk weight").0, 0);
     assert_eq!(tracked("chk weight 5 wobble"), (1, vec![Language::UnknownOption]));
-}
-
-#[test]
-fn times_of_routes_have_a_unit_and_limits() {
-    let rtt = |time: &str| {
-        let (i, said) =
-            instance(&format!("virtual_routes {{\n 203.0.113.0/24 via 192.0.2.9 rtt {time}\n }}"));
-        (i.routes[0].entry.metrics.values[&Metric::Rtt], said)
-    };
-    for (time, units) in [("300ms", 2400), ("0.5s", 4000), ("2SECS", 16_000), ("2400", 2400)] {
-        assert_eq!(rtt(time), (units, vec![]), "{time}");
-    }
-    // As Keepalived: what is too short becomes 200 ms, which is more than a bare number says.
-    assert_eq!(rtt("200"), (1600, vec![Language::OutOfRange]));
-    assert_eq!(rtt("200s"), (960_000, vec![Language::OutOfRange]));
 }
