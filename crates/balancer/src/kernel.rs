@@ -129,6 +129,11 @@ impl Kernel {
         self.held.services().len() > 0
     }
 
+    /// Counts the services of a table as ours.
+    pub(crate) fn hold(&mut self, table: &Table) {
+        table.services().for_each(|(key, _)| self.held.hold(*key));
+    }
+
     /// Sets the IPVS handle. Nothing is read or changed yet.
     pub(crate) fn open(&mut self, ipvs: BoxedIpvs) {
         self.ipvs = Some(ipvs);

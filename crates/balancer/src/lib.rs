@@ -15,6 +15,7 @@
 //! | inputs: orders, results, requests | `inputs` |
 //! | outputs of the core are carried out | `outputs` |
 //! | reload, operators' overrides, shutdown | `reload` |
+//! | a stop that no process of the role completes | `leftovers` |
 //! | whether the kernel has IPVS | `ipvs` |
 //! | our part of its table, and when it is looked at | `kernel`, `upkeep` |
 //! | packets that nftables marks for services by mark | `marking` |
@@ -34,6 +35,7 @@ mod dns;
 mod inputs;
 mod ipvs;
 mod kernel;
+mod leftovers;
 mod marking;
 mod outputs;
 mod record;
@@ -46,3 +48,4 @@ mod upkeep;
 pub use balancer::{Replacements, run, run_with};
 pub use dns::Source;
 pub use ipvs::{BoxedIpvs, Opener, Unavailable};
+pub use leftovers::take_away;

@@ -94,8 +94,7 @@ impl Balancer {
     pub(crate) fn clear_marks(&mut self) {
         if self.global.firewall.ipvs_table.is_some() {
             self.tell_marking(|rules, global| {
-                let options = wanted_options(global);
-                within(global, || Nftables::<Marks>::open(options)?.remove())?;
+                remove_rules(global)?;
                 *rules = MarkingRules::default();
                 Ok(())
             });
@@ -123,6 +122,12 @@ impl Balancer {
     }
 }
 
+/// Removes the rules of this configuration, whichever process has installed them.
+pub(crate) fn remove_rules(global: &Global) -> io::Result<()> {
+    let options = wanted_options(global);
+    within(global, || Nftables::<Marks>::open(options)?.remove())
+}
+
 fn wanted_options(global: &Global) -> NftablesOptions {
     let told = &global.firewall;
     let default = NftablesOptions::default();
@@ -134,7 +139,10 @@ fn wanted_options(global: &Global) -> NftablesOptions {
 }
 
 /// Opens something where IPVS is (`net_namespace_ipvs`).
-fn within<T>(global: &Global, open: impl FnOnce() -> Result<T, KernelError>) -> io::Result<T> {
+pub(crate) fn within<T>(
+    global: &Global,
+    open: impl FnOnce() -> Result<T, KernelError>,
+) -> io::Result<T> {
     let name = global.net_namespace_ipvs.as_ref().map(|name| match name.text.as_str() {
         "" => "/proc/1/ns/net",
         name => name,

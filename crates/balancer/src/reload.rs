@@ -220,9 +220,30 @@ impl Balancer {
 
     /// Completes a stop after the core has stopped.
     pub(crate) fn finish(&mut self) {
+        self.clear_kernel();
+        self.frame.end_threads();
+    }
+
+    /// Completes the stop of a process that was killed.
+    pub(crate) fn release(&mut self) {
+        self.stopped = true;
+        if let Ok(ipvs) = (self.ipvs.opener)(false) {
+            self.kernel.open(ipvs);
+            // It saves which services are ours only when it has added all of them.
+            self.kernel.hold(self.core.desired());
+        }
+        if self.clear_kernel() {
+            let text = "Virtual servers removed".to_owned();
+            self.frame.note(Severity::Info, None, "released", text, None);
+        }
+    }
+
+    /// Takes from the kernel what must not outlast the role. Returns whether our services are gone.
+    fn clear_kernel(&mut self) -> bool {
+        let mut cleared = false;
         if !self.frame.launch.options.keep_services {
             // Removes leftovers of an earlier process, and what could not be removed before.
-            self.clear_table();
+            cleared = self.clear_table();
             self.clear_marks();
             if self.global.lvs.flush_on_stop == Some(FlushOnStop::All) {
                 let outcome = self.kernel.flush();
@@ -233,22 +254,7 @@ impl Balancer {
             let outcome = self.kernel.set_daemons(Some(Vec::new()));
             self.tell_outcome(outcome);
         }
-        self.frame.end_threads();
-    }
-
-    /// Removes our services from the kernel.
-    pub(crate) fn release(&mut self) {
-        self.stopped = true;
-        self.clear_marks();
-        if self.clear_table() {
-            self.frame.note(
-                Severity::Info,
-                None,
-                "released",
-                "Virtual servers removed".to_owned(),
-                None,
-            );
-        }
+        cleared
     }
 }
 

@@ -444,6 +444,20 @@ fn the_table_stays_when_asked_for_and_goes_with_the_supervisor() {
     assert!(kernel.lock().contents().is_empty());
 }
 
+/// The killed process has saved nothing, as when it was still filling the table.
+#[test]
+fn a_clean_up_leaves_what_a_stop_leaves() {
+    let text = format!("global_defs {{\n lvs_sync_daemon lo\n}}\n{}", plain());
+    for keep in [false, true] {
+        let killed = Scene::new(&text).start();
+        let mut scene = Scene::new(&text);
+        (scene.kernel, scene.keep_services) = (killed.kernel.clone(), keep);
+        let kernel = scene.release();
+        assert_eq!(kernel.lock().contents().len(), usize::from(keep));
+        assert!(kernel.lock().daemons().unwrap().is_empty());
+    }
+}
+
 #[test]
 fn fifo_lines_tell_servers_and_quorum_in_order() {
     use std::io::{BufRead as _, BufReader};

@@ -211,6 +211,15 @@ impl Daemon {
             .collect()
     }
 
+    /// Kills the role that is started after `before`, as early as it can. Returns also when the daemon ends
+    /// first, and after `limit`.
+    pub fn kill_next_role(&self, before: i32, limit: Duration) {
+        wait_until(limit, || match self.roles().into_iter().find(|pid| *pid != before) {
+            Some(next) => kill(Pid::from_raw(next), Signal::SIGKILL).ok(),
+            None => (!self.running()).then_some(()),
+        });
+    }
+
     /// The parent process and all its descendants.
     #[must_use]
     pub fn tree(&self) -> Vec<i32> {

@@ -61,6 +61,8 @@ pub(crate) struct Scene {
     pub(crate) ipvs: Arc<AtomicBool>,
     pub(crate) keep_services: bool,
     pub(crate) restarts: u32,
+    /// It only cleans up after another process.
+    release: bool,
     pub(crate) directory: Arc<tempfile::TempDir>,
     pub(crate) names: Option<Box<dyn FnOnce() -> Source + Send>>,
 }
@@ -73,6 +75,7 @@ impl Scene {
             ipvs: Arc::new(AtomicBool::new(true)),
             keep_services: false,
             restarts: 0,
+            release: false,
             directory: Arc::new(tempfile::tempdir().unwrap()),
             names: None,
         }
@@ -84,6 +87,17 @@ impl Scene {
 
     /// Starts the role and waits until it works.
     pub(crate) fn start(self) -> Stage {
+        let stage = self.launch();
+        stage.await_word(&FromRole::Ready);
+        stage
+    }
+
+    /// Runs the role that cleans up after a killed one.
+    pub(crate) fn release(self) -> Shared {
+        Self { release: true, ..self }.launch().orphan()
+    }
+
+    fn launch(self) -> Stage {
         let (ours, theirs) = Channel::pair().unwrap();
         let store = self.path("store");
         let mut file = OpenOptions::new();
@@ -91,6 +105,7 @@ impl Scene {
         let launch = Launch {
             generation: 1,
             restarts: self.restarts,
+            release: self.release,
             options: Options {
                 dump_dir: self.directory.path().to_owned(),
                 keep_services: self.keep_services,
@@ -115,15 +130,13 @@ impl Scene {
             let inherited = Inherited { launch, configuration, channel: theirs, store };
             run_with(replacements, inherited).unwrap();
         });
-        let stage = Stage {
+        Stage {
             kernel: self.kernel,
             ipvs: self.ipvs,
             directory: self.directory,
             channel: Some(ours),
             thread: Some(thread),
-        };
-        stage.await_word(&FromRole::Ready);
-        stage
+        }
     }
 }
 

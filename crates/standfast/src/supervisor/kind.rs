@@ -59,9 +59,9 @@ pub(crate) struct Descriptor {
     pub(crate) may_ask: fn(&Question) -> bool,
     /// Runs the role.
     pub(crate) run: fn(Inherited) -> Result<(), String>,
-    /// Takes away from the kernel what a dead process has left and other nodes need, if no process can be
-    /// started for it; by the configuration and the state store of that process.
-    pub(crate) take_away: fn(&File, &File) -> Result<(), String>,
+    /// Takes away from the kernel what a dead process has left and other nodes need, if no other process
+    /// does it; by the configuration and the state store of that process, and whether IPVS services are to stay.
+    pub(crate) take_away: fn(&File, &File, bool) -> Result<(), String>,
 }
 
 /// All roles, in the order of starting, messages and stopping: addresses are more urgent than IPVS
@@ -99,7 +99,7 @@ static ROLES: [Descriptor; 5] = [
             let role = failover::Role::new(inherited).map_err(|error| error.to_string())?;
             role.run().map_err(|error| error.to_string())
         },
-        take_away: failover::take_away,
+        take_away: |configuration, store, _| failover::take_away(configuration, store),
     },
     Descriptor {
         word: "balancer",
@@ -124,7 +124,7 @@ static ROLES: [Descriptor; 5] = [
         listens: |_, _| Vec::new(),
         may_ask: |_| false,
         run: |inherited| balancer::run(inherited).map_err(|error| error.to_string()),
-        take_away: |_, _| Ok(()),
+        take_away: balancer::take_away,
     },
     Descriptor {
         word: "console",
@@ -147,7 +147,7 @@ static ROLES: [Descriptor; 5] = [
         },
         may_ask: |_| true,
         run: |inherited| console::run(inherited).map_err(|error| error.to_string()),
-        take_away: |_, _| Ok(()),
+        take_away: |_, _, _| Ok(()),
     },
     Descriptor {
         word: "snmp",
@@ -167,7 +167,7 @@ static ROLES: [Descriptor; 5] = [
         listens: |_, _| Vec::new(),
         may_ask: |question| matches!(question, Question::Role { .. } | Question::SnmpMaster),
         run: |inherited| snmp::run(inherited).map_err(|error| error.to_string()),
-        take_away: |_, _| Ok(()),
+        take_away: |_, _, _| Ok(()),
     },
     Descriptor {
         word: "dbus",
@@ -190,7 +190,7 @@ static ROLES: [Descriptor; 5] = [
             matches!(question, Question::Role { .. } | Question::Reload { dry_run: false, .. })
         },
         run: |inherited| dbus::run(inherited).map_err(|error| error.to_string()),
-        take_away: |_, _| Ok(()),
+        take_away: |_, _, _| Ok(()),
     },
 ];
 

@@ -131,20 +131,33 @@ impl Supervisor {
     }
 
     /// Takes away what a dead process has left, without another one. The next one begins anew: meanwhile another
-    /// node has taken over. If that fails, a new daemon has to do it.
+    /// node has taken over. If that fails for an essential role, a new daemon has to do it.
     fn take_away(&mut self, kind: Kind) {
-        let role = &mut self.roles[kind.place()];
-        match (kind.take_away)(role.first_configuration(), &role.store) {
-            Ok(()) => {
-                role.forget_state();
-                role.sockets = Sockets::default();
-            }
-            Err(error) => {
-                log::error!("what the {} role has left stays: {error}", kind.word);
-                self.exit = exit::FATAL;
-                self.stop_roles();
-            }
+        if self.remove_leftovers(kind) {
+            let role = self.role_mut(kind);
+            role.forget_state();
+            role.sockets = Sockets::default();
         }
+    }
+
+    /// Removes the objects of a role from the kernel in this process. Returns whether they are gone.
+    fn remove_leftovers(&mut self, kind: Kind) -> bool {
+        let (role, keep) = (self.role(kind), self.keeps_services(true));
+        let Err(error) = (kind.take_away)(role.first_configuration(), &role.store, keep) else {
+            return true;
+        };
+        log::error!("what the {} role has left stays: {error}", kind.word);
+        if kind.is_essential {
+            self.exit = exit::FATAL;
+            self.stop_roles();
+        }
+        false
+    }
+
+    /// Whether IPVS services stay when the balancer ends. `-I` is for the end of the daemon: a clean-up
+    /// (`release`) before it removes services that a reload has taken out.
+    fn keeps_services(&self, release: bool) -> bool {
+        self.options.keep_services && (self.stopping || !release)
     }
 
     /// The launch message.
@@ -162,7 +175,7 @@ impl Supervisor {
                 dump_dir: dump_dir(),
                 journal: Some(journals::path(&self.options, &self.settings, kind.word)),
                 keep_addresses: self.options.keep_addresses,
-                keep_services: self.options.keep_services,
+                keep_services: self.keeps_services(release),
                 detail: self.options.detail,
                 address_monitoring: self.options.address_monitoring,
                 no_bfd: self.options.no_bfd,
@@ -270,7 +283,12 @@ impl Supervisor {
             return;
         }
         if std::mem::take(&mut role.cleaning) {
-            if self.stopping && role.applied.take().is_some() {
+            if !ended.is_some_and(|status| status.success()) {
+                // On a machine that is short of time or memory another process would fail as well.
+                log::error!("the clean-up after the {} role failed; it is done here", kind.word);
+                self.remove_leftovers(kind);
+            }
+            if self.stopping && self.role_mut(kind).applied.take().is_some() {
                 // It may have died when it had applied a part of the latest configuration.
                 self.clean_up(kind);
             } else {

@@ -20,6 +20,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("without_respawn_the_end_is_clean", no_respawn),
     ("between_two_lives_a_stop_cleans_up", between),
     ("a_role_that_hangs_is_killed_and_cleaned_up_behind", hanging),
+    ("a_clean_up_that_dies_leaves_no_address", cleaner_dies),
 ];
 
 fn once(stage: &mut Stage) {
@@ -197,5 +198,15 @@ fn hanging(stage: &mut Stage) {
     send(stage.wait_role(None), Signal::SIGSTOP);
     assert_eq!(stage.stop(), 0);
     stage.wait_line("it is killed");
+    stage.wait_no_vip();
+}
+
+fn cleaner_dies(stage: &mut Stage) {
+    stage.start(&format!("child_wait_time 1\n{CONFIG}"));
+    let role = stage.wait_role(None);
+    send(role, Signal::SIGSTOP);
+    stage.daemon().signal(Signal::SIGTERM);
+    stage.daemon().kill_next_role(role, LIMIT);
+    assert_eq!(stage.exit_status(), 0);
     stage.wait_no_vip();
 }
