@@ -458,6 +458,29 @@ fn a_clean_up_leaves_what_a_stop_leaves() {
     }
 }
 
+/// A restart with `-I` costs no client, also if servers start down and have weight 0 then.
+#[test]
+fn inhibited_servers_keep_their_weight_until_their_first_result() {
+    let [(_good, good), (gone, bad)] = [listener(), listener()];
+    let text = |warmup: &str| {
+        let servers = [good, bad].map(|it| real_server(it, &format!("weight 3\n {TCP_CHECK}")));
+        let settings = format!("alpha\n inhibit_on_failure\n warmup {warmup}");
+        virtual_server(&settings, &[&servers[0], &servers[1]])
+    };
+    let mut scene = Scene::new(&text("0"));
+    scene.keep_services = true;
+    let stage = scene.start();
+    stage.await_table(VIP, &[(good, 3), (bad, 3)]);
+    let mut scene = Scene::new(&text("4000000"));
+    scene.kernel = stage.stop();
+    drop(gone);
+    let stage = scene.start();
+    assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
+    stage.await_table(VIP, &[(good, 3), (bad, 3)]);
+    stage.reload(&text("0"), 2);
+    stage.await_table(VIP, &[(good, 3), (bad, 0)]);
+}
+
 #[test]
 fn fifo_lines_tell_servers_and_quorum_in_order() {
     use std::io::{BufRead as _, BufReader};

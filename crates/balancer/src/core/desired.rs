@@ -57,7 +57,10 @@ impl Core {
     fn refresh(&mut self, key: ServiceKey) -> bool {
         let entry = self.entry(&key);
         let (before, now) = (self.desired.get(&key), entry.as_ref());
-        if before == now && before.map(Entry::excluded) == now.map(Entry::excluded) {
+        if before == now
+            && before.map(Entry::excluded) == now.map(Entry::excluded)
+            && before.map(Entry::undecided) == now.map(Entry::undecided)
+        {
             return false;
         }
         match entry {
@@ -87,10 +90,17 @@ impl Core {
             let sorry = vs.plan.sorry.as_ref().filter(reaches);
             let active = sorry.is_some() && vs.is_sorry();
             for server in &vs.servers {
+                // It starts down (`alpha`): what is there stays until its first result.
+                let undecided = !server.alive && !server.told_down && server.order.is_none();
                 match vs.destination(server, active) {
-                    Some(wanted) => add(&mut entry, key, server.address, wanted),
-                    // It starts down (`alpha`): what is there stays until its first result.
-                    None if !server.alive && !server.told_down && server.order.is_none() => {}
+                    Some(wanted) => {
+                        add(&mut entry, key, server.address, wanted);
+                        let address = destination(key, server.address, wanted.forwarding);
+                        if let Some(address) = address.filter(|_| undecided) {
+                            entry.leave_undecided(address);
+                        }
+                    }
+                    None if undecided => {}
                     None => {
                         let forwarding = vs.plan_of(server).settings.model.forwarding;
                         leave_out(&mut entry, key, server.address, forwarding);

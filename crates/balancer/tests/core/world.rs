@@ -137,8 +137,10 @@ impl World {
             let before = self.kernel.remove(&key);
             let wanted = self.core.desired().get(&key);
             let differs = before.as_deref() != wanted;
-            let excluded = |entry: Option<&Entry>| entry.map(|it| it.excluded().to_vec());
-            let news = differs || excluded(before.as_deref()) != excluded(wanted);
+            let notes = |entry: Option<&Entry>| {
+                entry.map(|it| (it.excluded().to_vec(), it.undecided().to_vec()))
+            };
+            let news = differs || notes(before.as_deref()) != notes(wanted);
             assert!(news, "{key} did not change");
             self.changed += usize::from(differs);
             if let Some(entry) = wanted {
@@ -147,6 +149,7 @@ impl World {
                     service.insert(*address, *destination);
                 }
                 entry.excluded().iter().for_each(|address| service.exclude(*address));
+                entry.undecided().iter().for_each(|address| service.leave_undecided(*address));
             }
         }
     }

@@ -249,6 +249,7 @@ impl Plan {
             self.goals.push((*key, Arc::clone(wanted)));
             return;
         };
+        let wanted = &with_found_weights(wanted, found);
         if found.service != wanted.service {
             self.requests.push(Request::SetService(*key, wanted.service.clone()));
         }
@@ -305,4 +306,18 @@ impl Plan {
         let new = destinations.map(|(address, it)| Request::NewDestination(*key, *address, *it));
         self.requests.extend(new);
     }
+}
+
+/// A service as it is wanted, with the kernel's weights for its undecided destinations.
+fn with_found_weights(wanted: &Arc<Entry>, found: &Entry) -> Arc<Entry> {
+    let mut goal = Arc::clone(wanted);
+    for address in wanted.undecided() {
+        if let (Some(ours), Some(there)) = (wanted.get(address), found.get(address))
+            && ours.weight < there.weight
+        {
+            Arc::make_mut(&mut goal)
+                .insert(*address, Destination { weight: there.weight, ..*ours });
+        }
+    }
+    goal
 }

@@ -16,7 +16,7 @@ pub struct Table {
 }
 
 /// A service of a [`Table`] with its destinations. Equal entries are the same in the kernel, whatever
-/// they exclude.
+/// they exclude or leave undecided.
 #[derive(Debug, Clone, Eq)]
 pub struct Entry {
     /// Settings.
@@ -25,6 +25,8 @@ pub struct Entry {
     destinations: Vec<(SocketAddr, Destination)>,
     /// See [`Entry::exclude`].
     excluded: Vec<SocketAddr>,
+    /// See [`Entry::leave_undecided`].
+    undecided: Vec<SocketAddr>,
 }
 
 impl PartialEq for Entry {
@@ -44,7 +46,7 @@ impl Entry {
     #[must_use]
     pub fn with_capacity(service: Service, destinations: usize) -> Self {
         let destinations = Vec::with_capacity(destinations);
-        Self { service, destinations, excluded: Vec::new() }
+        Self { service, destinations, excluded: Vec::new(), undecided: Vec::new() }
     }
 
     /// Registers a destination that is known and not wanted now. If it is there when the service is
@@ -63,6 +65,18 @@ impl Entry {
     #[must_use]
     pub fn excludes(&self, address: &SocketAddr) -> bool {
         self.excluded.contains(&plain(*address)) && self.get(address).is_none()
+    }
+
+    /// Registers a destination that has weight 0 only because nothing is known of it yet. If the kernel has
+    /// it with another weight, that stays.
+    pub fn leave_undecided(&mut self, address: SocketAddr) {
+        self.undecided.push(plain(address));
+    }
+
+    /// What is undecided.
+    #[must_use]
+    pub fn undecided(&self) -> &[SocketAddr] {
+        &self.undecided
     }
 
     /// Adds a destination, or replaces its settings.
