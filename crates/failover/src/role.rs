@@ -216,6 +216,7 @@ impl Role {
             self.start_journal();
             self.release_everything();
             self.frame.end_threads();
+            self.sync_daemons.await_end();
             return Ok(());
         }
         self.begin();

@@ -51,6 +51,8 @@ impl Role {
         self.sync_daemons.stop();
         self.frame.end_threads();
         self.store.put_backlog(&mut self.frame.backlog);
+        // Last, so that it takes no time from the scripts.
+        self.sync_daemons.await_end();
     }
 
     /// The role crashed too often: removes its addresses from the kernel, so that only the next

@@ -21,7 +21,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(5);
 /// Retry interval without IPVS in the kernel: each attempt runs modprobe.
 const RETRY_MISSING: Duration = Duration::from_secs(60);
-/// How long the role waits for the daemons to stop at the end.
+/// How long the role waits for the daemons to stop at the end. A busy kernel takes seconds, and nobody else
+/// would stop them.
+const LAST_WAIT: Duration = Duration::from_secs(8);
+/// How long it is tried again if the kernel refuses to stop them.
 const LAST_STOP: Duration = Duration::from_secs(1);
 /// Maximum number of attempts in that time.
 const LAST_TRIES: u32 = 10;
@@ -35,6 +38,8 @@ pub(crate) struct SyncDaemons {
     thread: Option<Thread>,
     /// The last order to the thread; `None` initially, when it has nothing to do.
     told: Option<SyncDaemon>,
+    /// [`Thread::ended`] of a thread that was told to stop.
+    ending: Option<Receiver<()>>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -87,19 +92,24 @@ impl SyncDaemons {
         }
     }
 
-    /// Stops the daemons and waits briefly.
+    /// Has the daemons stopped; [`Self::await_end`] waits for that.
     pub(crate) fn stop(&mut self) {
         if let Some(Thread { orders, ended }) = self.thread.take() {
             // Without settings ours are stopped: a running daemon belongs to somebody else.
             if self.settings.is_some() {
                 let _ = orders.send(None);
             }
-            drop(orders);
-            if ended.recv_timeout(LAST_STOP) == Err(RecvTimeoutError::Timeout) {
-                log::warn!("lvs_sync_daemon: the kernel has not stopped it yet");
-            }
+            self.ending = Some(ended);
         }
         self.told = None;
+    }
+
+    /// Waits until the daemons have stopped.
+    pub(crate) fn await_end(&mut self) {
+        let Some(ended) = self.ending.take() else { return };
+        if ended.recv_timeout(LAST_WAIT) == Err(RecvTimeoutError::Timeout) {
+            log::warn!("lvs_sync_daemon: the kernel has not stopped it yet");
+        }
     }
 
     /// Stops managing the daemons.

@@ -183,13 +183,34 @@ fn a_daemon_that_does_not_stop_is_told_again_at_the_end() {
 }
 
 #[test]
+fn the_end_waits_for_a_busy_kernel() {
+    let (orders, inbox) = mpsc::channel();
+    let (end, ended) = mpsc::channel::<()>();
+    let mut daemons = SyncDaemons {
+        settings: settings(&model(&global("eth0 VI_1"))),
+        thread: Some(Thread { orders, ended }),
+        ..SyncDaemons::default()
+    };
+    let (done, stopped) = mpsc::channel();
+    std::thread::spawn(move || {
+        let order = inbox.recv().unwrap();
+        std::thread::sleep(LAST_STOP + LAST_STOP / 4);
+        done.send(order).unwrap();
+        drop(end);
+    });
+    daemons.stop();
+    daemons.await_end();
+    assert_eq!(stopped.try_recv(), Ok(None));
+}
+
+#[test]
 fn the_thread_is_told_what_changed_only() {
     let (orders, inbox) = mpsc::channel();
     let (_end, ended) = mpsc::channel();
     let mut daemons = SyncDaemons {
         settings: settings(&model(&global("eth0 VI_1"))),
         thread: Some(Thread { orders, ended }),
-        told: None,
+        ..SyncDaemons::default()
     };
     for holds in [false, false, true, true, false] {
         daemons.follow(holds);
