@@ -76,6 +76,14 @@ fn the_id_is_the_instance_s_unless_it_is_given() {
     assert_eq!(all.unwrap().master, expected);
 }
 
+/// As Keepalived 2.2.7: in a mixed pair a backup with another id drops what the master sends.
+#[test]
+fn old_spellings_have_keepalived_s_ids() {
+    let id = |text: &str| settings(&model(text)).unwrap().master.sync_id;
+    assert_eq!(id(&global("eth0 VI_1 7")), 7);
+    assert_eq!(id(&INSTANCE.replacen('{', "{\n lvs_sync_daemon_interface eth0", 1)), 0);
+}
+
 #[test]
 fn what_is_not_tied_to_an_instance_is_the_balancer_s() {
     let untied = model(&global("eth0 id 5"));

@@ -256,6 +256,15 @@ fn sync_daemon(
                 daemon.instance = Some(Name::new(&**word, word.span));
                 continue;
             }
+            _ if daemon.id.is_none() && word.parse::<u8>().is_ok() => {
+                Language::Deprecated
+                    .deprecated("the id of `lvs_sync_daemon` stands without its keyword")
+                    .at(word.span, "taken as the id")
+                    .suggest(word.span, format!("id {}", &**word))
+                    .report_to(cx);
+                daemon.id = word.parse().ok();
+                continue;
+            }
             _ => {
                 let known = ["inst", "id", "maxlen", "port", "ttl", "group"];
                 cx.unknown_word(word, keyword.name, &known, "the word is ignored");

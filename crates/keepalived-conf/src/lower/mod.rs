@@ -184,7 +184,9 @@ impl<'a> Lowering<'a> {
         instance.name = name.clone();
         let mut draft = cx.instance(item, instance);
         if let (Some(interface), None) = (draft.sync_daemon.take(), &vrrp.lvs_sync_daemon) {
-            vrrp.lvs_sync_daemon = Some(LvsSyncDaemon::new(interface, Some(name.clone())));
+            // Keepalived 2.2.7 sends the id 0 then, which a backup with the VRID as its id would drop.
+            let daemon = LvsSyncDaemon::new(interface, Some(name.clone()));
+            vrrp.lvs_sync_daemon = Some(LvsSyncDaemon { id: Some(0), ..daemon });
         }
         cx.names.define(Kind::Instance, &name, Weight::default());
         match cx.complete(item, draft, &model.global) {
