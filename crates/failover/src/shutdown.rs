@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use notify::event::KnownTrackers;
 use notify::settings::WorkerConfig;
+use status::control::FromRole;
 use vrrp::{EventKind, Input, Notify, NotifyKind, Now, Output};
 
 use crate::kernel::Owner;
@@ -49,6 +50,7 @@ impl Role {
         }
         self.clear_kernel();
         self.sync_daemons.stop();
+        self.frame.send(&FromRole::Withdrawn);
         self.frame.end_threads();
         self.store.put_backlog(&mut self.frame.backlog);
         // Last, so that it takes no time from the scripts.

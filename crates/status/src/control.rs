@@ -272,6 +272,8 @@ pub enum FromRole {
         /// Whether it is up.
         up: bool,
     },
+    /// It stops, and its addresses are gone: only its last scripts and FIFO lines are left.
+    Withdrawn,
     /// A question; the answer is [`ToRole::Answer`].
     Ask {
         /// A number for the answer.

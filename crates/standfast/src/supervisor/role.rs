@@ -62,6 +62,8 @@ pub(super) struct Role {
     pub(super) taking_over: bool,
     /// It is no longer needed, and was told to stop while the daemon continues.
     pub(super) retiring: bool,
+    /// Its process stops, and has taken its addresses away already.
+    pub(super) withdrawn: bool,
     /// Its process only removes what an earlier one left in the kernel.
     pub(super) cleaning: bool,
     /// Whether it has been ready since it was first needed.
@@ -106,6 +108,7 @@ impl Role {
             kill_at: None,
             taking_over: false,
             retiring: false,
+            withdrawn: false,
             cleaning: false,
             ready: false,
             hopeless: false,
@@ -196,6 +199,7 @@ impl Role {
         self.died = false;
         self.death = None;
         self.hopeless = false;
+        self.withdrawn = false;
     }
 
     /// Writes the pid file, or schedules another attempt.

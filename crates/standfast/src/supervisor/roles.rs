@@ -235,6 +235,12 @@ impl Supervisor {
                     crate::systemd::status(&told.join("; "));
                 }
                 FromRole::Session { name, up } => self.pass_session(kind, name, up),
+                FromRole::Withdrawn => {
+                    self.role_mut(kind).withdrawn = true;
+                    if self.stopping {
+                        self.stop_in_turn();
+                    }
+                }
                 FromRole::Ask { id, question } => self.hear_question(kind, id, question),
                 FromRole::Fatal { reason } => self.cannot_work(kind, &reason),
             }
@@ -412,11 +418,15 @@ impl Supervisor {
     /// over.
     fn stop_in_turn(&mut self) {
         let timeout = self.settings.child_wait;
-        let turn = Kind::all().into_iter().find(|&kind| self.role(kind).runs());
-        if let Some(kind) = turn
-            && self.role(kind).kill_at.is_none()
-        {
-            self.roles[kind.place()].stop(timeout, &self.events);
+        let mut running = self.roles.iter_mut().filter(|role| role.runs());
+        let Some(first) = running.next() else { return };
+        // The services need not wait for the end of its process: its reader of `notify_fifo` waits for their
+        // last lines. Roles that only show the others stay until these have ended.
+        let second = running.next().filter(|role| first.withdrawn && role.kind.alone.is_some());
+        for role in [Some(first), second].into_iter().flatten() {
+            if role.kill_at.is_none() {
+                role.stop(timeout, &self.events);
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, wait_gone};
 pub(crate) const TESTS: &[Test] = &[
     ("two_roles_start_and_stop", two_roles),
     ("virtual_ips_go_before_the_services_behind_them", order_of_the_end),
+    ("the_reader_of_their_fifo_holds_up_no_stop", one_reader),
     ("a_balancer_that_dies_touches_nothing_else", killed),
     ("a_balancer_that_dies_again_and_again_is_tried_again", often),
     ("a_failover_role_that_dies_leaves_the_balancer_alone", other_killed),
@@ -122,6 +123,22 @@ fn order_of_the_end(stage: &mut Stage) {
     };
     let gone = when("Entering INIT STATE (stop)");
     assert!(gone < when("Shutting down service"), "services went first");
+}
+
+/// The failover role runs the reader, and waits until the balancer has closed the FIFO too.
+fn one_reader(stage: &mut Stage) {
+    stage.write("/run/read.sh", "#!/bin/sh\necho begin >>/run/read\ncat $1 >>/run/read\n");
+    let global = "child_wait_time 1000\nglobal_defs {\n script_user root\n notify_fifo /run/fifo\n \
+                  notify_fifo_script /run/read.sh\n}\n";
+    stage.start(&format!("{global}{CONFIG}"));
+    let has = |text| wait_until(LIMIT, || stage.lab.read(1, "/run/read").find(text)).is_some();
+    assert!(has("MASTER"));
+    stage.reload(&format!("{global}{}", both().replace("delay_loop", "omega\n delay_loop")));
+    assert!(has("VS [198.51.100.100]:tcp:80 UP"));
+    assert_eq!(stage.stop(), 0);
+    let read = stage.lab.read(1, "/run/read");
+    assert!(read.contains("STOP") && read.contains("VS [198.51.100.100]:tcp:80 DOWN"), "{read}");
+    assert_eq!(read.matches("begin").count(), 1, "{read}");
 }
 
 fn killed(stage: &mut Stage) {
