@@ -612,3 +612,13 @@ fn a_check_without_its_block_is_not_lost() {
     let (vs, said) = service("", "TCP_CHECK");
     assert_eq!((vs.real_servers[0].checkers.len(), said), (1, vec![Language::BlockExpected]));
 }
+
+/// A reload that brings an error is refused.
+#[test]
+fn idle_words_of_tutorials_are_no_errors() {
+    let text = "virtual_server 192.0.2.1 80 {\n lb_algo rr\n lb_kind DR\n protocol TCP\n nat_mask \
+                255.0.0.0\n real_server 192.0.2.2 80 {\n TCP_CHECK {\n nb_get_retry 3\n }\n }\n}\n";
+    let said = read(text).diagnostics;
+    let said: Vec<_> = said.iter().map(|it| (it.severity, it.class)).collect();
+    assert_eq!(said, [(Severity::Warning, Class::Complaint); 2]);
+}

@@ -5,6 +5,7 @@ use findings::invisible::is_odd_space;
 use findings::source::Span;
 
 use super::context::Context;
+use crate::checker::Check;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Standing, Suggestion, Value, block, similar, suggest};
 use crate::tree::{Item, Token};
@@ -81,9 +82,15 @@ impl Context<'_> {
             BlockId::Root => "at the top level".to_owned(),
             _ => format!("in `{}`", block(at).title),
         };
-        let mut diagnostic = Language::UnknownKeyword
-            .error(format!("unknown keyword `{word}` {place}"))
-            .at(item.keyword.span, "");
+        let message = format!("unknown keyword `{word}` {place}");
+        // Many tutorials have these, and nothing depends on them: no reason to refuse a reload.
+        let diagnostic = match (at, word) {
+            (BlockId::VirtualServer, "nat_mask") | (BlockId::Check(Check::Tcp), "nb_get_retry") => {
+                Language::UnknownKeyword.warning(message)
+            }
+            _ => Language::UnknownKeyword.error(message),
+        };
+        let mut diagnostic = diagnostic.at(item.keyword.span, "");
         if word == "}" {
             diagnostic = diagnostic.help("a closing brace too many");
         }
