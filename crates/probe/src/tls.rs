@@ -23,7 +23,10 @@ use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore, SignatureScheme,
+};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
@@ -265,14 +268,30 @@ impl Settings {
         let mut config = match &self.certificate {
             None => builder.with_no_client_auth(),
             Some(file) => {
-                let chain = certificates(file)?;
-                let key = self.private_key(self.key.as_ref().unwrap_or(file))?;
-                builder.with_client_auth_cert(chain, key).map_err(TlsFailure::Session)?
+                let shown = SingleCertAndKey::from(self.certified(file)?);
+                builder.with_client_cert_resolver(Arc::new(shown))
             }
         };
         config.enable_sni = self.sni;
         config.resumption = Resumption::disabled();
         Ok(config)
+    }
+
+    /// The client's certificate with its key. The server judges the certificate: `openssl x509 -req` makes
+    /// those of version 1, which rustls does not read.
+    fn certified(&self, certificate: &Path) -> Result<CertifiedKey, TlsFailure> {
+        let chain = certificates(certificate)?;
+        let file = self.key.as_deref().unwrap_or(certificate);
+        let lacks = |wanted| TlsFailure::Content { file: file.to_owned(), wanted };
+        let key = provider().key_provider.load_private_key(self.private_key(file)?);
+        let key = key.map_err(|_| lacks("usable key (RSA from 2048 bits, ECDSA or Ed25519)"))?;
+        let certified = CertifiedKey::new(chain, key);
+        match certified.keys_match() {
+            Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
+                Err(lacks("key that belongs to the certificate"))
+            }
+            _ => Ok(certified),
+        }
     }
 
     fn private_key(&self, file: &Path) -> Result<PrivateKeyDer<'static>, TlsFailure> {

@@ -84,3 +84,28 @@ fn keys_with_a_password_are_read_as_openssl_writes_them() {
     let missing = with(None).objection().expect("an objection");
     assert!(matches!(missing, TlsFailure::Key { error: KeyError::Missing, .. }), "{missing}");
 }
+
+#[test]
+fn the_client_s_certificate_is_never_blamed_on_a_server() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let openssl = |words: &str| {
+        let mut command = Command::new("openssl");
+        let output = command.args(words.split(' ')).current_dir(&directory).output();
+        let output = output.expect("openssl is there");
+        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+    };
+    let objection = |key: &str| {
+        let [certificate, key] = ["old.pem", key].map(|it| Some(directory.path().join(it)));
+        Settings { certificate, key, ..Settings::default() }.objection().map(Cause::from)
+    };
+    certificate(&directory.path().join("old.pem"));
+    openssl("genrsa -out short.key 1024");
+    openssl("ecparam -genkey -noout -name prime256v1 -out other.key");
+    for key in ["short.key", "other.key"] {
+        assert!(objection(key).is_some_and(|cause| cause.is_lasting()), "{key}");
+    }
+    // Without extensions OpenSSL before 3.2 makes a certificate of version 1.
+    openssl("req -new -key old.key -subj /CN=client -out request.pem");
+    openssl("x509 -req -in request.pem -signkey old.key -out old.pem");
+    assert_eq!(objection("old.key"), None);
+}
