@@ -32,12 +32,12 @@ impl MarkingRules {
 
     /// Whether somebody has removed our rules.
     fn was_removed(&mut self) -> bool {
-        let Some((options, tables)) = &mut self.tables else { return false };
-        let removed = self.watch.as_mut().is_some_and(|watch| watch.saw_removal(&options.table));
-        if removed {
-            tables.distrust();
-        }
-        removed
+        // Events are read without tables too: the watch would stay readable.
+        let name = self.tables.as_ref().map_or("", |(options, _)| options.table.as_str());
+        let removed = self.watch.as_mut().is_some_and(|watch| watch.saw_removal(name));
+        let Some((_, tables)) = self.tables.as_mut().filter(|_| removed) else { return false };
+        tables.distrust();
+        true
     }
 
     /// Brings the rules to the desired state. New ones are there before old ones go.
@@ -48,6 +48,13 @@ impl MarkingRules {
             }
             (self.tables, self.watch) = (None, None);
             return Ok(());
+        }
+        // Before the rules are there, so that no removal is missed.
+        if self.watch.is_none() {
+            match within(global, Watch::open) {
+                Ok(watch) => self.watch = Some(watch),
+                Err(error) => log::debug!("changes of nftables by others are not noticed: {error}"),
+            }
         }
         let options = wanted_options(global);
         if self.tables.as_ref().is_none_or(|(known, _)| *known != options) {
@@ -61,24 +68,12 @@ impl MarkingRules {
                 tables.remove().map_err(io::Error::other)?;
             }
         }
-        self.apply(wanted)?;
-        if self.watch.is_none() {
-            match within(global, Watch::open) {
-                Ok(watch) => self.watch = Some(watch),
-                Err(error) => log::debug!("changes of nftables by others are not noticed: {error}"),
-            }
-        }
-        Ok(())
+        self.apply(wanted)
     }
 
     fn apply(&mut self, wanted: &Marks) -> io::Result<()> {
-        let Some((options, tables)) = &mut self.tables else { return Ok(()) };
-        let applied = tables.apply(wanted);
-        // That was us.
-        if let Some(watch) = &mut self.watch {
-            watch.saw_removal(&options.table);
-        }
-        applied.map_err(io::Error::other)
+        let Some((_, tables)) = &mut self.tables else { return Ok(()) };
+        tables.apply_watched(wanted, self.watch.as_mut()).map_err(io::Error::other)
     }
 }
 

@@ -78,13 +78,8 @@ impl Firewall {
         if self.table.is_none() {
             self.table = Some((options.clone(), Nftables::open(options)?));
         }
-        let Some((options, table)) = &mut self.table else { return Ok(()) };
-        let applied = table.apply(wanted);
-        // That was us.
-        if let Some(watch) = &mut self.watch {
-            watch.saw_removal(&options.table);
-        }
-        applied
+        let Some((_, table)) = &mut self.table else { return Ok(()) };
+        table.apply_watched(wanted, self.watch.as_mut())
     }
 
     /// Starts watching for changes by others once there are rules. Returns the watch if it is new.

@@ -226,6 +226,8 @@ pub(crate) struct Message<'a> {
     pub(crate) kind: u16,
     pub(crate) flags: u16,
     pub(crate) seq: u32,
+    /// The port of the socket whose request has caused it.
+    pub(crate) port: u32,
     pub(crate) payload: &'a [u8],
 }
 
@@ -243,6 +245,7 @@ impl<'a> Iterator for Messages<'a> {
             kind: u16_at(frame, 4)?,
             flags: u16_at(frame, 6)?,
             seq: u32_at(frame, 8)?,
+            port: u32_at(frame, 12)?,
             payload: frame.get(HEADER..)?,
         };
         self.0 = self.0.get(align(len)..).unwrap_or_default();

@@ -64,6 +64,11 @@ impl CommandSocket {
         self.socket.set_send_buffer(bytes).map_err(KernelError::Socket)
     }
 
+    /// The port by which notifications name it.
+    pub(crate) fn port(&self) -> Result<u32, KernelError> {
+        self.socket.port().map_err(KernelError::Socket)
+    }
+
     /// The next sequence number.
     pub(crate) fn next_seq(&mut self) -> u32 {
         // Notifications have sequence number 0.

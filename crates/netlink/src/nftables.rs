@@ -162,6 +162,34 @@ impl<R: Rules> Nftables<R> {
         Ok(())
     }
 
+    /// Like [`Self::apply`], and reads the events that this causes. Tables that others have removed before or
+    /// meanwhile are replaced, since `watch` does not report that any more.
+    ///
+    /// # Errors
+    /// As [`Self::apply`].
+    pub fn apply_watched(
+        &mut self,
+        wanted: &R,
+        watch: Option<&mut Watch>,
+    ) -> Result<(), KernelError> {
+        /// Somebody who removes them without end must not hold up the caller.
+        const ATTEMPTS: usize = 3;
+        let Some(watch) = watch else { return self.apply(wanted) };
+        let own = self.socket.port()?;
+        if watch.saw_removal(&self.options.table) {
+            self.distrust();
+        }
+        let mut applied = Ok(());
+        for _ in 0..ATTEMPTS {
+            applied = self.apply(wanted);
+            if !watch.read(&self.options.table, Some(own)) {
+                break;
+            }
+            self.distrust();
+        }
+        applied
+    }
+
     /// Others have changed the tables: the next [`Self::apply`] replaces them completely.
     pub fn distrust(&mut self) {
         self.installed = None;

@@ -10,8 +10,8 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{
-    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, getsockopt,
-    recvmsg, sendmsg, setsockopt, socket, sockopt,
+    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, getsockname,
+    getsockopt, recvmsg, sendmsg, setsockopt, socket, sockopt,
 };
 
 /// Sufficient for every datagram of a dump (32 KiB since Linux 4.9).
@@ -63,6 +63,11 @@ impl Socket {
         let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?;
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups))?;
         Ok(Self { fd })
+    }
+
+    /// The port that the kernel has given it.
+    pub(crate) fn port(&self) -> Result<u32, Errno> {
+        getsockname::<NetlinkAddr>(self.fd.as_raw_fd()).map(|address| address.pid())
     }
 
     /// Enables an option; `false` if the kernel does not support it.

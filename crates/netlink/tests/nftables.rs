@@ -239,6 +239,11 @@ fn a_flush_by_others_is_noticed_and_mended() {
         nftables.distrust();
         nftables.apply(&wanted).unwrap();
         assert!(ruleset().contains("elements = { 198.51.100.1 }"));
+        // A flush that is not read before the next change, even one that changes nothing.
+        run("nft flush ruleset");
+        nftables.apply_watched(&wanted, Some(&mut watch)).unwrap();
+        assert!(ruleset().contains("elements = { 198.51.100.1 }"));
+        assert!(!watch.saw_removal("keepalived"), "our own changes are no news");
     });
 }
 

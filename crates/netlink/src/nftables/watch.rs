@@ -33,20 +33,27 @@ impl Watch {
     }
 
     /// Whether a table of this name was removed since the last call, or may have been because
-    /// events were lost. This includes our own removals: call it after each change and ignore the
-    /// result.
+    /// events were lost. Our own removals count too, unless they are made by
+    /// [`Nftables::apply_watched`](super::Nftables::apply_watched).
     pub fn saw_removal(&mut self, table: &str) -> bool {
+        self.read(table, None)
+    }
+
+    /// The same after a change by the socket with the port `own`. Its removals do not count, nor do lost
+    /// events: a large change loses some each time.
+    pub(super) fn read(&mut self, table: &str, own: Option<u32>) -> bool {
         let mut removed = false;
         loop {
             match self.socket.receive(&mut self.buffer) {
                 Ok(Received::Datagram(len)) => {
                     removed |= Messages(&self.buffer[..len])
                         .filter(|it| it.kind == NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_DELTABLE)
+                        .filter(|it| Some(it.port) != own)
                         .filter_map(|message| message.split(4))
                         .any(|(_, mut all)| all.any(|it| it.kind == 1 && it.text() == table));
                 }
                 Ok(Received::Junk) => {}
-                Ok(Received::Overrun) => removed = true,
+                Ok(Received::Overrun) => removed |= own.is_none(),
                 Ok(Received::Empty) | Err(_) => return removed,
             }
         }
