@@ -483,28 +483,25 @@ fn two_checks(play: &mut Play) {
     drop(server);
 }
 
+/// The server counts its bad answers itself: this thread may be seconds late.
 fn retries(play: &mut Play) {
     play.build(1);
-    let good = Manner::Answers(http("200 OK", ""));
+    let [good, bad] = ["200 OK", "500 No"].map(|status| Manner::Answers(http(status, "")));
+    let bad_for = |looks| Manner::First(looks, Box::new((bad.clone(), good.clone())));
     let server = Tcp::serve(play.farm().real(1), "0.0.0.0:80", good.clone());
-    let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 4\n retry 3\n \
+    let check = "HTTP_GET {\n url {\n path /\n }\n connect_timeout 60\n retry 3\n \
                  delay_before_retry 1\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "200");
-    // A look may be under way while the server changes its mind.
-    server.becomes(Manner::Answers(http("500 No", "")));
+    server.becomes(bad_for(3));
     let before = server.count();
-    watched.fails(play, "500 four times");
-    let looks = server.count() - before;
-    assert!((4..=6).contains(&looks), "down after {looks} looks, not after four");
-    server.becomes(good.clone());
-    watched.returns(play, "200 once");
-    let before = server.count();
-    server.becomes(Manner::Answers(http("500 No", "")));
-    let seen = wait_until(LIMIT, || (server.count() > before + 1).then_some(()));
-    assert!(seen.is_some(), "looked twice");
-    server.becomes(good);
-    watched.stays(play, "500 twice, then 200");
+    let seen = wait_until(LIMIT, || (server.count() > before + 3).then_some(()));
+    assert!(seen.is_some(), "looked four times");
+    watched.stays(play, "500 three times, then 200");
+    server.becomes(bad_for(4));
+    watched.downs += 1;
+    play.told(&format!("{RS} DOWN"), watched.downs);
+    watched.returns(play, "500 four times, then 200 once");
     watched.finish(play);
 }
 

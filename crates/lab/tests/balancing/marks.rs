@@ -55,6 +55,10 @@ fn served(play: &mut Play) {
     let complete = |lines: &[String]| lines.iter().filter(|it| it.starts_with("-a")).count() == 7;
     let table = play.table_until("all destinations", complete);
     play.note_all("table", table);
+    play.until("the rules", || {
+        let rules = play.run("nft list ruleset");
+        (rules.contains("198.51.100.151") && rules.contains("2001:db8::100")).then_some(())
+    });
     let each = |to: &str| {
         let names: Vec<String> = (0..4).map(|_| ask(play, to, None)).collect();
         assert_eq!(tally(&names), "r1 x2 r2 x2", "{to}");
@@ -87,7 +91,8 @@ fn failures(play: &mut Play) {
             + &group("C", "TCP", "198.51.100.100-120 80", &["203.0.113.12 80"]);
     play.start(&format!("{GLOBAL}{all_ports}{overlapping}"));
     play.log("[C]:0 has addresses of a virtual server further up");
-    play.has("203.0.113.11");
+    // The table is there before the rules that lead to it.
+    play.log("Startup complete");
     let targets = ["198.51.100.151:80", "198.51.100.100:80"];
     let open = |place: &Namespace| {
         targets.map(|to| place.run(move || TcpStream::connect(to).expect("a connection")))

@@ -30,6 +30,8 @@ pub(crate) enum Manner {
     Echoes,
     /// Keeps the connection and says nothing.
     Silent,
+    /// The first manner for so many connections, and then the second.
+    First(usize, Box<(Manner, Manner)>),
     /// Closes at once.
     Closes,
     /// Resets at once.
@@ -39,6 +41,20 @@ pub(crate) enum Manner {
 /// An HTTP answer with this status and body.
 pub(crate) fn http(status: &str, body: &str) -> Vec<u8> {
     format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
+}
+
+impl Manner {
+    /// The manner for one more connection.
+    fn next(&mut self) -> Self {
+        match self {
+            Self::First(0, both) => both.1.next(),
+            Self::First(left, both) => {
+                *left -= 1;
+                both.0.next()
+            }
+            _ => self.clone(),
+        }
+    }
 }
 
 /// A TCP server; its port is closed when it is dropped.
@@ -60,7 +76,7 @@ impl Tcp {
         let thread = thread::spawn(move || {
             while let Ok((stream, _)) = incoming.accept() {
                 counter.fetch_add(1, Ordering::Relaxed);
-                let manner = shared.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                let manner = shared.lock().unwrap_or_else(PoisonError::into_inner).next();
                 thread::spawn(move || behave(stream, &manner));
             }
         });
@@ -89,7 +105,7 @@ impl Drop for Tcp {
     }
 }
 
-/// Nothing lasts longer than this.
+/// How long a client may be silent, unless the manner waits for its end.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn behave(mut stream: TcpStream, manner: &Manner) {
@@ -97,8 +113,10 @@ fn behave(mut stream: TcpStream, manner: &Manner) {
     // Whatever the client does to us: the connection just ends.
     let _ = match manner {
         Manner::Says(words) => stream.write_all(words),
+        // A drain waits for this connection, however long the commands of a busy machine take.
         Manner::Greets(name) => stream
-            .write_all(name.as_bytes())
+            .set_read_timeout(None)
+            .and_then(|()| stream.write_all(name.as_bytes()))
             .and_then(|()| stream.read_to_end(&mut Vec::new()))
             .map(drop),
         Manner::Answers(answer) => {
@@ -115,7 +133,7 @@ fn behave(mut stream: TcpStream, manner: &Manner) {
         Manner::Talks(lines) => talk(&mut stream, lines),
         Manner::Echoes => echo(&mut stream),
         Manner::Silent => stream.read_to_end(&mut Vec::new()).map(drop),
-        Manner::Closes => Ok(()),
+        Manner::Closes | Manner::First(..) => Ok(()),
         Manner::Resets => socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)),
     };
 }

@@ -1,6 +1,7 @@
 //! What is left at the end, and what a start takes away.
 
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::Scenario;
 use crate::cases::{real, server};
@@ -17,6 +18,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         way("flush_on_stop", "lvs_flush_on_stop", &["-D", "-C"]),
         way("flush_own_on_stop", "lvs_flush_on_stop VS", &["-D", "-C"]),
         Scenario::new("with_vrrp_beside", beside),
+        Scenario::new("after_a_role_that_hangs", hanging).standfast_only(),
     ]
 }
 
@@ -51,6 +53,27 @@ fn stop(play: &mut Play, global: &str, arguments: &[&str]) {
         let mut scripts = play.called_about(2);
         scripts.sort();
         assert_eq!(scripts, ["down r1 of omega", "quorum down"]);
+    }
+}
+
+/// The stop ends as a planned one does, also if the process that cleans up is killed too.
+fn hanging(play: &mut Play) {
+    play.director_only();
+    let text = format!("child_wait_time 1\n{}", text("lvs_sync_daemon lo"));
+    for (arguments, twice) in [(&["-C", "-I"][..], false), (&["-C"], true)] {
+        play.start_with(&text, arguments);
+        play.log("Startup complete");
+        assert!(play.run("ipvsadm -Ln --daemon").contains("master"));
+        let (table, role) = (play.table(), play.balancer());
+        kill(Pid::from_raw(role), Signal::SIGSTOP).expect("the role is there");
+        let daemon = play.farm().daemon();
+        daemon.signal(Signal::SIGTERM);
+        if twice {
+            daemon.kill_next_role(role, LIMIT);
+        }
+        assert!(daemon.wait_exit(LIMIT).expect("ends").success());
+        assert_eq!(play.table(), if arguments.contains(&"-I") { table } else { Vec::new() });
+        assert_eq!(play.run("ipvsadm -Ln --daemon").trim(), "");
     }
 }
 
