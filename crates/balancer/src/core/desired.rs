@@ -140,7 +140,12 @@ fn leave_out(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, forwarding
 /// server, or ports that only NAT distinguishes): the higher weight applies.
 fn add(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, wanted: Destination) {
     let Some(address) = destination(key, server, wanted.forwarding) else { return };
-    if entry.get(&address).is_none_or(|there| there.weight < wanted.weight) {
+    let there = entry.get(&address).map(|there| there.weight);
+    // In the order of the file, as Keepalived adds them: then both send a client to the same server.
+    if there.is_none() && matches!(entry.service.scheduler.as_str(), "sh" | "dh" | "mh") {
+        entry.put_next(address);
+    }
+    if there.is_none_or(|weight| weight < wanted.weight) {
         entry.insert(address, wanted);
     }
 }

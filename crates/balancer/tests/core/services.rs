@@ -4,7 +4,7 @@
 use standfast_balancer::core::{Answer, Input};
 
 use crate::world::{World, address, rs, secs, vs, vs_on};
-use crate::{A, B, VS, two};
+use crate::{A, B, C, VS, two};
 
 #[test]
 fn groups_stand_for_several_services_and_only_nat_changes_ports_as_2_2_7() {
@@ -284,4 +284,12 @@ fn a_group_with_a_member_without_a_port_is_persistent() {
     let written = "persistence_timeout 60";
     assert_eq!(timeouts(&text("198.51.100.1 80\n 198.51.100.2", written)), [Some(60); 2]);
     assert_eq!(timeouts(&text("198.51.100.1 80\n 198.51.100.2 81", "")), [None; 2]);
+}
+
+#[test]
+fn hashing_schedulers_get_their_servers_in_the_order_of_the_file() {
+    let world = World::new(&vs(&format!("lb_algo sh\n{}{}{}", rs(12, ""), rs(13, ""), rs(11, ""))));
+    let (_, service) = world.core.desired().services().next().unwrap();
+    let order: Vec<_> = service.in_order().map(|(address, _)| address.to_string()).collect();
+    assert_eq!(order, [B, C, A]);
 }

@@ -245,7 +245,7 @@ impl Plan {
     ) {
         let Some(found) = found else {
             self.requests.push(Request::NewService(*key, wanted.service.clone()));
-            self.add(key, wanted.destinations());
+            self.add(key, wanted.in_order());
             self.goals.push((*key, Arc::clone(wanted)));
             return;
         };
@@ -253,7 +253,7 @@ impl Plan {
         if found.service != wanted.service {
             self.requests.push(Request::SetService(*key, wanted.service.clone()));
         }
-        self.add(key, wanted.destinations().filter(|(address, _)| found.get(address).is_none()));
+        self.add(key, wanted.in_order().filter(|(address, _)| found.get(address).is_none()));
         let changed = || {
             wanted.destinations().filter(|(address, destination)| {
                 found.get(address).is_some_and(|found| found != *destination)

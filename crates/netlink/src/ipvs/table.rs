@@ -27,6 +27,8 @@ pub struct Entry {
     excluded: Vec<SocketAddr>,
     /// See [`Entry::leave_undecided`].
     undecided: Vec<SocketAddr>,
+    /// See [`Entry::put_next`].
+    order: Vec<SocketAddr>,
 }
 
 impl PartialEq for Entry {
@@ -46,7 +48,13 @@ impl Entry {
     #[must_use]
     pub fn with_capacity(service: Service, destinations: usize) -> Self {
         let destinations = Vec::with_capacity(destinations);
-        Self { service, destinations, excluded: Vec::new(), undecided: Vec::new() }
+        Self {
+            service,
+            destinations,
+            excluded: Vec::new(),
+            undecided: Vec::new(),
+            order: Vec::new(),
+        }
     }
 
     /// Registers a destination that is known and not wanted now. If it is there when the service is
@@ -86,6 +94,18 @@ impl Entry {
             Ok(place) => self.destinations[place].1 = destination,
             Err(place) => self.destinations.insert(place, (address, destination)),
         }
+    }
+
+    /// Registers a destination that the kernel is to get after those that were registered before. Hashing
+    /// schedulers share clients out by that order. Either all destinations are registered, each once, or none.
+    pub fn put_next(&mut self, address: SocketAddr) {
+        self.order.push(plain(address));
+    }
+
+    /// The destinations in the order in which the kernel is to get them.
+    pub fn in_order(&self) -> impl Iterator<Item = (&SocketAddr, &Destination)> {
+        let registered = self.order.iter().filter_map(|at| Some((at, self.get(at)?)));
+        registered.chain(self.destinations().filter(|_| self.order.is_empty()))
     }
 
     /// Takes a destination out.
