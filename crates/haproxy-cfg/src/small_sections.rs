@@ -197,7 +197,7 @@ fn ring_server(
 ) -> Result<(), Fault> {
     let name = args.need("<name> and <addr>[:<port>] as arguments")?;
     let address = socket(context, args, Some(514))?;
-    let mut words = vec![name.clone(), name.with_text(&address.to_string())];
+    let mut words = vec![name.clone(), name.with_text(address.to_string())];
     let mut counted = false;
     while let Some(word) = args.word() {
         match word.text.as_str() {

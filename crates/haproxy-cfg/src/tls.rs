@@ -447,7 +447,7 @@ pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Res
             &mut Args::new("load", file.place, &files, Prefix::None),
         )?;
     }
-    let list = file.with_text(&format!("@{}", context.name));
+    let list = file.with_text(format!("@{}", context.name));
     let last = context.certificates.first().and_then(|it| it.listed.as_ref());
     let line = last.map_or(1, |last| last.line + 1);
     let found = listed(context, (&list, line), file, &options, &[])?;
