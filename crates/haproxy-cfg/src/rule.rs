@@ -221,7 +221,11 @@ pub(crate) fn redirect(
             "set-cookie" => {
                 cookie = Some(Format::literal(&format!("{}; path=/;", args.text("a cookie")?)));
             }
-            "set-cookie-fmt" => cookie = Some(context.format(args.need("a format")?)?),
+            "set-cookie-fmt" => {
+                let format = args.need("a format")?;
+                let format = format.with_text(format!("{}; path=/;", format.text));
+                cookie = Some(context.format(&format)?);
+            }
             "clear-cookie" => {
                 let name = args.text("a cookie")?;
                 let equal = if name.contains('=') { "" } else { "=" };

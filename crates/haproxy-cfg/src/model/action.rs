@@ -91,7 +91,7 @@ pub struct Redirect {
     pub append_slash: bool,
     /// `ignore-empty`
     pub ignore_empty: bool,
-    /// `set-cookie` (with `; path=/;`), `set-cookie-fmt` or `clear-cookie`: the line's value.
+    /// `set-cookie`, `set-cookie-fmt` (both with `; path=/;`) or `clear-cookie`: the line's value.
     pub cookie: Option<Format>,
 }
 
