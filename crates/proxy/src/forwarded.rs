@@ -52,7 +52,7 @@ pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
     match last {
         Some(last) if request.all(b"forwarded").all(is_valid) => {
             let before = request.fields().nth(last).map_or(&b""[..], |(_, value)| value);
-            let value = [before, b", ", told.as_bytes()].concat();
+            let value = [before, b",", told.as_bytes()].concat();
             request.replace(last, &value);
         }
         _ => request.add(b"forwarded", told.as_bytes()),
