@@ -6,6 +6,7 @@
 //! | `command` | the list of commands, and help |
 //! | `server`, `dynamic`, `cookie` | what they do to servers |
 //! | `limit`, `table`, `pattern`, `variable`, `sessions` | what they do to other things |
+//! | `wait` | a pause between commands |
 //! | `acme` | certificates that authorities make |
 //! | `show`, `process` | what they only look at |
 //! | `order` | what operators may do to a server, here and on the statistics page |
@@ -32,6 +33,7 @@ mod table;
 mod talk;
 mod ticket_keys;
 mod variable;
+mod wait;
 
 use std::io;
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};

@@ -9,7 +9,7 @@ use haproxy_cfg::model::bind::Level;
 use super::talk::{Session, Severity};
 use super::{
     Running, acme, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files, pem_texts,
-    process, server, sessions, show, table, ticket_keys, variable,
+    process, server, sessions, show, table, ticket_keys, variable, wait,
 };
 use crate::state::World;
 use pem_files::Kind;
@@ -79,6 +79,7 @@ static COMMANDS: &[Command] = &[
     command("abort ssl ca-file", Admin, |call| pem_files::abort(call, Kind::Authorities), "<cafile>", "abort a transaction for a CA file"),
     command("abort ssl cert", Admin, |call| pem_files::abort(call, Kind::Certificate), "<certfile>", "abort a transaction for a certificate file"),
     command("abort ssl crl-file", Admin, |call| pem_files::abort(call, Kind::Revocations), "<crlfile>", "abort a transaction for a CRL file"),
+    command("add ssl ca-file", Admin, pem_files::add_authorities, "<cafile> <payload>", "append certificates to a CA file"),
     command("add ssl crt-list", Admin, crt_list::add, "<list> <cert> [opts]*", "add to crt-list file <list> a line <cert> or a payload"),
     command("commit ssl ca-file", Admin, |call| pem_files::commit(call, Kind::Authorities), "<cafile>", "commit a CA file"),
     command("commit ssl cert", Admin, |call| pem_files::commit(call, Kind::Certificate), "<certfile>", "commit a certificate file"),
@@ -116,6 +117,7 @@ static COMMANDS: &[Command] = &[
     command("disable frontend", Admin, |call| limit::pause(call, true), "<frontend>", "temporarily disable specific frontend"),
     command("disable health", Admin, |call| server::obey(call, Order::Check(false)), "", "disable health checks"),
     command("disable server", Admin, |call| server::obey(call, Order::Maintain), "(DEPRECATED)", "disable a server for maintenance (use 'set server' instead)"),
+    command("echo", User, |call| Ok(call.words.join(" ")), "<text>", "answer with this text"),
     command("enable agent", Admin, server::enable_agent, "", "enable agent checks"),
     command("enable dynamic-cookie backend", Admin, cookie::enable, "<bk>", "enable dynamic cookies on a specific backend"),
     command("enable frontend", Admin, |call| limit::pause(call, false), "<frontend>", "re-enable specific frontend"),
@@ -174,6 +176,7 @@ static COMMANDS: &[Command] = &[
     command("shutdown sessions server", Admin, server::shutdown, "<bk>/<srv>", "kill sessions on a server"),
     command("trace", Operator, process::trace, "[<module>|0] [cmd [args...]]", "manage live tracing (empty to list, 0 to stop all)"),
     command("user", User, |call| lower(call, User), "", "lower the level of the current CLI session to user"),
+    command("wait", User, wait::begin, "<delay> [srv-removable <bk>/<srv>]", "pause for a time, or until a server can be deleted"),
     command("acme renew", Admin, acme::renew, "<certfile>", "renew a certificate using the ACME protocol"),
     command("acme status", Admin, acme::status, "", "show status of certificates configured with ACME"),
     command("acme challenge_ready", Admin, acme::ready, "<certfile> domain <domain>", "notify that the ACME challenge is ready"),
@@ -293,7 +296,12 @@ fn help(call: &mut Call<'_>) -> Answer {
 }
 
 fn prompt(call: &mut Call<'_>) -> Answer {
-    call.session.interactive = !call.session.interactive;
+    (call.session.interactive, call.session.prompt) = match call.word(0) {
+        "n" => (false, false),
+        "i" => (true, false),
+        "p" => (true, true),
+        _ => (!call.session.prompt, !call.session.prompt),
+    };
     Ok(String::new())
 }
 

@@ -13,7 +13,7 @@ use haproxy_cfg::{HaproxyLevel, Memory, Options};
 
 use super::command::{Answer, Call};
 use super::pem_files;
-use super::server::find;
+use super::server::{Named, find};
 use crate::state::lock;
 
 /// Options of a `server` line that need a file.
@@ -156,10 +156,8 @@ fn read_line(
     Ok(server)
 }
 
-/// `del server`
-pub(super) fn delete(call: &mut Call<'_>) -> Answer {
-    call.session.bare = true;
-    let it = find(call)?;
+/// Whether requests keep a server from being deleted; the error is a reason that does not pass by itself.
+pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
     let (backend, name) = (&it.proxy.config.name, &it.server.config.name);
     let is_tracked = call.world.proxies.iter().flat_map(|proxy| &proxy.servers).any(|other| {
         let track = other.config.track.as_ref();
@@ -190,12 +188,16 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
             return Err("Only servers in maintenance mode can be deleted.\n".to_owned());
         }
     }
-    let served = {
-        let pool = lock(&it.proxy.pool);
-        let place = pool.find(it.place, |other| other.is(&it.server));
-        place.map_or(0, |place| pool.served(place) as usize + pool.queued_at(place))
-    };
-    if served > 0 {
+    let pool = lock(&it.proxy.pool);
+    let place = pool.find(it.place, |other| other.is(&it.server));
+    Ok(place.is_some_and(|place| pool.served(place) > 0 || pool.queued_at(place) > 0))
+}
+
+/// `del server`
+pub(super) fn delete(call: &mut Call<'_>) -> Answer {
+    call.session.bare = true;
+    let it = find(call)?;
+    if is_busy(call, &it)? {
         let text = "Server still has connections attached to it, cannot remove it.\n";
         return Err(text.to_owned());
     }

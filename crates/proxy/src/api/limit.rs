@@ -144,21 +144,25 @@ pub(super) fn timeout(call: &mut Call<'_>) -> Answer {
     if call.word(0) != "cli" {
         return Err("'set timeout' only supports 'cli'.\n".to_owned());
     }
-    let text = call.word(1);
+    call.session.timeout = time(call.word(1), "s")?;
+    Ok(String::new())
+}
+
+/// Reads a time; a bare number has the unit `usual`.
+pub(super) fn time(text: &str, usual: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let Ok(number) = text[..digits].parse::<u64>() else {
         return Err("Expects an integer value.\n".to_owned());
     };
-    call.session.timeout = match &text[digits..] {
-        "" | "s" => Duration::from_secs(number),
+    Ok(match if digits == text.len() { usual } else { &text[digits..] } {
+        "s" => Duration::from_secs(number),
         "ms" => Duration::from_millis(number),
         "us" => Duration::from_micros(number),
         "m" => Duration::from_secs(number.saturating_mul(60)),
         "h" => Duration::from_secs(number.saturating_mul(3600)),
         "d" => Duration::from_secs(number.saturating_mul(86400)),
         _ => return Err("Invalid timeout value.\n".to_owned()),
-    };
-    Ok(String::new())
+    })
 }
 
 /// `clear counters [all]`

@@ -307,6 +307,25 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
     Ok(format!("{} {path}!\n", transaction.replace("%d", done)))
 }
 
+/// `add ssl ca-file`: as `set`, but the authorities of the draft stay, or without one those of the file.
+pub(super) fn add_authorities(call: &mut Call<'_>) -> Answer {
+    let (kind, name) = (Kind::Authorities, call.word(0));
+    let Some(more) = call.payload.filter(|more| kind.reads(more.as_bytes())) else {
+        // It says what is wrong.
+        return set(call, kind);
+    };
+    let before = {
+        let mut shelves = lock(&call.world.process.pem_files);
+        let shelf = shelves.of(kind);
+        let known = used(&call.world.config, kind);
+        let drafted = shelf.drafts.get(name).map(|draft| &draft.pem);
+        drafted.or(known.get(name)).or(shelf.unused.get(name)).cloned().unwrap_or_default()
+    };
+    let all = format!("{}\n{more}", String::from_utf8_lossy(&before));
+    let (words, proxy, world) = (call.words, call.proxy, Arc::clone(&call.world));
+    set(&mut Call { words, payload: Some(&all), session: call.session, proxy, world }, kind)
+}
+
 /// The certificates of a file.
 fn without_keys(pem: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);

@@ -52,13 +52,14 @@ impl Compare {
     }
 }
 
-/// `data.gpc0`, `data.gpc(3)`, `data.http_req_rate`: what, and its number.
+/// `data.gpc0`, `data.gpc[3]` or `data.gpc(3)`, `data.http_req_rate`: what, and its number.
 fn data(word: &str) -> Option<(Data, u32)> {
     let word = word.strip_prefix("data.")?;
-    let (name, index) = match word.strip_suffix(')').and_then(|word| word.split_once('(')) {
-        Some((name, index)) => (name, index.parse().ok()?),
-        None => (word, 0),
-    };
+    let (name, index) =
+        match word.strip_suffix([']', ')']).and_then(|word| word.split_once(['[', '('])) {
+            Some((name, index)) => (name, index.parse().ok()?),
+            None => (word, 0),
+        };
     Data::from_word(name).map(|data| (data, index))
 }
 

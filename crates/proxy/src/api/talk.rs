@@ -8,6 +8,7 @@ use haproxy_cfg::model::bind::{Bind, Level};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
+use super::wait::Wait;
 use super::{Running, command, handover, show};
 use crate::script;
 
@@ -27,6 +28,10 @@ pub(super) struct Session {
     pub(super) level: Level,
     /// `prompt`: the connection stays open.
     pub(super) interactive: bool,
+    /// `> ` asks for each line, but after `prompt i`.
+    pub(super) prompt: bool,
+    /// `wait`: what has to come before its answer.
+    pub(super) wait: Option<Wait>,
     /// `quit`
     pub(super) over: bool,
     /// `set timeout cli`
@@ -45,6 +50,8 @@ impl Session {
         Self {
             level,
             interactive: false,
+            prompt: false,
+            wait: None,
             over: false,
             timeout,
             severity: Severity::None,
@@ -149,6 +156,11 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 }
                 words => command::run(words, payload, &mut session, proxy),
             };
+            if let Some(wait) = session.wait.take() {
+                // A configuration that a reload replaces meanwhile is not to be kept alive.
+                drop(world);
+                answer = wait.end(&mut session, proxy).await;
+            }
             if session.over {
                 return stream.shutdown().await;
             }
@@ -161,9 +173,9 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             write(stream, answer.as_bytes(), session.timeout).await?;
         }
         // Without a prompt only those lines count that came with the first one.
-        if session.interactive {
+        if session.prompt {
             write(stream, b"> ", session.timeout).await?;
-        } else if input.bytes.is_empty() {
+        } else if !session.interactive && input.bytes.is_empty() {
             break;
         }
         next = input.line(stream, session.timeout).await?;
