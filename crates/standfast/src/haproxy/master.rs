@@ -355,12 +355,16 @@ impl Master {
         loop {
             let Some(worker) = &self.worker else { return Ok(()) };
             match worker.channel.receive() {
-                Ok(Incoming::Message { bytes, .. }) if bytes == SERVING => self.serving()?,
+                Ok(Incoming::Message { bytes, .. }) if bytes == SERVING => {
+                    self.serving()?;
+                    orders::confirm(&self.overview, Ok(()));
+                }
                 Ok(Incoming::Message { bytes, .. }) if bytes == REFUSED => {
                     orders::lock(&self.overview).reloads.1 += 1;
                     self.return_to_before();
                     self.history.refused("the log says why".to_owned());
                     tell_of_failure();
+                    orders::confirm(&self.overview, Err("the log says why"));
                 }
                 Ok(Incoming::Message { .. }) => {}
                 // The pidfd reports its end; until then there are no messages.

@@ -58,13 +58,31 @@ pub(super) struct Overview {
     started: Instant,
     /// Numbers of reloads: of all, and of those that were refused since the last good one.
     pub(super) reloads: (u32, u32),
-    /// Clients that have ordered a reload: each waits until its sender is dropped.
-    pub(super) waiting: Vec<Sender<()>>,
+    /// Clients that have ordered a reload: each waits to hear what came of it.
+    pub(super) waiting: Vec<Asker>,
+    /// Those whose reload the master has passed on: the worker may still refuse it.
+    pub(super) unconfirmed: Vec<Asker>,
     /// The worker, if there is one.
     pub(super) worker: Option<Present>,
     /// The programs that run beside it.
     pub(super) programs: Vec<Shown>,
     clients: AtomicUsize,
+}
+
+/// A client that has ordered a reload.
+type Asker = Sender<Result<(), String>>;
+
+/// Tells clients what came of their reload.
+pub(super) fn answer(clients: Vec<Asker>, result: Result<(), &str>) {
+    for client in clients {
+        // It may have stopped waiting.
+        let _ = client.send(result.map_err(str::to_owned));
+    }
+}
+
+/// The worker has said what came of a reload.
+pub(super) fn confirm(shared: &Shared, result: Result<(), &str>) {
+    answer(std::mem::take(&mut lock(shared).unconfirmed), result);
 }
 
 /// The worker.
@@ -82,8 +100,16 @@ pub(super) type Shared = Arc<Mutex<Overview>>;
 pub(super) fn overview() -> Shared {
     let clients = AtomicUsize::new(0);
     let started = Instant::now();
-    let (worker, programs, waiting) = (None, Vec::new(), Vec::new());
-    Arc::new(Mutex::new(Overview { started, reloads: (0, 0), waiting, worker, programs, clients }))
+    let (worker, programs, waiting, unconfirmed) = (None, Vec::new(), Vec::new(), Vec::new());
+    Arc::new(Mutex::new(Overview {
+        started,
+        reloads: (0, 0),
+        waiting,
+        unconfirmed,
+        worker,
+        programs,
+        clients,
+    }))
 }
 
 /// Locks the state; it is consistent even after a panic.
@@ -329,7 +355,11 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
             String::new()
         }
         ["reload"] if session.level < Level::Operator => DENIED.to_owned(),
-        ["reload"] => reload(shared).map_or_else(|error| format!("{error}\n"), |()| String::new()),
+        ["reload"] => match reload(shared) {
+            // As HAProxy answers since 2.7; before that it said nothing.
+            Ok(()) => "Success=1\n--\n\n".to_owned(),
+            Err(error) => format!("Success=0\n--\n{error}\n\n"),
+        },
         ["help", ..] => format!("{HELP}\n"),
         _ => format!("Unknown command. {HELP}\n"),
     }
@@ -337,13 +367,13 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
 
 /// Has the master reload, and waits for that: the client's next `show proc` is to tell what came of it, and its next
 /// command for the worker is to find the new configuration.
-fn reload(shared: &Shared) -> io::Result<()> {
+fn reload(shared: &Shared) -> Result<(), String> {
     let (sender, done) = mpsc::channel();
     lock(shared).waiting.push(sender);
-    sys::process::signal(std::process::id(), Signal::DumpStats)?;
+    sys::process::signal(std::process::id(), Signal::DumpStats)
+        .map_err(|error| error.to_string())?;
     // A master that stops does not reload.
-    let _ = done.recv_timeout(PATIENCE);
-    Ok(())
+    done.recv_timeout(PATIENCE).map_err(|_| "the reload has not ended")?
 }
 
 fn processes(overview: &Overview) -> String {

@@ -54,10 +54,14 @@ impl Master {
         let waiting = std::mem::take(&mut orders::lock(&self.overview).waiting);
         let renewed = self.renew();
         {
-            let counts = &mut orders::lock(&self.overview).reloads;
+            let mut overview = orders::lock(&self.overview);
+            let counts = &mut overview.reloads;
             *counts = (counts.0 + 1, if renewed.is_ok() { 0 } else { counts.1 + 1 });
+            match &renewed {
+                Ok(()) => overview.unconfirmed.extend(waiting),
+                Err(error) => orders::answer(waiting, Err(error)),
+            }
         }
-        drop(waiting);
         if let Err(error) = renewed {
             log::error!("{error}; the running configuration stays");
             self.stays(error);
