@@ -187,7 +187,7 @@ mod tests {
             kind in prop_oneof![16..18_u16, 20..22_u16, 24..26_u16, 32..34_u16],
             payload in proptest::collection::vec(any::<u8>(), 0..300),
         ) {
-            let _ = event(&Message { kind, flags: 0, seq: 0, payload: &payload });
+            let _ = event(&Message { kind, flags: 0, seq: 0, port: 0, payload: &payload });
         }
 
         #[test]
