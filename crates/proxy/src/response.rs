@@ -202,7 +202,11 @@ impl Session {
                 }
                 Verdict::Wait => {
                     headers::merge_chunks(&mut coming.server.input, coming.framing);
-                    let time = (&mut self.timer, deadline);
+                    // However long a rule waits for a body, the server must not be silent.
+                    let back = self.txn.back.as_ref().filter(|_| least.is_some());
+                    let silence = back.map(|back| self.silence_limits(back, false).server);
+                    let silent = clock::now().saturating_add(silence.unwrap_or(Millis::MAX));
+                    let time = (&mut self.timer, deadline.min(silent));
                     match flow::more(&mut self.client, coming.server, coming.up, time).await {
                         Ok(length) => over = length == 0,
                         Err(Elapsed) if least.is_some() => {
