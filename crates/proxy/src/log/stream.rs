@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use haproxy_cfg::model::server::ClientTls;
 use rustls::pki_types::ServerName;
@@ -16,6 +16,8 @@ use crate::tls;
 const PIECE: usize = 16 << 10;
 /// An attempt to connect or to write lasts so long.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// A connection that takes nothing for so long is replaced: another one may reach a server that reads.
+const STALLED: Duration = Duration::from_secs(12);
 /// Time between two attempts.
 const AGAIN: Duration = Duration::from_secs(1);
 /// A server that no configuration names any more gets so many further attempts.
@@ -76,13 +78,19 @@ impl Stream {
             }
             self.open.take_if(Connection::has_ended);
             let mut rest = &bytes[..];
+            // What was left when it last moved, and when that was.
+            let mut moved = (rest.len(), Instant::now());
             while let Err(error) = self.write(&mut rest) {
                 left -= u32::from(over());
+                if rest.len() < moved.0 {
+                    moved = (rest.len(), Instant::now());
+                }
                 // A server that is only slow keeps its connection: it may have got half a line.
                 let is_slow =
                     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted);
-                if !is_slow || left == 0 {
+                if !is_slow || left == 0 || moved.1.elapsed() >= STALLED {
                     (self.open, rest) = (None, &bytes[..]);
+                    moved = (rest.len(), Instant::now());
                 }
                 if left == 0 {
                     return sent;
