@@ -103,25 +103,38 @@ fn points(server: usize, key: u32, numbers: Range<u32>) -> impl Iterator<Item = 
     numbers.map(move |number| (avalanche(key.wrapping_add(number)), server as u32))
 }
 
+impl<T> Server<T> {
+    /// What its points on the ring are made of.
+    fn ring_key(&self) -> u32 {
+        self.member.key.unwrap_or(self.member.id.wrapping_mul(256 * SCALE))
+    }
+}
+
 impl<T> Pool<T> {
     /// Moves a server on the ring: its address has changed.
     pub fn set_key(&mut self, server: usize, key: Option<u32>) {
-        if let Some(it) = self.servers.get_mut(server).filter(|it| it.member.key != key) {
-            it.member.key = key;
-            self.lay_out(None);
+        let Some(it) = self.servers.get_mut(server).filter(|it| it.member.key != key) else {
+            return;
+        };
+        let before = it.ring_key();
+        it.member.key = key;
+        if self.has_ring() {
+            self.ring.set(server, (before, 0));
+            self.lay_out(Some(server));
         }
+    }
+
+    fn has_ring(&self) -> bool {
+        self.settings.algorithm == Algorithm::Hash && self.settings.hash.consistent
     }
 
     /// Makes what follows from who is in the group with which weight. `changed`: the only server that differs.
     pub(super) fn lay_out(&mut self, changed: Option<usize>) {
+        let has_ring = self.has_ring();
         let Self { settings, servers, group, map, ring, .. } = self;
         let is_hash = settings.algorithm == Algorithm::Hash;
-        let has_ring = is_hash && settings.hash.consistent;
         if has_ring {
-            let share = |it: &Server<T>| {
-                let key = it.member.key.unwrap_or(it.member.id.wrapping_mul(256 * SCALE));
-                (key, if it.used { it.weight() } else { 0 })
-            };
+            let share = |it: &Server<T>| (it.ring_key(), if it.used { it.weight() } else { 0 });
             match changed {
                 Some(server) => ring.set(server, share(&servers[server])),
                 None => *ring = Ring::new(servers.iter().map(share)),
