@@ -53,6 +53,17 @@ pub(crate) enum Origin {
     Quic(Box<crate::quic::Connection>),
 }
 
+impl Origin {
+    /// The client is known to be where it says that it is.
+    fn is_proven(&self) -> bool {
+        #[cfg(feature = "http3")]
+        if let Self::Quic(connection) = self {
+            return connection.is_proven();
+        }
+        true
+    }
+}
+
 #[cfg(feature = "http3")]
 impl From<crate::quic::Connection> for Origin {
     fn from(connection: crate::quic::Connection) -> Self {
@@ -416,7 +427,7 @@ pub(crate) fn admit(
     count(&process.connections_total);
     process.connection_rate.count();
     // At once where no rule can refuse it: the next clients are accepted before this one is served.
-    if bound.front.config.connection_rules.is_empty() {
+    if bound.front.config.connection_rules.is_empty() && socket.is_proven() {
         process.count_session(bound.bind_state.tls.is_some());
     }
     bound.front.front.connection_rate.count();

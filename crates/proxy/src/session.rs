@@ -226,8 +226,8 @@ pub(crate) async fn begin(
         }
     }
 
-    // Without rules it was counted when it was accepted.
-    if !config.connection_rules.is_empty() {
+    // All others were counted when they were accepted.
+    if !config.connection_rules.is_empty() || !is_proven {
         process.count_session(bind_state.tls.is_some());
     }
 
