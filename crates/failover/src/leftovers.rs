@@ -3,6 +3,7 @@
 use std::fs::File;
 
 use netlink::Netlink;
+use netlink::ipvs::{Ipvs, IpvsKernel as _, Request, SyncRole};
 use vrrp::{RouterId, Time};
 
 use crate::kernel::{KernelState, Owner};
@@ -10,8 +11,9 @@ use crate::load;
 use crate::plan::Holding;
 use crate::store::Store;
 
-/// Removes the virtual addresses, routes and rules of a configuration from the kernel, and what the state store
-/// knows of them. The supervisor calls this when it cannot start a process for it: another node has them by now.
+/// Removes the virtual addresses, routes and rules of a configuration from the kernel, what the state store
+/// knows of them, and the synchronisation daemon of an instance. The supervisor calls this when no process of
+/// the role does it: another node has them by now.
 ///
 /// # Errors
 /// Configuration or store cannot be read, or there is no netlink socket.
@@ -32,6 +34,12 @@ pub fn take_away(configuration: &File, store: &File) -> Result<(), String> {
     }
     while kernel.has_work() {
         kernel.flush(Time::ZERO);
+    }
+    if model.global.vrrp.lvs_sync_daemon.as_ref().is_some_and(|it| it.instance.is_some())
+        && let Ok(mut ipvs) = Ipvs::open()
+    {
+        // Only one of them runs.
+        ipvs.apply(&[SyncRole::Master, SyncRole::Backup].map(Request::StopDaemon));
     }
     Ok(())
 }

@@ -50,7 +50,11 @@ impl Role {
         }
         self.clear_kernel();
         self.sync_daemons.stop();
-        self.frame.send(&FromRole::Withdrawn);
+        // The reader of a common FIFO waits for the balancer's last lines. Without one the balancer serves until our
+        // scripts have ended: they may be what takes the traffic away.
+        if self.model.global.notify_fifo.as_ref().is_some_and(|fifo| fifo.script.is_some()) {
+            self.frame.send(&FromRole::Withdrawn);
+        }
         self.frame.end_threads();
         self.store.put_backlog(&mut self.frame.backlog);
         // Last, so that it takes no time from the scripts.
