@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::{Framing, Malformed, lines, write_chunk_size};
+use crate::head::write_field;
 use crate::{Head, list};
 
 /// Bytes of a line with the size of a chunk. More is no chunk but an attack.
@@ -208,6 +209,7 @@ impl Body {
             self.state = State::Done;
             return Ok(Piece { consumed: 2, ..Piece::default() });
         }
+        self.held.reserve(input.len().min(LONGEST_TRAILERS));
         let mut consumed = 0;
         while let Some(end) = input[consumed..].iter().position(|&byte| byte == b'\n') {
             self.hold(&input[consumed..=consumed + end])?;
@@ -261,17 +263,15 @@ fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
 /// Checks the trailers and writes them anew, without those that would change the message's border or
 /// its way.
 fn trailers(section: &[u8]) -> Result<Vec<u8>, Malformed> {
-    let mut head = Head::default();
+    let mut head = Head::spare();
     lines::read_trailers(section, &mut head)?;
     let mut out = Vec::with_capacity(section.len() + 2);
     for (name, value) in head.fields() {
         if !matches!(name, b"content-length" | b"transfer-encoding" | b"host" | b"connection") {
-            out.extend_from_slice(name);
-            out.extend_from_slice(b": ");
-            out.extend_from_slice(value);
-            out.extend_from_slice(b"\r\n");
+            write_field(name, value, &mut out);
         }
     }
     out.extend_from_slice(b"\r\n");
+    head.give_back();
     Ok(out)
 }

@@ -337,8 +337,8 @@ pub(crate) fn text_end(input: &[u8], start: usize) -> usize {
 }
 
 /// Whether a byte may stand in a method or the name of a field.
-pub(crate) fn is_token(byte: u8) -> bool {
-    TOKEN[usize::from(byte)]
+pub(crate) const fn is_token(byte: u8) -> bool {
+    TOKEN[byte as usize]
 }
 
 const TOKEN: [bool; 256] = {

@@ -1,6 +1,7 @@
 //! Heads as HTTP/2 and HTTP/3 write them (RFC 9113, section 8; RFC 9114, section 4), and as the proxy handles
 //! them. What comes in must mean the same to everybody behind us, whatever version they speak.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use super::hpack::Fields;
@@ -63,8 +64,17 @@ fn is_token(text: &[u8]) -> bool {
 
 /// A token in lower case, not too long.
 fn is_name(text: &[u8]) -> bool {
+    const FITS: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0);
+        while byte < table.len() {
+            table[byte] = h1::is_token(byte as u8) && !(byte as u8).is_ascii_uppercase();
+            byte += 1;
+        }
+        table
+    };
+    // Nearly all names fit: to look at every byte is faster than to decide after each.
     (1..=h1::LONGEST_NAME).contains(&text.len())
-        && text.iter().all(|&byte| h1::is_token(byte) && !byte.is_ascii_uppercase())
+        && text.iter().fold(true, |fits, &byte| fits & FITS[usize::from(byte)])
 }
 
 /// A host with or without a port. No user, no list, nothing that could end it.
@@ -314,15 +324,17 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
 
 /// Trailers as lines of HTTP/1, without those that would change the message's border or its way.
 pub(crate) fn trailers(fields: &Fields, out: &mut Vec<u8>) -> Result<(), Flaw> {
-    let mut head = Head::default();
+    let mut head = Head::spare();
     head.take_lines(fields.text(), Version::Http2, 0);
     place(fields, &mut head, true)?;
     if fields.iter().any(|(name, _)| name.first() == Some(&b':')) {
         return Err(Broken);
     }
+    out.reserve(fields.text().len());
     for (name, value) in head.fields().filter(|(name, _)| *name != b"content-length") {
         crate::head::write_field(name, value, out);
     }
+    head.give_back();
     Ok(())
 }
 
@@ -330,7 +342,10 @@ pub(crate) fn trailers(fields: &Fields, out: &mut Vec<u8>) -> Result<(), Flaw> {
 pub(crate) fn write_trailers(lines: &[u8], mut put: impl FnMut(&[u8], &[u8])) {
     for line in lines.split(|&byte| byte == b'\n') {
         if let Some(colon) = line.iter().position(|&byte| byte == b':') {
-            let name = line[..colon].to_ascii_lowercase();
+            let mut name = Cow::Borrowed(&line[..colon]);
+            if name.iter().any(u8::is_ascii_uppercase) {
+                name.to_mut().make_ascii_lowercase();
+            }
             if !is_of_connection(&name) {
                 put(&name, line[colon + 1..].trim_ascii());
             }

@@ -3,22 +3,25 @@
 
 use std::cell::RefCell;
 
-/// A thread keeps so many.
-const MOST: usize = 32;
 /// Less than this stays where it is: a small message needs no other memory than the one before it.
 pub(super) const SMALL: usize = 2048;
 /// More than this goes back to the system.
 const LARGE: usize = 1 << 18;
+/// A thread keeps so many small ones, and so many others.
+const MOST: [usize; 2] = [256, 32];
 
 thread_local! {
-    static SPARES: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+    /// Small ones, and others.
+    static SPARES: RefCell<[Vec<Vec<u8>>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
 }
 
 /// Gives an empty buffer room for so many bytes.
 pub(super) fn make_room(buffer: &mut Vec<u8>, length: usize) {
-    if buffer.is_empty() && buffer.capacity() < length && length >= SMALL {
+    let is_large = length >= SMALL;
+    if buffer.is_empty() && buffer.capacity() < length && (is_large || buffer.capacity() == 0) {
         // A thread that ends has none any more.
-        if let Ok(Some(spare)) = SPARES.try_with(|spares| spares.borrow_mut().pop()) {
+        let spare = SPARES.try_with(|spares| spares.borrow_mut()[usize::from(is_large)].pop());
+        if let Ok(Some(spare)) = spare {
             *buffer = spare;
         }
     }
@@ -29,15 +32,21 @@ pub(super) fn make_room(buffer: &mut Vec<u8>, length: usize) {
 pub(super) fn empty(buffer: &mut Vec<u8>) {
     buffer.clear();
     if buffer.capacity() > SMALL {
-        let spare = std::mem::take(buffer);
-        if spare.capacity() <= LARGE {
-            let _ = SPARES.try_with(|spares| {
-                let mut spares = spares.borrow_mut();
-                if spares.len() < MOST {
-                    spares.push(spare);
-                }
-            });
-        }
+        give_back(std::mem::take(buffer));
+    }
+}
+
+/// Keeps the memory of a buffer that nobody needs any more.
+pub(super) fn give_back(mut buffer: Vec<u8>) {
+    if (1..=LARGE).contains(&buffer.capacity()) {
+        buffer.clear();
+        let kind = usize::from(buffer.capacity() > SMALL);
+        let _ = SPARES.try_with(|spares| {
+            let spares = &mut spares.borrow_mut()[kind];
+            if spares.len() < MOST[kind] {
+                spares.push(buffer);
+            }
+        });
     }
 }
 
@@ -58,5 +67,9 @@ mod tests {
         small.push(1);
         empty(&mut small);
         assert!(small.is_empty() && small.capacity() >= 100);
+        let (place, mut next) = (small.as_ptr(), Vec::new());
+        give_back(small);
+        make_room(&mut next, 50);
+        assert_eq!(next.as_ptr(), place, "it serves the next stream");
     }
 }

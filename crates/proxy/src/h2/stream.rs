@@ -12,6 +12,7 @@ use http::h2::{Read, Reason};
 use tokio::io::ReadBuf;
 
 use super::{Codec, Shared};
+use crate::buffer::Text;
 use crate::client_list::Served;
 use crate::clock::{self, Millis};
 use crate::state::lock;
@@ -170,6 +171,7 @@ impl Stream {
         }
         self.reads = Form::Chunked;
         if !read.is_empty() {
+            self.early.reserve(read.len() + AROUND);
             h1::write_chunk_size(read.len() as u64, &mut self.early);
             self.early.extend_from_slice(read);
             self.early.extend_from_slice(b"\r\n");
@@ -357,14 +359,14 @@ impl Stream {
         let there = shared.connection.unread(self.id);
         if there > 0 {
             let length = there.min(room.remaining().saturating_sub(AROUND).max(AROUND));
-            let mut line = Vec::with_capacity(AROUND);
+            let mut line = Text::default();
             h1::write_chunk_size(length as u64, &mut line);
             if room.remaining() < length + AROUND {
                 let start = line.len();
                 line.resize(start + length, 0);
                 shared.connection.read(self.id, &mut line[start..]);
                 line.extend_from_slice(b"\r\n");
-                self.early = line;
+                self.early = line.into();
                 return;
             }
             room.put_slice(&line);
@@ -372,7 +374,13 @@ impl Stream {
             room.advance(length);
             room.put_slice(b"\r\n");
         } else if shared.connection.read(self.id, &mut []) == Read::End {
-            self.early = [b"0\r\n", &shared.connection.trailers(self.id)[..], b"\r\n"].concat();
+            let trailers = shared.connection.trailers(self.id);
+            let parts = [b"0\r\n", &trailers[..], b"\r\n"];
+            if room.remaining() < trailers.len() + AROUND {
+                self.early = parts.concat();
+            } else {
+                parts.into_iter().for_each(|part| room.put_slice(part));
+            }
             self.reads = Form::Plain;
         }
     }

@@ -17,7 +17,7 @@ use crate::session::Session;
 use crate::timer::Timer;
 
 /// So many of a thread's workers wait for streams: more than that end.
-const SPARE: usize = 64;
+const SPARE: usize = 256;
 
 thread_local! {
     static IDLE: RefCell<Vec<Rc<Worker>>> = const { RefCell::new(Vec::new()) };

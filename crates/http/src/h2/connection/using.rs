@@ -9,6 +9,10 @@ use super::{BROKEN_OFF, Connection, Read, Role};
 use crate::Head;
 use crate::h1::Parsed;
 
+/// Room for what streams say: more frames will follow in the same turn. It is too much for a connection that waits
+/// to keep.
+const TURN: usize = 2 * spare::SMALL;
+
 impl<W: Default> Connection<W> {
     // ---- its streams ------------------------------------------------------------------------------
 
@@ -109,6 +113,7 @@ impl<W: Default> Connection<W> {
         let owed = stream.owed;
         if owed > window / 4 || stream.data.is_empty() {
             (stream.allowed, stream.owed) = (stream.allowed + i64::from(owed), 0);
+            spare::make_room(&mut self.out, TURN);
             frame::number(kind::WINDOW_UPDATE, id, owed, &mut self.out);
         }
         self.owe(length);
@@ -152,8 +157,7 @@ impl<W: Default> Connection<W> {
 
     fn fields(&mut self, id: u32, ends: bool, write: impl FnOnce(&mut Vec<u8>)) {
         let shrinks = std::mem::take(&mut self.theirs.shrinks);
-        // More heads will follow in the same turn. It is too much for a connection that waits to keep.
-        spare::make_room(&mut self.out, 2 * spare::SMALL);
+        spare::make_room(&mut self.out, TURN);
         frame::fields(id, ends, self.theirs.frame, &mut self.out, |out| {
             if shrinks {
                 hpack::write_no_table(out);
@@ -190,7 +194,7 @@ impl<W: Default> Connection<W> {
         self.window -= data.len() as i64;
         self.nuisance = self.nuisance.saturating_sub(1);
         let flags = if ends { flag::END_STREAM } else { 0 };
-        spare::make_room(&mut self.out, data.len() + 64);
+        spare::make_room(&mut self.out, TURN.max(data.len() + 64));
         frame::begin(data.len(), kind::DATA, flags, id, &mut self.out);
         self.out.extend_from_slice(data);
     }
@@ -230,8 +234,7 @@ impl<W: Default> Connection<W> {
             None => self.reset(id, Reason::Cancel),
             Some(_) => {}
         }
-        let mut stream = self.streams.remove(place);
-        spare::empty(&mut stream.data);
+        spare::give_back(self.streams.remove(place).data);
         self.owe(unread);
     }
 }

@@ -90,10 +90,11 @@ pub(crate) fn end_name(text: &mut Vec<u8>) -> usize {
     middle
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Entry {
-    /// Its line.
-    text: Box<[u8]>,
+    /// Where its line begins in [`Decoder::lines`].
+    start: usize,
+    length: usize,
     /// Where the name ends.
     middle: usize,
 }
@@ -102,6 +103,9 @@ struct Entry {
 pub(in crate::h2) struct Decoder {
     /// The newest first.
     table: VecDeque<Entry>,
+    /// The text of all entries, the oldest first, behind that of some which have gone. Some servers put the same
+    /// fields into the table with each answer: an entry costs no allocation.
+    lines: Vec<u8>,
     /// Bytes of the table.
     size: usize,
     /// It may have so many now.
@@ -113,7 +117,7 @@ pub(in crate::h2) struct Decoder {
 impl Decoder {
     /// `allowed`: `SETTINGS_HEADER_TABLE_SIZE`
     pub(in crate::h2) fn new(allowed: usize) -> Self {
-        Self { table: VecDeque::new(), size: 0, most: allowed, allowed }
+        Self { table: VecDeque::new(), lines: Vec::new(), size: 0, most: allowed, allowed }
     }
 
     /// Reads a whole block.
@@ -193,7 +197,7 @@ impl Decoder {
             return Some((line.as_bytes(), name.len()));
         }
         let entry = self.table.get(index - KNOWN.len())?;
-        Some((&entry.text, entry.middle))
+        Some((&self.lines[entry.start..][..entry.length], entry.middle))
     }
 
     /// Puts the line of a field into the table; one that is larger than the whole table empties it (4.4).
@@ -202,7 +206,18 @@ impl Decoder {
         self.shrink(self.most.saturating_sub(size));
         if size <= self.most {
             self.size += size;
-            self.table.push_front(Entry { text: text.into(), middle });
+            self.tidy();
+            self.table.push_front(Entry { start: self.lines.len(), length: text.len(), middle });
+            self.lines.extend_from_slice(text);
+        }
+    }
+
+    /// Drops the text of entries that have gone, once it is a quarter of all.
+    fn tidy(&mut self) {
+        let gone = self.table.back().map_or(self.lines.len(), |oldest| oldest.start);
+        if gone > self.lines.len() / 4 {
+            self.lines.drain(..gone);
+            self.table.iter_mut().for_each(|entry| entry.start -= gone);
         }
     }
 
@@ -210,7 +225,7 @@ impl Decoder {
         while self.size > most
             && let Some(oldest) = self.table.pop_back()
         {
-            self.size -= oldest.text.len() - AROUND + OVERHEAD;
+            self.size -= oldest.length - AROUND + OVERHEAD;
         }
     }
 }
@@ -319,6 +334,21 @@ mod tests {
         assert_eq!(read(&mut decoder, &[0x20 | 31, 80 - 31 + 1]), Err(Broken), "a larger one");
         assert_eq!(read(&mut decoder, &[0x82, 0x20]), Err(Broken), "in the middle of a block");
         assert_eq!(read(&mut decoder, &[0x80]), Err(Broken), "number 0");
+    }
+
+    #[test]
+    fn a_table_that_is_filled_again_and_again_keeps_its_size_and_its_entries() {
+        let mut decoder = Decoder::new(200);
+        for number in 0..1000 {
+            let value = number.to_string();
+            let block = [&[0x40, 1, b'n', value.len() as u8], value.as_bytes()].concat();
+            read(&mut decoder, &block).unwrap();
+            if number >= 4 {
+                let wanted = format!("n={number} n={}", number - 4);
+                assert_eq!(read(&mut decoder, &[0x80 | 62, 0x80 | 66]).unwrap(), wanted);
+            }
+        }
+        assert!(decoder.lines.len() < 100);
     }
 
     #[test]

@@ -77,21 +77,31 @@ fn next(window: u32) -> (u16, u32) {
 }
 
 /// Adds the text to `out`. `None`: nobody can have written this.
-pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Option<()> {
+pub(crate) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    // No code is shorter than five bits.
+    out.reserve(input.len() * 8 / 5);
+    // So many bits were read and not used yet. They stand at the upper end.
     let (mut bits, mut count) = (0_u64, 0);
-    let mut input = input.iter();
     loop {
-        while count <= 32
-            && let Some(&byte) = input.next()
+        while count <= 56
+            && let [byte, rest @ ..] = input
         {
-            bits = bits << 8 | u64::from(byte);
-            count += 8;
+            bits |= u64::from(*byte) << (56 - count);
+            (input, count) = (rest, count + 8);
         }
-        let window = match count {
-            32.. => (bits >> (count - 32)) as u32,
-            0 => return Some(()),
-            _ => (bits << (32 - count)) as u32 | u32::MAX >> count,
-        };
+        // Letters, digits and most signs, as long as they are there.
+        loop {
+            let (symbol, length) = TABLE.short[(bits >> 56) as usize];
+            if !(1..=count).contains(&u32::from(length)) {
+                break;
+            }
+            out.push(symbol);
+            (bits, count) = (bits << length, count - u32::from(length));
+        }
+        if count < 32 && !input.is_empty() {
+            continue;
+        }
+        let window = (bits >> 32) as u32 | u32::MAX.unbounded_shr(count);
         let (symbol, length) = next(window);
         if length > count {
             // Less than a byte of ones fills the last one up.
@@ -101,7 +111,7 @@ pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Option<()> {
             return None;
         }
         out.push(symbol as u8);
-        count -= length;
+        (bits, count) = (bits << length, count - length);
     }
 }
 
@@ -144,6 +154,15 @@ pub(super) mod tests {
         for byte in 0..=255 {
             assert_eq!(text(&encode(&[byte])).unwrap(), [byte]);
         }
+    }
+
+    #[test]
+    fn long_codes_stand_anywhere_among_short_ones() {
+        for (before, byte) in (0..20).flat_map(|before| (0..=255).map(move |it| (before, it))) {
+            let all = [&b"a-0B/a-0B/a-0B/a-0B/"[..before], &[byte, b'e', byte]].concat();
+            assert_eq!(text(&encode(&all)).unwrap(), all);
+        }
+        assert_eq!(text(b"").unwrap(), b"");
     }
 
     #[test]
