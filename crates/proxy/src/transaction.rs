@@ -64,7 +64,7 @@ pub struct Transaction {
     pub first: bool,
     /// What came was no request: `error-log-format` is for that.
     pub malformed: bool,
-    /// When the connection was accepted.
+    /// When the connection was accepted; for a later request, when the one before it ended.
     pub accepted: Millis,
     /// Its place in the list of those who are served; `None`: it is only being tried.
     pub served: Option<Arc<crate::client_list::Served>>,
@@ -113,7 +113,6 @@ pub struct SessionState {
     world: Arc<World>,
     front: Arc<ProxyState>,
     client: Connection,
-    accepted: Millis,
     served: Option<Arc<crate::client_list::Served>>,
     added: Option<Box<Added>>,
 }
@@ -300,9 +299,8 @@ impl Transaction {
 
     /// A connection that was just accepted.
     pub fn new(world: Arc<World>, front: Arc<ProxyState>, client: Connection, http: bool) -> Self {
-        let accepted = clock::tick();
-        let state = SessionState { world, front, client, accepted, served: None, added: None };
-        Self { stage: Stage::Connection, first: true, ..state.next(http) }
+        let state = SessionState { world, front, client, served: None, added: None };
+        Self { stage: Stage::Connection, first: true, ..state.next(http, clock::tick()) }
     }
 
     /// The same connection, for one of its streams. `ready`: since when it could come.
@@ -311,12 +309,10 @@ impl Transaction {
             world: Arc::clone(&self.world),
             front: Arc::clone(&self.front),
             client: self.client.clone(),
-            // As HAProxy has it: whoever speaks HTTP/2 can send a request again.
-            accepted: ready,
             served: None,
             added: None,
         }
-        .next(true);
+        .next(true, ready);
         txn.carrier = Some(self.connection());
         txn.variables = self.variables.clone();
         txn.tracked = self.tracked.share();
@@ -435,14 +431,14 @@ impl Transaction {
         crate::profile::next_request();
         self.end_request();
         self.give_back();
-        let Self { world, front, mut client, tracked, accepted, served, marks, .. } = self;
+        let Self { world, front, mut client, tracked, served, marks, .. } = self;
         if let Some(ends) = self.session_ends {
             (client.source, client.destination) = ends;
         }
         let variables = self.variables.into_inner();
         let nothing = variables.is_empty() && tracked.is_empty() && marks == (None, None);
         let added = (!nothing).then(|| Box::new(Added { variables, tracked, marks }));
-        SessionState { world, front, client, accepted, served, added }
+        SessionState { world, front, client, served, added }
     }
 
     /// What the thread lent for the request goes back.
@@ -486,9 +482,9 @@ impl SessionState {
         self.served.as_deref()
     }
 
-    /// The next request of this connection: nothing of it has happened yet.
-    pub fn next(self, http: bool) -> Transaction {
-        let Self { world, front, client, accepted, served, added } = self;
+    /// The next request of this connection: nothing of it has happened yet. Its times count from `accepted`.
+    pub fn next(self, http: bool, accepted: Millis) -> Transaction {
+        let Self { world, front, client, served, added } = self;
         let Added { variables, tracked, marks } = added.map(|added| *added).unwrap_or_default();
         let mut record = Record::new(Arc::clone(&front.config.name), clock::date(accepted), http);
         (record.client, record.frontend_address) = (client.source, client.destination);

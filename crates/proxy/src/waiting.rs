@@ -82,7 +82,8 @@ impl Waiting {
         let Self { state, stream, timer, ready, more, counted } = self;
         let More { own, logs_in, .. } = more.map(|more| *more).unwrap_or_default();
         let client = Side { input, ..Side::new(stream) };
-        let mut session = Box::new(Session::new(state.next(true), client, timer, (counted, None)));
+        let mut session =
+            Box::new(Session::new(state.next(true, ready), client, timer, (counted, None)));
         (session.ready, session.own, session.logs_in) = (ready, own, logs_in);
         session.speaks = ClientProtocol::Http1;
         session

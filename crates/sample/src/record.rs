@@ -31,7 +31,8 @@ pub struct Record {
     pub backend_address: Option<SocketAddr>,
     /// See [`Self::backend_address`].
     pub server_address: Option<SocketAddr>,
-    /// When the connection was accepted (`%t`), and when the first byte of this request came (`%tr`).
+    /// When the connection was accepted or its last request ended (`%t`), and when the first byte of this
+    /// request came (`%tr`).
     pub accepted: SystemTime,
     /// See [`Self::accepted`].
     pub requested: SystemTime,
