@@ -400,7 +400,7 @@ impl Session {
                 Halt::Server | Halt::ServerTimeout | Halt::BadServer => {
                     if phase == b'D' && halt != Halt::BadServer {
                         count(&counters.server_aborts);
-                        if halt == Halt::Server && !self.txn.record.http {
+                        if halt == Halt::Server {
                             count(&counters.response_errors);
                         }
                     } else if self.txn.record.http {
