@@ -158,7 +158,9 @@ impl inputs::World for World {
             sessions: state.counters.sessions.load(Relaxed),
             queued: pool.queued_at(place) as u32,
             session_rate: state.counters.session_rate.read(),
-            weight: (pool.weight(place), state.config.weight),
+            weight: pool.weight(place),
+            user_weight: pool.member(place).map_or(state.config.weight, |member| member.weight),
+            initial_weight: state.config.weight,
             idle: state.idle.count(),
             free: pool.limit(place).map(|limit| limit.saturating_sub(pool.served(place))),
         })

@@ -425,8 +425,12 @@ pub struct ServerStatus {
     pub queued: u32,
     /// Sessions that began in the last second.
     pub session_rate: u32,
-    /// Its weight now, and the one that was configured.
-    pub weight: (u32, u32),
+    /// The weight that counts now: less than it was given during `slowstart`.
+    pub weight: u32,
+    /// The weight that it was given last.
+    pub user_weight: u32,
+    /// The weight in the configuration.
+    pub initial_weight: u32,
     /// Connections that are kept open for later.
     pub idle: u32,
     /// Requests that it could take yet; `None`: without limit.

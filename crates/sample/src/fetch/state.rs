@@ -148,9 +148,9 @@ pub(super) static ROWS: &[Row] = &[
     server!("srv_conn", it => it.sessions),
     server!("srv_queue", it => it.queued),
     server!("srv_sess_rate", it => it.session_rate),
-    server!("srv_weight", it => it.weight.0),
-    server!("srv_uweight", it => it.weight.0),
-    server!("srv_iweight", it => it.weight.1),
+    server!("srv_weight", it => it.weight),
+    server!("srv_uweight", it => it.user_weight),
+    server!("srv_iweight", it => it.initial_weight),
     Row::new(&["table_cnt"], Int, |inputs, args| {
         let table = inputs.world.table(here(inputs, args.name(0)));
         table.map(|table| number(table.len(clock(inputs)) as u64)).into()
