@@ -136,6 +136,8 @@ impl Session {
     }
 
     fn take_back(&mut self, left: Left) {
+        // The time that a stream took is no time in which the connection was idle.
+        self.ready = clock::now();
         self.own.extend(left.own);
         self.own.truncate(self.txn.front.config.own_connections);
         self.txn.variables.get_mut().take_session(left.variables);
