@@ -21,13 +21,22 @@ fn millis(period: Duration) -> u32 {
     u32::try_from(period.as_millis()).unwrap_or(u32::MAX).max(1)
 }
 
+/// How long ago a period began. A thread may have read the clock before another one, which has begun the period.
+fn age(began: u32, now: u32) -> u32 {
+    /// No thread is so late.
+    const LATE: u32 = 60_000;
+    let began = began & !1;
+    // 0: nothing was counted yet.
+    if began != 0 && began.wrapping_sub(now) < LATE { 0 } else { now.wrapping_sub(began) }
+}
+
 impl Rate {
     /// Counts `events`. Returns how many the running period has.
     pub fn add(&self, events: u32, period: Duration, now: Time) -> u32 {
         let period = millis(period);
         let now = now.as_millis() as u32;
         let began = self.began.load(Relaxed);
-        let over = now.wrapping_sub(began) >= period;
+        let over = age(began, now) >= period;
         // Who finds the page being turned adds to either side: that is exact enough.
         if !over
             || began & 1 == 1
@@ -67,7 +76,7 @@ impl Rate {
     /// the part that it covers of their time.
     fn weighed(&self, period: Duration, now: Time) -> (u32, u32, u32) {
         let period = i64::from(millis(period));
-        let age = i64::from((now.as_millis() as u32).wrapping_sub(self.began.load(Relaxed) & !1));
+        let age = i64::from(age(self.began.load(Relaxed), now.as_millis() as u32));
         let (mut current, mut past) = (self.now.load(Relaxed), self.before.load(Relaxed));
         let mut covered = period - age;
         if covered < 0 {
@@ -82,7 +91,7 @@ impl Rate {
     /// For another process: how long ago the running period began in milliseconds, its events, and those
     /// of the period before.
     pub fn parts(&self, now: Time) -> [u32; 3] {
-        let age = (now.as_millis() as u32).wrapping_sub(self.began.load(Relaxed) & !1);
+        let age = age(self.began.load(Relaxed), now.as_millis() as u32);
         [age, self.now.load(Relaxed), self.before.load(Relaxed)]
     }
 
@@ -104,6 +113,17 @@ impl Rate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn who_has_read_the_clock_before_the_period_began_loses_no_event() {
+        let (rate, second) = (Rate::default(), Duration::from_secs(1));
+        let at = |ms: u64| Time::from_millis(10_000 + ms);
+        rate.add(500, second, at(0));
+        rate.add(1, second, at(1000));
+        assert_eq!(rate.read(second, at(999)), 501);
+        rate.add(1, second, at(999));
+        assert_eq!(rate.read(second, at(1000)), 502);
+    }
 
     #[test]
     fn a_limit_of_one_lets_one_through_each_period() {
