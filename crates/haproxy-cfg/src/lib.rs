@@ -81,7 +81,7 @@ pub use diagnostics::{Code, Finding, HaProxy, HaproxyLevel};
 pub use environment::{Environment, Memory, System};
 pub use lua_files::proxies as proxies_for_scripts;
 pub use model::Config;
-pub use saved::States;
+pub use saved::{States, restore_tls};
 pub use tls::system_authorities;
 
 /// The version that `version_atleast()` and the like compare with.

@@ -145,3 +145,23 @@ pub(crate) fn restore_checks(config: &mut Config) {
         Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]).check = check;
     }
 }
+
+/// Servers speak TLS where an operator had switched it on (`set server … ssl on`). No state switches it off: a line that
+/// has got `ssl` since would stay in clear text. `states`: what counts in the place of the state files.
+pub fn restore_tls(config: &mut Config, states: Option<&str>) {
+    const COLUMN: usize = 20;
+    let states = states.map_or_else(|| States::of(config), States::parse);
+    let mut switched = Vec::new();
+    for (at, proxy) in config.proxies.iter().enumerate() {
+        let servers = proxy.servers.iter().enumerate();
+        for (place, server) in servers.filter(|(_, it)| it.had_tls && it.no_tls) {
+            let line = states.line(&proxy.name, &server.name);
+            if line.and_then(|line| line.get(COLUMN)) == Some(&"1") {
+                switched.push((at, place));
+            }
+        }
+    }
+    for (at, place) in switched {
+        Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]).switch_tls(true);
+    }
+}

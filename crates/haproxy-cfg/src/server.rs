@@ -28,8 +28,6 @@ use crate::value::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
     server: Server,
-    /// `ssl` was there, even if `no-ssl` followed: an operator may switch it on.
-    ssl: bool,
     tls: ClientTls,
     /// `verify`
     verify: Option<Verify>,
@@ -244,7 +242,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     // ---- TLS ----------------------------------------------------------------------------------
     option("ssl", "", |_, it, _| {
-        (it.ssl, it.tls.traffic, it.server.no_tls) = (true, true, false);
+        (it.server.had_tls, it.tls.traffic, it.server.no_tls) = (true, true, false);
         Ok(())
     }),
     option("no-ssl", "", |_, it, _| {
@@ -409,7 +407,7 @@ impl Draft {
         }
         let used = self.tls.traffic || server.check.tls == Some(true);
         // Checks may speak TLS where traffic does not.
-        if used || self.ssl || self.verify.is_some() || self.authorities {
+        if used || server.had_tls || self.verify.is_some() || self.authorities {
             self.tls.versions.fill(&context.server_versions);
             let default = if context.verify_servers { Verify::Required } else { Verify::None };
             self.tls.verify = self.verify.unwrap_or(default);

@@ -95,7 +95,7 @@ impl Proxy {
     /// # Errors
     /// A certificate cannot be used, or the system has no threads for us.
     pub fn start(
-        config: Config,
+        mut config: Config,
         options: Options,
         listeners: Listeners,
     ) -> Result<Self, StartError> {
@@ -103,6 +103,7 @@ impl Proxy {
         let process = Arc::new(Process::new());
         process.allow(options.maxconn.max(1));
         process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
+        haproxy_cfg::restore_tls(&mut config, options.states.as_deref());
         let config = Arc::new(config);
         let openings = openings(&config, &listeners, &process.lines).map_err(StartError)?;
         let world = Arc::new(World::new(Arc::clone(&config), Arc::clone(&process), None, 1));

@@ -76,6 +76,8 @@ pub struct Server {
     pub shut_backups_when_up: bool,
     /// `ssl` and what belongs to it.
     pub tls: Option<Box<ClientTls>>,
+    /// `ssl` was written, even if `no-ssl` followed: an operator may switch it on.
+    pub had_tls: bool,
     /// `no-ssl` was written, which the state of servers shows until an operator says something else.
     pub no_tls: bool,
     /// `send-proxy…`
@@ -106,6 +108,14 @@ pub struct Server {
     pub websocket: Option<WebSocket>,
     /// `non-stick`
     pub non_stick: bool,
+}
+
+impl Server {
+    /// `set server … ssl on` and `off`
+    pub fn switch_tls(&mut self, on: bool) {
+        self.no_tls = false;
+        self.tls.iter_mut().for_each(|tls| tls.traffic = on);
+    }
 }
 
 /// What a WebSocket is spoken over.

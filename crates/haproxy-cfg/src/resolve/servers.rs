@@ -178,6 +178,7 @@ pub(super) fn state(context: &mut Context<'_>, config: &mut Config) {
         }
     }
     saved::restore_checks(config);
+    saved::restore_tls(config, None);
     context
         .findings
         .extend(missing.map(|message| Finding::warning(Consistency::Undefined, message)));

@@ -278,10 +278,7 @@ fn secure(call: &Call<'_>, it: &Named, wanted: &str) -> Answer {
                 .to_owned(),
         );
     }
-    it.change(call, |server| {
-        server.no_tls = false;
-        server.tls.iter_mut().for_each(|tls| tls.traffic = on);
-    })?;
+    it.change(call, |server| server.switch_tls(on))?;
     Ok("server ssl setting updated.\n".to_owned())
 }
 
