@@ -10,7 +10,7 @@ use std::time::Duration;
 use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::acme::{Authorities, Keeper};
@@ -300,6 +300,7 @@ impl Proxy {
         let process = &self.0.process;
         process.accepting.load(Ordering::Relaxed) == 0
             && process.connections.load(Ordering::Relaxed) == 0
+            && process.forwarding.load(Ordering::Relaxed) == 0
             && !process.handing_over.load(Ordering::Relaxed)
     }
 
@@ -471,7 +472,7 @@ impl Shared {
         if sockets.is_empty() && forwards.is_empty() {
             return;
         }
-        let (logger, most) = (world.logger().clone(), world.config.global.api_clients);
+        let most = world.config.global.api_clients;
         let running: Arc<dyn api::Running> = Arc::new(Handle(Arc::clone(self)));
         let talking = move || {
             let Ok(runtime) = runtime() else {
@@ -488,10 +489,18 @@ impl Shared {
                         }
                     });
                 }
+                let (alive, mut senders) = mpsc::channel(1);
                 for (listener, section, bind) in forwards {
-                    let (name, logger) = (listener.to_string(), logger.clone());
+                    let name = listener.to_string();
+                    let serving = forward::serve(
+                        listener,
+                        Arc::clone(&running),
+                        section,
+                        bind,
+                        alive.clone(),
+                    );
                     listening.spawn_local(async move {
-                        if let Err(error) = forward::serve(listener, logger, section, bind).await {
+                        if let Err(error) = serving.await {
                             log::error!("log-forward {name}: {error}");
                         }
                     });
@@ -500,6 +509,8 @@ impl Shared {
                 // Somebody else accepts now; who is being answered may finish.
                 listening.shutdown().await;
                 clients.gone().await;
+                drop(alive);
+                senders.recv().await;
             });
         };
         if let Err(error) = std::thread::Builder::new().name("api".to_owned()).spawn(talking) {

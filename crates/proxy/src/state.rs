@@ -105,6 +105,8 @@ pub struct Process {
     pub connections: AtomicU32,
     /// Sockets on which clients are accepted.
     pub(crate) accepting: AtomicU32,
+    /// Connections that bring lines to `log-forward`.
+    pub(crate) forwarding: AtomicU32,
     pub(crate) connections_total: AtomicU64,
     pub(crate) maxconn: AtomicU32,
     /// The most that may ever be allowed: descriptors and memory are there for so many.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
@@ -9,12 +10,14 @@ use haproxy_cfg::model::log::{LineFormat, Target};
 use haproxy_cfg::model::section::LogForward;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::{Logger, level, line};
+use crate::api::Running;
 use crate::buffer::Buffer;
 use crate::listen::Listener;
 use crate::proxy_protocol;
+use crate::state::Process;
 use crate::stream::{Socket, Stream};
 use crate::tls::{self, Acceptor};
 
@@ -22,16 +25,18 @@ use crate::tls::{self, Acceptor};
 const LONGEST: usize = 65536;
 
 /// Serves one socket of a section, as long as it is polled. Call it on a `LocalSet` or its like.
-/// `bind`: the line of the socket.
+/// `bind`: the line of the socket. Its clients go on without it, and each has a copy of `alive` until it ends.
 ///
 /// # Errors
 /// The socket cannot be used.
 pub(crate) async fn serve(
     listener: Listener,
-    logger: Logger,
+    running: Arc<dyn Running>,
     section: Arc<LogForward>,
     bind: Bind,
+    alive: mpsc::Sender<()>,
 ) -> io::Result<()> {
+    let process = Arc::clone(&running.world().process);
     let socket = listener.socket.try_clone()?;
     if matches!(listener.endpoint, Endpoint::Datagram(_)) {
         let socket = UdpSocket::from_std(socket.into())?;
@@ -39,7 +44,7 @@ pub(crate) async fn serve(
         loop {
             // An error belongs to one datagram.
             if let Ok(length) = socket.recv(&mut room).await {
-                logger.forward(&section.targets, &room[..length]);
+                process.logger.forward(&section.targets, &room[..length]);
             }
         }
     }
@@ -55,18 +60,35 @@ pub(crate) async fn serve(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (logger, section, tls) = (logger.clone(), Arc::clone(&section), tls.clone());
+        let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
+        let held = (permit, alive.clone(), Forwarding::begin(&process));
         tokio::task::spawn_local(async move {
             // Who has gone has said everything.
-            let _ = stream(client, &logger, &section, proxied, tls.as_deref()).await;
-            drop(permit);
+            let _ = stream(client, &*running, &section, proxied, tls.as_deref()).await;
+            drop(held);
         });
+    }
+}
+
+/// Counts a connection, for which a soft stop waits.
+struct Forwarding(Arc<Process>);
+
+impl Forwarding {
+    fn begin(process: &Arc<Process>) -> Self {
+        process.forwarding.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(process))
+    }
+}
+
+impl Drop for Forwarding {
+    fn drop(&mut self) {
+        self.0.forwarding.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 async fn stream(
     client: TcpStream,
-    logger: &Logger,
+    running: &dyn Running,
     section: &LogForward,
     proxied: bool,
     tls: Option<&Acceptor>,
@@ -77,9 +99,12 @@ async fn stream(
     while tokio::time::timeout(patience, news.fill(&mut client)).await?? > 0 {
         input.extend_from_slice(news.bytes());
         news.clear();
+        // A connection may last for months: its lines go where the file says now.
+        let world = running.world();
+        let now = world.config.forwards.iter().find(|it| it.name == section.name);
         let mut rest = &input[..];
         while let Some((message, after)) = first(rest) {
-            logger.forward(&section.targets, message);
+            world.logger().forward(&now.unwrap_or(section).targets, message);
             rest = after;
         }
         input.drain(..input.len() - rest.len());
