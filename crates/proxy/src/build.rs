@@ -16,7 +16,9 @@ use haproxy_cfg::model::{Config, Proxy};
 
 use crate::cache::Cache;
 use crate::spoe::EngineState;
-use crate::state::{Counters, Listening, Process, ProxyState, ServerState, World, lock};
+use crate::state::{
+    Counters, Listening, Process, ProxyState, ServerState, Servers, Waiters, World, lock,
+};
 use crate::transaction::time;
 
 impl World {
@@ -162,7 +164,7 @@ fn state(
     let settings = pool_settings(proxy, fullconn);
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
     let offered = if proxy.disabled { &[][..] } else { &servers };
-    let pool = match old {
+    let (pool, waiters) = match old {
         Some(old) => {
             let mut pool = lock(&old.pool);
             let members: Vec<_> = offered
@@ -175,18 +177,20 @@ fn state(
                     (member(server, now), Arc::clone(server), place.map(|(place, _)| place))
                 })
                 .collect();
-            pool.renew(settings, members);
-            for (place, server) in offered.iter().enumerate() {
-                pool.set_throttle(place, lock(&server.health).throttle(time()));
+            if pool.would_strand(members.iter().map(|(member, ..)| member)) {
+                // Those who wait keep the old pool, and its servers answer them.
+                own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
+            } else {
+                pool.renew(settings, members);
+                for (place, server) in offered.iter().enumerate() {
+                    pool.set_throttle(place, lock(&server.health).throttle(time()));
+                }
+                drop(pool);
+                old.serve_queue();
+                (Arc::clone(&old.pool), Arc::clone(&old.waiters))
             }
-            drop(pool);
-            old.serve_queue();
-            Arc::clone(&old.pool)
         }
-        None => {
-            let members = offered.iter().map(|server| (member(server, None), Arc::clone(server)));
-            Arc::new(Mutex::new(Pool::of(settings, members)))
-        }
+        None => own_pool(settings, offered.iter().map(|it| (member(it, None), Arc::clone(it)))),
     };
     Arc::new(ProxyState {
         outages: old.map_or_else(Arc::default, |old| Arc::clone(&old.outages)),
@@ -200,7 +204,7 @@ fn state(
             None => Arc::new(AtomicU32::new(proxy.maxconn.unwrap_or(0))),
         },
         paused: front.map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
-        waiters: old.map_or_else(Arc::default, |old| Arc::clone(&old.waiters)),
+        waiters,
         pool,
         engines: proxy
             .engines
@@ -214,6 +218,14 @@ fn state(
         servers,
         config: Arc::clone(proxy),
     })
+}
+
+/// A pool in which nobody is served or waits yet.
+fn own_pool(
+    settings: select::Settings,
+    members: impl Iterator<Item = (Member, Arc<ServerState>)>,
+) -> (Arc<Mutex<Servers>>, Arc<Mutex<Waiters>>) {
+    (Arc::new(Mutex::new(Pool::of(settings, members))), Arc::default())
 }
 
 /// Numbers its sockets; those that were there count on.

@@ -104,7 +104,7 @@ impl<T> Server<T> {
 
     /// It could get new requests.
     fn is_usable(&self) -> bool {
-        self.member.usable == Usable::Yes && self.member.weight > 0
+        self.member.is_usable()
     }
 
     /// Its weight in sixteenths, with slow start.
@@ -171,6 +171,11 @@ impl<T> Pool<T> {
         self.served = self.servers.iter().map(|it| it.served).sum();
         self.regroup();
         self.hash_again();
+    }
+
+    /// Whether requests wait that the present servers would serve, and none of these.
+    pub fn would_strand<'a>(&self, mut members: impl Iterator<Item = &'a Member>) -> bool {
+        !self.queues.is_empty() && !self.group.is_empty() && !members.any(Member::is_usable)
     }
 
     /// What the server at a place is known by.

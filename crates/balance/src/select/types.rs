@@ -64,6 +64,13 @@ pub struct Member {
     pub usable: Usable,
 }
 
+impl Member {
+    /// It could get new requests.
+    pub(super) fn is_usable(&self) -> bool {
+        self.usable == Usable::Yes && self.weight > 0
+    }
+}
+
 impl Default for Member {
     fn default() -> Self {
         Self {
