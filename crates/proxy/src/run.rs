@@ -218,6 +218,13 @@ impl Proxy {
         }
     }
 
+    /// Cuts all sessions that have got to a backend, as `shutdown sessions` does.
+    pub fn hard_stop(&self) {
+        let all = self.0.process.clients.all();
+        // The youngest first: nobody in a queue is to get the slot of one that ends.
+        all.iter().rev().filter(|served| served.at() != 0).for_each(|served| served.cut(b'K'));
+    }
+
     /// Answers those who depend on this proxy.
     ///
     /// # Errors

@@ -33,6 +33,21 @@ pub(super) fn stopped(world: &World) {
     }
 }
 
+/// `hard-stop-after` is over.
+pub(super) fn hard_stopped(world: &World) {
+    let text = "soft-stop running for too long, performing a hard-stop.";
+    log::warn!("{text}");
+    world.logger().process_event(&world.config.global, level::WARNING, text);
+    for proxy in &world.proxies {
+        if let left @ 1.. = proxy.front.sessions.load(Relaxed) {
+            let name = &proxy.config.name;
+            let text =
+                format!("Proxy {name} hard-stopped ({left} remaining conns will be closed).");
+            tell(world, proxy, level::WARNING, &text);
+        }
+    }
+}
+
 /// How the servers are, and how busy everybody is.
 pub(super) fn servers(world: &World) {
     log::warn!("SIGHUP received, dumping servers states.");

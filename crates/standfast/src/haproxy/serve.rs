@@ -27,6 +27,8 @@ const MASTER: Token = Token(2);
 const LOOK: u64 = 20_000_000;
 /// Interval for checking whether an earlier configuration is still in use.
 const RETIREMENT: u64 = 2_000_000_000;
+/// So long sessions that are cut may take to conclude.
+const CONCLUSION: u64 = 1_000_000_000;
 /// Descriptors that a reload needs beside one for each new listener.
 const SPARE: usize = 16;
 /// The worker's message when it serves a new configuration.
@@ -62,6 +64,10 @@ enum Phase {
     /// Connections are finishing; at `hard` they are closed.
     Ending {
         hard: Option<u64>,
+    },
+    /// `hard-stop-after` has cut sessions: they answer their clients and write their log lines.
+    Concluding {
+        until: u64,
     },
 }
 
@@ -182,7 +188,9 @@ impl Server {
             let now = self.events.now();
             let deadline = match self.phase {
                 Phase::Serving => self.proxy.is_retiring().then_some(now + RETIREMENT),
-                Phase::Leaving { until, .. } => Some(until.min(now + LOOK)),
+                Phase::Leaving { until, .. } | Phase::Concluding { until } => {
+                    Some(until.min(now + LOOK))
+                }
                 Phase::Grace { until } => Some(until),
                 Phase::Ending { hard } => Some(hard.unwrap_or(u64::MAX).min(now + LOOK)),
             };
@@ -274,11 +282,15 @@ impl Server {
                 None
             }
             Phase::Ending { hard } => {
-                let late = hard.is_some_and(|hard| hard <= now);
-                if late {
-                    log::warn!("soft-stop running for too long, performing a hard-stop.");
+                if hard.is_some_and(|hard| hard <= now) {
+                    notices::hard_stopped(&self.proxy.world());
+                    self.proxy.hard_stop();
+                    self.phase = Phase::Concluding { until: now + CONCLUSION };
                 }
-                (late || self.proxy.is_idle()).then_some(Ended::With(0))
+                self.proxy.is_idle().then_some(Ended::With(0))
+            }
+            Phase::Concluding { until } => {
+                (until <= now || self.proxy.is_idle()).then_some(Ended::With(0))
             }
         }
     }
