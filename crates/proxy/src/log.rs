@@ -143,7 +143,9 @@ impl Logger {
     pub fn refused(&self, proxy: &Proxy, inputs: &Inputs<'_>, why: &str) {
         /// What HAProxy calls connections on which nobody said anything, or not in time; 0: a rule refused it before that.
         const SILENT: [u8; 9] = [0, 11, 12, 13, 18, 19, 20, 24, 26];
-        if proxy.options.dont_log_null && SILENT.contains(&inputs.client.error) {
+        // Without any format a frontend tells only of sessions that begin.
+        let is_plain = proxy.logs.format.is_none() && proxy.logs.error_format.is_none();
+        if is_plain || proxy.options.dont_log_null && SILENT.contains(&inputs.client.error) {
             return;
         }
         let level = if proxy.options.log_errors_apart { level::ERROR } else { level::INFO };
