@@ -186,7 +186,8 @@ impl Session {
                 }
                 Verdict::Body(time, size) => {
                     deadline = clock::now().saturating_add(clock::span(time));
-                    least = Some(size.unwrap_or(u64::MAX));
+                    // This rule has its own time, whatever a rule before it has waited for in vain.
+                    (least, over) = (Some(size.unwrap_or(u64::MAX)), false);
                 }
                 Verdict::SendGroup(engine, group) => {
                     let body = Arrived(Some(&*coming.server), coming.framing);

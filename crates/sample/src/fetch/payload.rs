@@ -19,8 +19,10 @@ pub(super) static ROWS: &[Row] = &[
         .needs(GROWING),
     Row::new(&["res.len"], Int, |inputs, _| length(inputs, inputs.response)).needs(GROWING),
     Row::new(&["wait_end"], Bool, |inputs, _| {
-        // Of the rules on messages of HTTP only `tcp-request content` waits.
-        let is_over = inputs.payload.complete || (inputs.record.http && inputs.request.is_some());
+        // Of the rules on a request of HTTP only `tcp-request content` waits.
+        let is_request =
+            inputs.record.http && inputs.request.is_some() && inputs.response.is_none();
+        let is_over = inputs.payload.complete || is_request;
         match is_over && !inputs.body_follows {
             true => Value::Bool(true).into(),
             false => Found::NotYet,
