@@ -53,17 +53,6 @@ pub(crate) enum Origin {
     Quic(Box<crate::quic::Connection>),
 }
 
-impl Origin {
-    /// The client is known to be where it says that it is.
-    fn is_proven(&self) -> bool {
-        #[cfg(feature = "http3")]
-        if let Self::Quic(connection) = self {
-            return connection.is_proven();
-        }
-        true
-    }
-}
-
 #[cfg(feature = "http3")]
 impl From<crate::quic::Connection> for Origin {
     fn from(connection: crate::quic::Connection) -> Self {
@@ -426,8 +415,7 @@ pub(crate) fn admit(
     process.connections.fetch_add(1, Ordering::Relaxed);
     count(&process.connections_total);
     process.connection_rate.count();
-    // At once where no rule can refuse it: the next clients are accepted before this one is served.
-    if bound.front.config.connection_rules.is_empty() && socket.is_proven() {
+    if is_session_at_once(&bound.front, &bound.bind_state) {
         process.count_session(bound.bind_state.tls.is_some());
     }
     bound.front.front.connection_rate.count();
@@ -465,6 +453,12 @@ pub(crate) fn admit(
     } else {
         let _ = worker.orders.send(Order::Serve(arrived));
     }
+}
+
+/// Whether a client counts as a session when it is accepted: the next ones are accepted before it is served. It does
+/// not where a rule can refuse it, or where it may ask in somebody else's name.
+pub(crate) fn is_session_at_once(front: &ProxyState, line: &BindState) -> bool {
+    front.config.connection_rules.is_empty() && line.bind.quic.is_none_or(|quic| quic.proof)
 }
 
 /// What is known of a connection that has just begun.

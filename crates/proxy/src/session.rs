@@ -15,7 +15,7 @@ use pin_project_lite::pin_project;
 use sample::Needs;
 use sample::inputs::{Bytes, Connection};
 
-use crate::accept::{Admitted, Arrival};
+use crate::accept::{Admitted, Arrival, is_session_at_once};
 use crate::answer::Body;
 use crate::choose::Affinity;
 use crate::client_list::{Listed, Served};
@@ -227,7 +227,7 @@ pub(crate) async fn begin(
     }
 
     // All others were counted when they were accepted.
-    if !config.connection_rules.is_empty() || !is_proven {
+    if !is_session_at_once(&front, bind_state) {
         process.count_session(bind_state.tls.is_some());
     }
 

@@ -4,7 +4,8 @@
 use std::collections::HashSet;
 use std::fs;
 use std::future::poll_fn;
-use std::net::{SocketAddr, UdpSocket};
+use std::io::{self, Write as _};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -594,8 +595,27 @@ fn nobody_is_refused_for_what_others_ask_in_his_name() {
   tcp-request connection track-sc0 src
   tcp-request connection reject if { sc0_conn_cnt gt 4 }
   http-request";
-    let subject =
-        start_with("http3-forged", &CONFIG.replacen("\n  http-request", rules, 1), NOWHERE);
+    let config = CONFIG.replacen("\n  http-request", rules, 1);
+    is_served_after_forgeries(&start_with("http3-forged", &config, NOWHERE));
+}
+
+#[test]
+fn only_who_ends_his_handshake_counts_for_the_rates_of_sessions() {
+    if is_other() {
+        return;
+    }
+    let config = format!("global\n  stats socket 127.0.0.1:PORT{CONFIG}");
+    // The runtime API has the port of TCP, so that the look whether the proxy runs is no session.
+    let config = config.replace("  bind 127.0.0.1:PORT ssl crt PEM alpn h2\n", "");
+    let subject = start_with("http3-rates", &config, NOWHERE);
+    is_served_after_forgeries(&subject);
+    let mut api = TcpStream::connect(("127.0.0.1", subject.port)).expect("it listens");
+    api.write_all(b"show info\n").expect("it reads");
+    let said = io::read_to_string(api).expect("an answer");
+    assert!(said.contains("MaxSessRate: 1\n") && said.contains("MaxSslRate: 1\n"), "{said}");
+}
+
+fn is_served_after_forgeries(subject: &Subject) {
     run(async {
         // First datagrams of clients that never hear an answer.
         let nobody = UdpSocket::bind("127.0.0.1:0").expect("a port");
