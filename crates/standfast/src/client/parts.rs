@@ -1,19 +1,23 @@
 //! `standfast explain` for a proxy's frontends, backends and servers.
 
 use status::Timestamp;
+use status::balancing::ServerPattern;
 use status::daemon::Status;
 use status::overview::{Problem, Weight};
 use status::proxy::{Backend, ProxyStatus, Server};
 use status::text::{sentence, what_to_do, wrap};
 
-/// Explains a frontend, a backend, or a server (`app/web1`, `web1` or its address). `None`: no proxy has it.
+/// Explains a frontend, a backend, or a server (`app/web1`, `web1` or its address, with or without the port). `None`: no proxy has it.
 pub(super) fn explain(
     proxies: &[ProxyStatus],
     name: &str,
     now: Timestamp,
     local_time: &dyn Fn(Timestamp) -> String,
 ) -> Option<String> {
-    let is_meant = |server: &Server| server.name == name || server.address == name;
+    let wanted = ServerPattern::of(name);
+    let is_meant = |server: &Server| {
+        server.name == name || server.address.parse().is_ok_and(|at| wanted.means(at, ""))
+    };
     let mut out = String::new();
     for proxy in proxies {
         let only = Status { proxies: vec![proxy.clone()], ..Status::default() };
@@ -77,4 +81,32 @@ fn about(server: &Server) -> String {
     let Server { name, address, state, weight, sessions, check, .. } = server;
     let check = if check.is_empty() { String::new() } else { format!("; last check: {check}") };
     format!("{name} at {address}: {state}, weight {weight}, {sessions} sessions{check}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_found_by_its_address_with_or_without_the_port() {
+        let server = |name: &str, address: &str| Server {
+            name: name.to_owned(),
+            address: address.to_owned(),
+            state: "no check".to_owned(),
+            ..Server::default()
+        };
+        let servers = vec![server("a", "198.51.100.1:80"), server("b", "[2001:db8::1]:80")];
+        let backends = vec![Backend { name: "app".to_owned(), servers, ..Backend::default() }];
+        let proxies = [ProxyStatus { backends, ..ProxyStatus::default() }];
+        for (asked, found) in [
+            ("198.51.100.1", Some("app/a")),
+            ("198.51.100.1:80", Some("app/a")),
+            ("2001:db8::1", Some("app/b")),
+            ("198.51.100.1:81", None),
+            ("web", None),
+        ] {
+            let told = explain(&proxies, asked, Timestamp::default(), &|_| String::new());
+            assert_eq!(told.as_deref().and_then(|it| it.split(' ').next()), found, "{asked}");
+        }
+    }
 }
