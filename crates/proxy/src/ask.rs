@@ -119,7 +119,7 @@ impl Session {
         let retry = &back.config.retry_on;
         let mut attempts = self.attempts(back);
         let (mut link, mut slot) = self.reach(back, &mut attempts).await?;
-        self.remember(back, false);
+        let keys = self.stick_keys(back, false);
         let idempotent = matches!(self.txn.request.method(), b"GET" | b"HEAD" | b"OPTIONS");
         let sent = filter::framing(&self.txn, false, rest.body);
         headers::frame(&mut self.txn.request, sent);
@@ -171,6 +171,8 @@ impl Session {
                         health::observed_answer(world, back, server, Ok(status));
                     }
                     if !(may_repeat && retry.statuses.contains(&status)) {
+                        // Not before: clients would stick to a server that accepts them and never answers.
+                        self.remember(keys);
                         return Ok(Asked { link, slot, up, parsed, interim });
                     }
                     (Halt::BadServer, true)
@@ -222,7 +224,6 @@ impl Session {
                 match self.reach(back, &mut attempts).await {
                     Ok(reached) => {
                         (link, slot) = reached;
-                        self.remember(back, false);
                         match self.head_for(&mut link, back, form).await {
                             Ok(head) => {
                                 up.repeat(head);

@@ -380,38 +380,43 @@ impl Session {
         Some(link)
     }
 
-    /// `stick store-request` and `store-response`: remembers which server the client belongs to.
-    pub(crate) fn remember(&self, back: &ProxyState, response: bool) {
-        let Some(server) = self.txn.server.as_ref().filter(|server| !server.config.non_stick)
-        else {
-            return;
-        };
-        let rules = &back.config.stick_rules;
-        let entry = |rule: &StickRule| {
+    /// `stick store-request` or `store-response`: by which keys the client is to be remembered.
+    pub(crate) fn stick_keys(&self, back: &ProxyState, response: bool) -> Vec<StickKey> {
+        let mut keys: Vec<StickKey> = Vec::new();
+        for rule in &back.config.stick_rules {
             let now = match rule.kind {
                 StickKind::On | StickKind::StoreRequest => !response,
                 StickKind::StoreResponse => response,
                 StickKind::Match => false,
             };
-            let counts = now && applies(&rule.when, &self.txn, Received::default());
-            counts.then(|| stick_key(&self.txn, back, rule)).flatten()
-        };
-        let mut stored: Vec<Arc<balance::stick::Table>> = Vec::new();
-        for (number, rule) in (1..).zip(rules) {
             // Of the rules for one table the first with a key counts: the others are for clients without that key.
-            if let Some((table, key)) = entry(rule)
-                && !stored.iter().any(|it| Arc::ptr_eq(it, &table))
+            if now
+                && applies(&rule.when, &self.txn, Received::default())
+                && let Some((table, key)) = stick_key(&self.txn, back, rule)
+                && !keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table))
             {
-                let address = address_in(&table, server);
-                let name = address.as_ref().unwrap_or(&server.config.name);
-                table.set_server(&key, name, server.config.id, time());
-                if number < rules.len() {
-                    stored.push(table);
-                }
+                keys.push((table, key));
             }
+        }
+        keys
+    }
+
+    /// Remembers that the client with these keys belongs to its server.
+    pub(crate) fn remember(&self, keys: Vec<StickKey>) {
+        let Some(server) = self.txn.server.as_ref().filter(|server| !server.config.non_stick)
+        else {
+            return;
+        };
+        for (table, key) in keys {
+            let address = address_in(&table, server);
+            let name = address.as_ref().unwrap_or(&server.config.name);
+            table.set_server(&key, name, server.config.id, time());
         }
     }
 }
+
+/// A key, and the table that it is for.
+type StickKey = (Arc<balance::stick::Table>, balance::stick::Key);
 
 /// What a table with `srvkey addr` knows a server by, if that has an address.
 fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc<str>> {
@@ -420,11 +425,7 @@ fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc
     Some(format!("{}:{}", address.ip(), address.port()).into())
 }
 
-fn stick_key(
-    txn: &Transaction,
-    back: &ProxyState,
-    rule: &StickRule,
-) -> Option<(Arc<balance::stick::Table>, balance::stick::Key)> {
+fn stick_key(txn: &Transaction, back: &ProxyState, rule: &StickRule) -> Option<StickKey> {
     let table = match &rule.table {
         Some(name) => txn.world.tables.get(&**name),
         None => back.table.as_ref(),

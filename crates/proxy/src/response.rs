@@ -88,7 +88,7 @@ impl Session {
             return Err(self.error(502));
         }
         self.mark();
-        self.remember(back, true);
+        self.remember(self.stick_keys(back, true));
         // The log has the cookie as the server set it.
         if let Some((name, begins, length)) = &front.config.captured_cookie {
             self.txn.record.response_cookie =

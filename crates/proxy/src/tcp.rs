@@ -60,7 +60,7 @@ impl Session {
         let Some(back) = self.decide_stream().await? else { return Ok(true) };
         let _session = Counted::begin(&back.back);
         let (mut link, _slot) = self.reach(&back, &mut self.attempts(&back)).await?;
-        self.remember(&back, false);
+        self.remember(self.stick_keys(&back, false));
         if self.txn.front.config.options.log_early {
             self.log_early();
         }
@@ -76,7 +76,7 @@ impl Session {
         self.answer_rules(rules, *delay, &mut coming).await?;
         if !link.side.input.is_empty() {
             self.txn.payload = link.side.input.bytes().to_vec();
-            self.remember(&back, true);
+            self.remember(self.stick_keys(&back, true));
         }
         up.head.extend_from_slice(&std::mem::take(&mut self.txn.ahead));
         if back.config.mode != Mode::Udp {
