@@ -68,6 +68,8 @@ impl Session {
         }
         let (rules, delay) = &back.config.answer_rules;
         self.answer_rules(rules, *delay, coming).await?;
+        // By what the server sent: rules may take the key away.
+        self.remember(self.stick_keys(back, true));
         let body = Arrived(Some(&*coming.server), coming.framing);
         self.announce(Some(back), Event::HttpResponse, body).await;
         for proxy in both {
@@ -88,7 +90,6 @@ impl Session {
             return Err(self.error(502));
         }
         self.mark();
-        self.remember(self.stick_keys(back, true));
         // The log has the cookie as the server set it.
         if let Some((name, begins, length)) = &front.config.captured_cookie {
             self.txn.record.response_cookie =
