@@ -18,7 +18,7 @@ use standfast_proxy::run::{self, Proxy};
 type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 
 /// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
-/// the service `_told` comes another address of that host. Only `dual.example` has an address of IPv6.
+/// the service `_told` come two other addresses of that host. Only `dual.example` has an address of IPv6.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -30,8 +30,11 @@ fn name_server(zone: Zone) -> u16 {
             let query = message.queries[0].clone();
             let node = Name::from_ascii("a_node.example.").expect("a name");
             if query.name().to_ascii().starts_with("_told.") {
-                let told = RData::A(Ipv4Addr::new(203, 0, 113, 9).into());
-                message.add_additional(Record::from_rdata(node.clone(), 1, told));
+                // Name servers turn the order round from one answer to the next: it must not count.
+                for last in [10, 9] {
+                    let told = RData::A(Ipv4Addr::new(203, 0, 113, last).into());
+                    message.add_additional(Record::from_rdata(node.clone(), 1, told));
+                }
             }
             let data = match query.query_type() {
                 RecordType::A => zone.lock().expect("not poisoned").map(|ip| RData::A(ip.into())),

@@ -397,7 +397,8 @@ impl Question {
                         Some(ip) => Ok(vec![ip]),
                         None => addresses(&resolver, ipv4_first, &target).await,
                     };
-                    let ip = found.and_then(|found| found.first().copied().ok_or(Trouble::NoName));
+                    let ip =
+                        found.and_then(|found| one_of(found, ipv4_first).ok_or(Trouble::NoName));
                     (place, Record { target, ip, service: Some((port, weight)) })
                 });
             }
@@ -418,7 +419,12 @@ impl Question {
 fn told_address(additionals: &[rr::Record], host: &Name, ipv4_first: bool) -> Option<IpAddr> {
     let records = additionals.iter().filter(|record| record.name == *host);
     let addresses = records.filter_map(|record| record.data.ip_addr());
-    addresses.filter(|ip| !ip.is_unspecified()).min_by_key(|ip| ip.is_ipv4() != ipv4_first)
+    one_of(addresses.filter(|ip| !ip.is_unspecified()), ipv4_first)
+}
+
+/// The address that stands for a host with several: the same one in whatever order they come.
+fn one_of(addresses: impl IntoIterator<Item = IpAddr>, ipv4_first: bool) -> Option<IpAddr> {
+    addresses.into_iter().min_by_key(|ip| (ip.is_ipv4() != ipv4_first, *ip))
 }
 
 /// A name as DNS allows it. The resolver would read it by the rules for domains, without the `_` that Docker and Consul
