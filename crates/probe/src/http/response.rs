@@ -237,7 +237,7 @@ impl Response {
     pub fn end(&self) -> Result<End, Malformed> {
         match &self.state {
             State::Head if self.taken == 0 => Err(Malformed::Nothing),
-            State::Head => match starts_as_http(&self.head) {
+            State::Head => match self.begins_as_response() {
                 true => Err(Malformed::CutHead(self.taken)),
                 false => Err(Malformed::NotHttp(Excerpt::of(&self.head))),
             },
@@ -247,9 +247,13 @@ impl Response {
         }
     }
 
+    fn begins_as_response(&self) -> bool {
+        self.status.is_some() || starts_as_http(&self.head) || status_code(&self.head).is_some()
+    }
+
     fn head_byte(&mut self, byte: u8, each: &mut dyn FnMut(Piece<'_>)) -> Result<(), Malformed> {
-        // Quote other protocols up to their first line, without waiting for more.
-        if !starts_as_http(&self.head) && (byte == b'\n' || self.head.len() >= EXCERPT) {
+        // What has no status code so far is another protocol: its first line may never end.
+        if self.head.len() == EXCERPT && self.line == 0 && !self.begins_as_response() {
             return Err(Malformed::NotHttp(Excerpt::of(&self.head)));
         }
         if self.skipped + self.head.len() > MAX_HEAD {
@@ -262,8 +266,8 @@ impl Response {
         let first = self.line == 0;
         let empty = line.is_empty();
         if first {
-            let code = status_code(line).ok_or_else(|| Malformed::NotHttp(Excerpt::of(line)))?;
-            self.status = Some(code);
+            let not_http = || Malformed::NotHttp(Excerpt::of(&self.head));
+            self.status = Some(status_code(line).ok_or_else(not_http)?);
         }
         self.line = self.head.len();
         if first || !empty {
@@ -320,29 +324,20 @@ impl Response {
 }
 
 const PREFIX: &[u8] = b"HTTP/";
-/// What SHOUTcast servers say instead of a version.
-const STREAM: &[u8] = b"ICY";
 
+/// Whether this is how HTTP begins, as far as it has come.
 fn starts_as_http(head: &[u8]) -> bool {
-    let starts = |prefix: &[u8]| {
-        head.iter().zip(prefix).all(|(came, wanted)| came.eq_ignore_ascii_case(wanted))
-    };
-    starts(PREFIX) || starts(STREAM)
+    head.iter().zip(PREFIX).all(|(came, wanted)| came.eq_ignore_ascii_case(wanted))
 }
 
-/// `HTTP/1.1 200 OK`. Many servers omit the reason phrase and the space before it.
+/// `HTTP/1.1 200 OK`. Many servers omit the reason phrase and the space before it. The first word
+/// does not count, as in Keepalived: servers of RTSP, SIP and SHOUTcast are checked this way too.
 fn status_code(line: &[u8]) -> Option<u16> {
     let space = line.iter().position(|byte| *byte == b' ')?;
-    let (protocol, rest) = (&line[..space], line[space..].trim_ascii_start());
-    let known = match protocol.split_at_checked(PREFIX.len()) {
-        Some((name, [b'0'..=b'9'] | [b'0'..=b'9', b'.', b'0'..=b'9'])) => {
-            name.eq_ignore_ascii_case(PREFIX)
-        }
-        _ => protocol == STREAM,
-    };
+    let rest = line[space..].trim_ascii_start();
     match rest {
         [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', rest @ ..]
-            if known && matches!(rest.first(), None | Some(b' ')) =>
+            if matches!(rest.first(), None | Some(b' ')) =>
         {
             let digit = |byte: &u8| u16::from(*byte - b'0');
             Some(digit(a) * 100 + digit(b) * 10 + digit(c))

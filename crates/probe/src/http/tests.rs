@@ -123,12 +123,13 @@ fn status_lines() {
         ("HTTP/1.1 099 OK", None),
         ("HTTP/1.1 -20 OK", None),
         ("HTTP/1.1", None),
-        ("HTTP/ 200 OK", None),
-        ("HTTP/1.x 200 OK", None),
+        ("HTTP/1.x 200 OK", Some(200)),
         ("HTTP/1.1\t200 OK", None),
         ("http/1.1 200 OK", Some(200)),
         ("ICY 200 OK", Some(200)),
-        ("ICYCLE 200 OK", None),
+        ("RTSP/1.0 200 OK", Some(200)),
+        ("SIP/2.0 405 Method Not Allowed, which a long reason explains", Some(405)),
+        ("220 mail.example ESMTP", None),
         ("", None),
     ] {
         let read = whole(format!("{line}\r\n\r\n").as_bytes());
