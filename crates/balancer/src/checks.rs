@@ -39,6 +39,10 @@ impl Checks {
         order: CheckOrder,
         script: Option<&ScriptCommand>,
     ) -> Option<Input> {
+        // It keeps the state that it has, until a reload finds the script.
+        if order.check.lacks_script() {
+            return None;
+        }
         let Some(check) = order.check.checker.of_server(order.server, script) else {
             let reason = "it cannot be started".to_owned();
             return Some(Input::Check { id: order.id, result: CheckResult::Unable { reason } });

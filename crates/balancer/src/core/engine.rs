@@ -289,10 +289,10 @@ impl Core {
                 id,
                 up: !plan.checker.schedule.alpha,
                 has_run: false,
+                detail: if plan.lacks_script() { "its script cannot be run" } else { "" }.into(),
                 plan,
                 adjust: None,
                 since: self.now,
-                detail: String::new(),
             },
         }
     }

@@ -141,7 +141,7 @@ impl CheckPlan {
 
 impl Plan {
     /// Creates the plan of a checked configuration. `script` resolves commands; if it returns
-    /// `None`, the notification is disabled or the `MISC_CHECK` left out.
+    /// `None`, the notification is disabled or the `MISC_CHECK` not run.
     pub fn new(model: &Model, script: impl FnMut(&Command) -> Option<ScriptId>) -> Self {
         let mut planner = Planner::new(model, &MarkNumbers::new(), script);
         for server in &model.virtual_servers {
@@ -454,7 +454,8 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         }
     }
 
-    /// `None`: its script cannot be run.
+    /// `None`: its script cannot be run. With `alpha` such a check stays, and never has a result: a
+    /// server that nobody has seen working gets no clients, and one that is up stays up.
     fn check(
         &mut self,
         checker: Checker,
@@ -465,11 +466,17 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         if let CheckerKind::Misc(misc) = &checker.kind {
             command = self.resolve(Some(&misc.command));
             if command.is_none() {
+                let consequence = match checker.schedule.alpha {
+                    true => "cannot bring the server up, as `alpha` asks",
+                    false => "is left out",
+                };
                 self.plan.notes.push(format!(
-                    "the MISC_CHECK `{}` of {server} cannot be run and is left out",
+                    "the MISC_CHECK `{}` of {server} cannot be run and {consequence}",
                     misc.command.program(),
                 ));
-                return None;
+                if !checker.schedule.alpha {
+                    return None;
+                }
             }
         }
         let question = known.map_or(0, |known| known.question);

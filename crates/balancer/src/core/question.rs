@@ -9,6 +9,11 @@ use keepalived_conf::model::checker::{Checker, CheckerKind, Timing};
 use super::plan::CheckPlan;
 
 impl CheckPlan {
+    /// Whether it is a `MISC_CHECK` whose script cannot be run.
+    pub(crate) fn lacks_script(&self) -> bool {
+        matches!(self.checker.kind, CheckerKind::Misc(_)) && self.script.is_none()
+    }
+
     /// Whether a running check with this plan can continue with the other plan.
     pub(super) fn runs_as(&self, other: &Self) -> bool {
         let Checker { kind, schedule, log_all_failures } = &self.checker;

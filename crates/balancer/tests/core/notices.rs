@@ -135,9 +135,20 @@ fn a_script_that_cannot_run_is_left_out() {
     assert_eq!(world.checks_of(A).len(), 1);
     let plan = world.scripts.clone().plan(&vs(&rs_with(11, "", misc)));
     assert_eq!(plan.notes.len(), 1, "{:?}", plan.notes);
-    let alone = "alpha\n MISC_CHECK {\n misc_path \"/refused\"\n }";
-    let world = World::new(&vs(&rs_with(11, "", alone)));
-    assert_eq!(world.servers(), [format!("{A} 1")], "nothing keeps it down for ever");
+}
+
+#[test]
+fn with_alpha_a_script_that_cannot_run_lets_nobody_in_and_takes_nobody_out() {
+    let text = |path: &str| {
+        vs(&rs_with(11, "", &format!("alpha\n MISC_CHECK {{\n misc_path {path}\n }}")))
+    };
+    let mut world = World::new(&text("/refused"));
+    assert!(world.servers().is_empty());
+    world.reload(&text("/check"));
+    world.up(A, 0);
+    assert_eq!(world.servers(), [format!("{A} 1")]);
+    world.reload(&text("/refused"));
+    assert_eq!(world.servers(), [format!("{A} 1")]);
 }
 
 #[test]
