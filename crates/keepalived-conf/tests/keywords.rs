@@ -371,6 +371,7 @@ fn allowed(keyword: &Keyword, d: &Diagnostic) -> bool {
     match keyword.standing {
         Standing::Deprecated(_) if language(Language::Deprecated) => true,
         Standing::Ignored(_) if language(Language::NoEffect) => true,
+        Standing::Obsolete(_) if language(Language::UnknownKeyword) => true,
         _ => match keyword.name {
             // These want other words beside them; what they say is right.
             "unicast_src_ip"
@@ -474,6 +475,7 @@ fn every_keyword_reaches_the_model() {
         let line = format!("{} {}", keyword.name, good(block.id, keyword));
         let skip = SILENT.contains(&keyword.name) && block.id != BlockId::AddressOptions
             || (block.id, keyword.name) == (BlockId::RouteOptions, "weight")
+            || matches!(keyword.standing, Standing::Obsolete(_))
             // The interface has one.
             || (block.id, keyword.name) == (BlockId::VrrpInstance, "vrf")
             // Without TLS there is nobody to tell a name.

@@ -154,7 +154,8 @@ fn lines(block: &Block) -> String {
 }
 
 fn each(block: &Block) -> String {
-    let current = |it: &&Keyword| !matches!(it.standing, Standing::Alias(_) | Standing::Ignored(_));
+    let current =
+        |it: &&Keyword| matches!(it.standing, Standing::Current | Standing::Deprecated(_));
     block.keywords().filter(current).map(|it| indented(&syntax(it), 2) + &details(it, 6)).collect()
 }
 
@@ -176,6 +177,7 @@ fn details(keyword: &Keyword, indent: usize) -> String {
         Standing::Deprecated(instead) => facts.push(format!("deprecated: write {instead}")),
         Standing::Alias(of) => facts.push(format!("the same as {of}")),
         Standing::Ignored(why) => facts.push(format!("without effect: {why}")),
+        Standing::Obsolete(advice) => facts.push(format!("obsolete: {advice}")),
         Standing::Current => {}
     }
     if !facts.is_empty() {

@@ -158,7 +158,16 @@ pub(crate) const CHECKS: &[Keyword] = &[
 
 /// What stands in each, in the order of the reference page.
 pub(crate) const BLOCKS: &[Block] = &[
-    checker(Check::Tcp, "TCP_CHECK", "A connection succeeds.", &[CONNECTION, SCHEDULE]),
+    checker(
+        Check::Tcp,
+        "TCP_CHECK",
+        "A connection succeeds.",
+        &[
+            CONNECTION,
+            SCHEDULE,
+            &[kw("nb_get_retry", TEXT, "", "Retries of web checks.").obsolete("write retry")],
+        ],
+    ),
     http::HTTP_GET,
     http::SSL_GET,
     url::URL,

@@ -55,6 +55,7 @@ const SERVICE: &[Keyword] = &[
     kw("lb_algo", ALGORITHM, "wlc", "How real servers are chosen.").also(&["lvs_sched"]),
     kw("lb_kind", METHOD, "NAT", "How packets reach real servers.").also(&["lvs_method"]),
     kw("hashed", Flag, "", "Nothing.").ignored("it never did anything"),
+    kw("nat_mask", TEXT, "", "A mask for NAT in Linux 2.2.").obsolete("leave it out"),
     kw("flag-1", Flag, "", "First flag of the scheduler."),
     kw("flag-2", Flag, "", "Second flag of the scheduler."),
     kw("flag-3", Flag, "", "Third flag of the scheduler."),

@@ -135,6 +135,7 @@ const FIFO: Value = special("PATH [USER [GROUP]]", "/run/fifo root", "");
 const RTTIME: Value = count(1, U32, "µs");
 
 const DAEMON: &[Keyword] = &[
+    kw("lvs_id", TEXT, "", Daemon, "The name of this machine.").obsolete("write router_id"),
     kw("router_id", TEXT, "the host's name", Daemon, "How this node is called in mails and SNMP.")
         .global(|g| &mut g.router_id)
         .lenient(),

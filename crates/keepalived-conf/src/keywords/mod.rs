@@ -81,6 +81,9 @@ pub enum Standing {
     Deprecated(&'static str),
     /// Accepted without any effect.
     Ignored(&'static str),
+    /// Keepalived does not know it here any more, but many tutorials have it. It has no effect, and
+    /// the complaint is no reason to refuse a reload: what to do.
+    Obsolete(&'static str),
 }
 
 /// What [`Keyword::since`] says of a keyword that only Standfast knows.
@@ -278,6 +281,13 @@ impl Keyword {
     /// Without effect, and why.
     pub const fn ignored(mut self, why: &'static str) -> Self {
         self.standing = Standing::Ignored(why);
+        self.role = Role::Nobody;
+        self
+    }
+
+    /// Of long ago, and what to do.
+    pub(crate) const fn obsolete(mut self, advice: &'static str) -> Self {
+        self.standing = Standing::Obsolete(advice);
         self.role = Role::Nobody;
         self
     }

@@ -53,6 +53,9 @@ fn row(page: &mut String, keyword: &Keyword) {
         Standing::Ignored(why) => {
             let _ = write!(doc, " *Without effect*: {why}.");
         }
+        Standing::Obsolete(advice) => {
+            let _ = write!(doc, " *Obsolete*, and without effect: {advice}.");
+        }
     }
     if keyword.since == super::OURS {
         doc.push_str(" Keepalived does not know it.");
@@ -60,7 +63,7 @@ fn row(page: &mut String, keyword: &Keyword) {
         let _ = write!(doc, " Since {}.", keyword.since);
     }
     let role = match keyword.standing {
-        Standing::Ignored(_) => "–",
+        Standing::Ignored(_) | Standing::Obsolete(_) => "–",
         _ => keyword.role.word(),
     };
     let _ = writeln!(

@@ -22,8 +22,6 @@ const REMOVED: &str = "Keepalived dropped it long ago; leave it out";
 
 /// Words that are found in files, and belong to no version that is read here.
 const FOREIGN: &[(&str, &str)] = &[
-    ("nat_mask", "NAT masks ended with Linux 2.2; leave it out"),
-    ("lvs_id", "it was renamed: write router_id"),
     ("local_address_group", DPVS),
     ("laddr_group_name", DPVS),
     ("est_timeout", DPVS),

@@ -5,7 +5,6 @@ use findings::invisible::is_odd_space;
 use findings::source::Span;
 
 use super::context::Context;
-use crate::checker::Check;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Standing, Suggestion, Value, block, similar, suggest};
 use crate::tree::{Item, Token};
@@ -19,6 +18,9 @@ impl Context<'_> {
             return None;
         };
         self.standing(keyword, item.keyword.span);
+        if let Standing::Obsolete(_) = keyword.standing {
+            return None;
+        }
         let opens = keyword.opens_block();
         if opens && item.block.is_none() {
             // A server whose check was dropped would be up for ever.
@@ -68,6 +70,11 @@ impl Context<'_> {
                 .advice(format!("`{}` has no effect: {why}", keyword.name))
                 .at(span, "")
                 .report_to(self),
+            Standing::Obsolete(advice) => Language::UnknownKeyword
+                .warning(format!("`{}` is obsolete here, and has no effect", keyword.name))
+                .at(span, "ignored")
+                .help(advice)
+                .report_to(self),
             Standing::Current | Standing::Alias(_) => {}
         }
     }
@@ -83,14 +90,7 @@ impl Context<'_> {
             _ => format!("in `{}`", block(at).title),
         };
         let message = format!("unknown keyword `{word}` {place}");
-        // Many tutorials have these, and nothing depends on them: no reason to refuse a reload.
-        let diagnostic = match (at, word) {
-            (BlockId::VirtualServer, "nat_mask") | (BlockId::Check(Check::Tcp), "nb_get_retry") => {
-                Language::UnknownKeyword.warning(message)
-            }
-            _ => Language::UnknownKeyword.error(message),
-        };
-        let mut diagnostic = diagnostic.at(item.keyword.span, "");
+        let mut diagnostic = Language::UnknownKeyword.error(message).at(item.keyword.span, "");
         if word == "}" {
             diagnostic = diagnostic.help("a closing brace too many");
         }
