@@ -622,3 +622,24 @@ fn idle_words_of_tutorials_are_no_errors() {
     let said: Vec<_> = said.iter().map(|it| (it.severity, it.class)).collect();
     assert_eq!(said, [(Severity::Warning, Class::Complaint); 2]);
 }
+
+/// A reload that brings an error is refused.
+#[test]
+fn what_runs_as_it_was_meant_is_no_error() {
+    let lowered = read(
+        "global_defs {\n lvs_id a\n vrrp_strict\n vrrp_garp_interval 0\n vrrp_gna_interval 0\n}\n\
+         vrrp_script s {\n script /bin/true\n interval 0\n timeout 0\n rise 0\n}\n\
+         vrrp_instance V {\n state MASTER\n interface eth0\n virtual_router_id 5\n \
+         authentication {\n auth_type PASS\n auth_pass 1111\n }\n virtual_ipaddress {\n 192.0.2.1/32 brd +\n }\n}\n\
+         vrrp_instance W {\n state SLAVE\n interface eth0\n virtual_router_id 6\n \
+         virtual_ipaddress {\n 192.0.2.2\n }\n}\n\
+         virtual_server 192.0.2.1 80 {\n lb_algo rr\n sh-port\n ops\n lb_kind DR\n protocol TCP\n \
+         persistence_timeout 0\n quorum 0\n retry 0\n sorry_server_inhibit\n real_server 192.0.2.9 80 {\n \
+         MISC_CHECK {\n misc_path /bin/true\n misc_timeout 0\n }\n }\n}\n\
+         virtual_server 192.0.2.2 0 {\n lb_algo rr\n lb_kind DR\n protocol TCP\n real_server 192.0.2.9 0 {\n }\n}\n",
+    );
+    let errors = lowered.diagnostics.iter().filter(|it| it.severity == Severity::Error);
+    assert_eq!(errors.map(|it| &*it.message).collect::<Vec<_>>(), [""; 0]);
+    let vs = &lowered.model.virtual_servers[0];
+    assert_eq!((vs.persistence_timeout, vs.quorum), (None, 1));
+}

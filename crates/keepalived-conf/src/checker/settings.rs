@@ -14,7 +14,7 @@ use crate::diagnostic::{Balancing, IntoDiagnostic};
 use crate::keywords::Role::Balancer;
 use crate::keywords::Value::{Bool, Interface};
 use crate::keywords::{
-    Block, BlockId, Content, IP, Keyword, LONG, Place, U32, Value, int, micros, seconds,
+    Block, BlockId, Content, IP, Keyword, LONG, Place, U32, Value, Zero, int, micros, seconds,
 };
 use crate::lower::context::Context;
 use crate::model::{Global, Host};
@@ -154,10 +154,11 @@ const PORT: Value = int(1, 65_535);
 /// Of all that connect.
 pub(super) const CONNECTION: &[Keyword] = &[
     kw("connect_ip", IP, "the server's", "Where to connect."),
-    kw("connect_port", PORT, "the server's", "Where to connect."),
+    kw("connect_port", PORT, "the server's", "Where to connect.").zero(Zero::Ignored),
     kw("bindto", IP, "the kernel's choice", "Our address.")
         .fills(&Place(|target: &mut Target| &mut target.bind_address)),
     kw("bind_port", PORT, "the kernel's choice", "Our port.")
+        .zero(Zero::Ignored)
         .fills(&Place(|target: &mut Target| &mut target.bind_port)),
     kw("bind_if", Interface, "", "Our interface.")
         .fills(&Place(|target: &mut Target| &mut target.interface)),

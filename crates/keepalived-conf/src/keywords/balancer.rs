@@ -4,7 +4,7 @@ use super::BlockId as B;
 use super::Role::{Balancer, Mail, Snmp};
 use super::Value::{Bool, Command, Flag, Path};
 use super::{
-    Block, Content, I32, Keyword, LONG, Place, TEXT, U32, Value, count, int, seconds, special,
+    Block, Content, I32, Keyword, LONG, Place, TEXT, U32, Value, Zero, count, int, seconds, special,
 };
 use crate::checker::CheckSettings;
 use crate::model::balancer::{RealServer, Ssl, VirtualServer};
@@ -34,6 +34,7 @@ const INHERITED: &[Keyword] = &[
     kw("delay_loop", PERIOD, "60", "From the end of one check to the start of the next.")
         .fills(&Place(|check: &mut CheckSettings| &mut check.delay_loop)),
     kw("retry", RETRIES, "by checker", "Failures that are forgiven.")
+        .zero(Zero::Ignored)
         .fills(&Place(|check: &mut CheckSettings| &mut check.retry)),
     kw("delay_before_retry", DELAY, "by checker", "How long to wait before trying again.")
         .fills(&Place(|check: &mut CheckSettings| &mut check.delay_before_retry)),
@@ -73,6 +74,7 @@ const SERVICE: &[Keyword] = &[
         "none; alone: 360",
         "How long a client stays with a server, up to 31 days.",
     )
+    .zero(Zero::Ignored)
     .fills(&Place(|service: &mut VirtualServer| &mut service.persistence_timeout))
     .alone("360"),
     kw(
@@ -89,6 +91,7 @@ const SERVICE: &[Keyword] = &[
     kw("omega", Flag, "", "Run notifiers at stop.")
         .fills(&Place(|service: &mut VirtualServer| &mut service.omega)),
     kw("quorum", int(1, U32), "1", "Least weight of the servers that are up.")
+        .zero(Zero::One)
         .fills(&Place(|service: &mut VirtualServer| &mut service.quorum)),
     kw("hysteresis", int(0, U32), "0", "Margin round the quorum; below it.")
         .fills(&Place(|service: &mut VirtualServer| &mut service.hysteresis)),

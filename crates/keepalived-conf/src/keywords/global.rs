@@ -4,7 +4,7 @@ use super::BlockId as B;
 use super::Role::{Balancer, Bfd, Daemon, Dbus, Failover, Mail, Snmp};
 use super::Value::{Bool, Command, Flag, Interface, Path};
 use super::{
-    Block, Content, I32, Keyword, LONG, Place, TEXT, Target, U32, U32_MICROS, Value, count,
+    Block, Content, I32, Keyword, LONG, Place, TEXT, Target, U32, U32_MICROS, Value, Zero, count,
     instance, int, micros, seconds, special,
 };
 
@@ -122,6 +122,7 @@ macro_rules! buffer {
                 $role,
                 concat!("Receive buffer of ", $holds, "."),
             )
+            .zero(Zero::Default)
             .global(|g| &mut g.buffers.$buffer.size)
             .lenient(),
             kw(concat!($name, "_force"), Bool, "off", $role, "Beyond the kernel's limit.")
@@ -414,6 +415,7 @@ const VRRP: &[Keyword] = &[
         "none",
         "Gap between gratuitous ARPs on one interface.",
     )
+    .zero(Zero::Ignored)
     .global(|g| &mut g.vrrp.garp_interval),
     vrrp(
         "vrrp_gna_interval",
@@ -421,6 +423,7 @@ const VRRP: &[Keyword] = &[
         "none",
         "Gap between unsolicited neighbour advertisements on one interface.",
     )
+    .zero(Zero::Ignored)
     .global(|g| &mut g.vrrp.gna_interval),
     vrrp("vrrp_min_garp", Bool, "off", "One announcement only, unless written otherwise.")
         .global(|g| &mut g.vrrp.min_garp),
@@ -538,6 +541,7 @@ const OTHERS: &[Keyword] = &[
         .global(|g| &mut g.mail.helo)
         .lenient(),
     kw("smtp_connect_timeout", count(1, LONG as i64, "s"), "30", Mail, "How long to wait for it.")
+        .zero(Zero::One)
         .global(|g| &mut g.mail.timeout),
     kw(
         "smtp_security",

@@ -5,7 +5,8 @@ use super::Role::{Balancer, Bfd, Failover, Mail};
 use super::Value::{Block as Blk, Bool, Command, Flag, Interface};
 use super::lines::{ADDRESS_LINES, ROUTE_LINES, RULE_LINES};
 use super::{
-    ANY, Block, Content, I32, IP, Keyword, Place, U32, Value, count, int, micros, seconds, special,
+    ANY, Block, Content, I32, IP, Keyword, Place, U32, Value, Zero, count, int, micros, seconds,
+    special,
 };
 use crate::model::vrrp::{HmacConfig, NotifyScripts};
 use crate::model::{Announcement, SyncGroup, Tracks};
@@ -260,7 +261,7 @@ const ROUTER: &[Keyword] = &[
     .instance(|i| &mut i.garp.delay),
     kw("garp_master_repeat", int(1, U32), "vrrp_garp_master_repeat", "Announcements in each set.")
         .instance(|i| &mut i.garp.repeat)
-        .zero_is_one(),
+        .zero(Zero::One),
     kw(
         "garp_master_refresh",
         count(0, U32, "s"),
@@ -275,7 +276,7 @@ const ROUTER: &[Keyword] = &[
         "Announcements in each of these.",
     )
     .instance(|i| &mut i.garp.refresh_repeat)
-    .zero_is_one(),
+    .zero(Zero::One),
     kw(
         "garp_lower_prio_delay",
         count(0, U32, "s"),
@@ -368,7 +369,7 @@ const ROUTER: &[Keyword] = &[
         count(1, I32, "bytes"),
         "the kernel's",
         "Receive buffer of its socket.",
-    )
+    ).zero(Zero::Default)
     .instance(|i| &mut i.rx_buffer)
     .lenient(),
     kw("debug", int(0, 4), "0", "Level of debugging.")

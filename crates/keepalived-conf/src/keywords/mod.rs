@@ -157,6 +157,20 @@ pub enum Value {
     },
 }
 
+/// What 0 means to a keyword whose range begins above it. Templates and the sample file of Keepalived
+/// write it for "none" and "the least", which is no reason to refuse a reload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Zero {
+    /// An error.
+    Wrong,
+    /// 1, with a warning.
+    One,
+    /// As if the line were not there, with a warning.
+    Ignored,
+    /// The same, and Keepalived says nothing.
+    Default,
+}
+
 /// Where the value of a keyword goes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Target {
@@ -200,8 +214,8 @@ pub struct Keyword {
     pub(crate) old_names: &'static [&'static str],
     /// What it means without its argument, if it may stand alone.
     pub alone: Option<&'static str>,
-    /// The number 0 is read as 1, with a complaint.
-    pub(crate) zero_is_one: bool,
+    /// What 0 means, where it is below the range.
+    pub(crate) zero: Zero,
     /// A number out of range is read as the nearest within, with a complaint.
     pub(crate) nearest: bool,
     /// Where its value goes.
@@ -229,7 +243,7 @@ impl Keyword {
             aliases: &[],
             old_names: &[],
             alone: None,
-            zero_is_one: false,
+            zero: Zero::Wrong,
             nearest: false,
             target: Target::Lowering,
         }
@@ -304,9 +318,9 @@ impl Keyword {
         self
     }
 
-    /// 0 counts as 1.
-    pub(crate) const fn zero_is_one(mut self) -> Self {
-        self.zero_is_one = true;
+    /// What 0 means.
+    pub(crate) const fn zero(mut self, meaning: Zero) -> Self {
+        self.zero = meaning;
         self
     }
 

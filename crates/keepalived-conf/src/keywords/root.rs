@@ -4,7 +4,7 @@ use super::BlockId as B;
 use super::Role::{Balancer, Bfd, Daemon, Failover};
 use super::lines::{ADDRESS_LINES, ROUTE_LINES, RULE_LINES};
 use super::{
-    Block, Content, Keyword, LONG, Place, TEXT, U32_MICROS, Value, micros, seconds, special,
+    Block, Content, Keyword, LONG, Place, TEXT, U32_MICROS, Value, Zero, micros, seconds, special,
 };
 use crate::model::{GarpGroup, Model, TrackGroup};
 
@@ -172,6 +172,7 @@ pub(super) const BLOCKS: &[Block] = &[
         doc: "Interfaces that share one pacing of announcements.",
         content: Content::Keywords(&[&[
             kw("garp_interval", micros(1, U32_MICROS), "none", "Gap between gratuitous ARPs.")
+                .zero(Zero::Default)
                 .fills(&Place(|group: &mut GarpGroup| &mut group.garp_interval)),
             kw(
                 "gna_interval",
@@ -179,6 +180,7 @@ pub(super) const BLOCKS: &[Block] = &[
                 "none",
                 "Gap between unsolicited neighbour advertisements.",
             )
+            .zero(Zero::Default)
             .fills(&Place(|group: &mut GarpGroup| &mut group.gna_interval)),
             kw("interface", Value::Interface, "", "The one interface concerned.")
                 .fills(&Place(|group: &mut GarpGroup| &mut group.interfaces)),

@@ -3,7 +3,7 @@
 use super::BlockId as B;
 use super::Role::Failover;
 use super::Value::{Command, Flag, Path};
-use super::{Block, Content, Keyword, LONG, Place, U32, Value, int, micros, special};
+use super::{Block, Content, Keyword, LONG, Place, U32, Value, Zero, int, micros, special};
 use crate::model::{TrackFile, TrackProcess, TrackScript};
 
 const fn kw(name: &'static str, value: Value, default: &'static str, doc: &'static str) -> Keyword {
@@ -35,21 +35,19 @@ pub(super) const BLOCKS: &[Block] = &[
         doc: "A script that is run again and again; its exit status counts.",
         content: Content::Keywords(&[&[
             kw("script", Command, "", "What to run. Without it the block is void.").fills(&Place(|s: &mut TrackScript| &mut s.script)).lenient(),
-            kw("interval", micros(1, LONG_MICROS), "1", "From start to start.").fills(&Place(|s: &mut TrackScript| &mut s.interval)),
+            kw("interval", micros(1, LONG_MICROS), "1", "From start to start.").zero(Zero::One).fills(&Place(|s: &mut TrackScript| &mut s.interval)),
             kw(
                 "timeout",
                 micros(1, LONG_MICROS),
                 "interval", "After which it is terminated and counts as failed.",
-            ).fills(&Place(|s: &mut TrackScript| &mut s.timeout)),
+            ).zero(Zero::One).fills(&Place(|s: &mut TrackScript| &mut s.timeout)),
             kw(
                 "weight",
                 Value::Weight { most: 253 },
                 "0", "−253 to 253. 0: failure is FAULT; positive: added while it succeeds; negative: subtracted while it fails.",
             ).fills(&Place(|s: &mut TrackScript| &mut s.weight)).nearest(),
-            kw("rise", int(1, U32), "1", "Successes in a row that make it good.").fills(&Place(|s: &mut TrackScript| &mut s.rise))
-.zero_is_one(),
-            kw("fall", int(1, U32), "1", "Failures in a row that make it bad.").fills(&Place(|s: &mut TrackScript| &mut s.fall))
-.zero_is_one(),
+            kw("rise", int(1, U32), "1", "Successes in a row that make it good.").fills(&Place(|s: &mut TrackScript| &mut s.rise)).zero(Zero::One),
+            kw("fall", int(1, U32), "1", "Failures in a row that make it bad.").fills(&Place(|s: &mut TrackScript| &mut s.fall)).zero(Zero::One),
             kw(
                 "user",
                 special("USER [GROUP]", "root root", ""),
@@ -84,9 +82,9 @@ pub(super) const BLOCKS: &[Block] = &[
                 int(0, 65_535),
                 "no limit", "Greatest number of processes; 0: none may run.",
             ).fills(&Place(|p: &mut TrackProcess| &mut p.quorum_max)),
-            kw("delay", PROCESS_DELAY, "0", "Sets both delays."),
-            kw("terminate_delay", PROCESS_DELAY, "0", "How long a loss must last.").fills(&Place(|p: &mut TrackProcess| &mut p.terminate_delay)),
-            kw("fork_delay", PROCESS_DELAY, "0", "How long a gain must last.").fills(&Place(|p: &mut TrackProcess| &mut p.fork_delay)),
+            kw("delay", PROCESS_DELAY, "0", "Sets both delays.").zero(Zero::Ignored),
+            kw("terminate_delay", PROCESS_DELAY, "0", "How long a loss must last.").zero(Zero::Ignored).fills(&Place(|p: &mut TrackProcess| &mut p.terminate_delay)),
+            kw("fork_delay", PROCESS_DELAY, "0", "How long a gain must last.").zero(Zero::Ignored).fills(&Place(|p: &mut TrackProcess| &mut p.fork_delay)),
             kw("full_command", Flag, "", "Compare the whole path.").fills(&Place(|p: &mut TrackProcess| &mut p.full_command)),
         ]]),
     },

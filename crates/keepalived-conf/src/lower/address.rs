@@ -168,7 +168,7 @@ impl Context<'_> {
         let written = match &**token {
             "+" | "-" if network.prefix > 30 => {
                 Language::NoEffect
-                    .error(format!("a /{} has no broadcast address", network.prefix))
+                    .warning(format!("a /{} has no broadcast address", network.prefix))
                     .at(token.span, "ignored")
                     .report_to(self);
                 return None;

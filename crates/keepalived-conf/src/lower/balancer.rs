@@ -246,7 +246,7 @@ impl Context<'_> {
         if !fits {
             let scheduler = if keyword.name.starts_with("mh") { "mh" } else { "sh" };
             Language::Conflict
-                .error(format!("`{}` belongs to the scheduler {scheduler}", keyword.name))
+                .warning(format!("`{}` belongs to the scheduler {scheduler}", keyword.name))
                 .at(item.keyword.span, "ignored")
                 .help(format!("it must come after `lb_algo {scheduler}`"))
                 .report_to(self);
@@ -298,7 +298,7 @@ impl Context<'_> {
             }
             (name @ ("sorry_server_inhibit" | "sorry_server_lvs_method"), None) => {
                 Language::Conflict
-                    .error(format!("`{name}` comes without a `sorry_server` above it"))
+                    .warning(format!("`{name}` comes without a `sorry_server` above it"))
                     .at(item.keyword.span, "ignored")
                     .report_to(self);
             }
@@ -326,7 +326,9 @@ impl Context<'_> {
         if every_port && vs.persistence_timeout.is_none() {
             let title = Title(&vs.service);
             Language::Conflict
-                .error(format!("{title} has no port, and only a persistent service can do without"))
+                .warning(format!(
+                    "{title} has no port, and only a persistent service can do without"
+                ))
                 .at(vs.span.0, "persistence_timeout 360 is used")
                 .report_to(self);
             vs.persistence_timeout = Some(PERSISTENCE_DEFAULT);
@@ -341,7 +343,7 @@ impl Context<'_> {
             && !marked
         {
             Language::Conflict
-                .error("`ops` works with UDP only")
+                .warning("`ops` works with UDP only")
                 .at(span, "dropped")
                 .report_to(self);
             vs.one_packet = false;

@@ -13,7 +13,7 @@ use super::literal::{self, NotWhole, boolean};
 use super::names::{NameKind, NameTables, builtin};
 use super::track::Names;
 use crate::diagnostic::{Class, Diagnostic, IntoDiagnostic, Keepalived, Language};
-use crate::keywords::{Keyword, Value, decimal};
+use crate::keywords::{Keyword, Value, Zero, decimal};
 use crate::model::ScriptUser;
 use crate::tree::{Item, Token};
 
@@ -108,14 +108,29 @@ impl<'a> Context<'a> {
             return whole(alone).ok().map(|number| (number, item.keyword.span));
         }
         let token = self.argument(item, keyword)?;
-        if keyword.zero_is_one && whole(token).is_ok_and(|number| number == 0) {
-            Language::OutOfRange
-                .error(format!("`{}` cannot be 0", keyword.name))
-                .at(token.span, "1 is used")
-                .report_to(self);
-            return Some((1, token.span));
+        if self.takes_zero(token, keyword) {
+            return (keyword.zero == Zero::One).then_some((1, token.span));
         }
         self.integer_token(token, keyword.name, min, max)
+    }
+
+    /// Whether the argument is a 0 that the keyword's row has a meaning for. Warns of it.
+    fn takes_zero(&mut self, token: &Token, keyword: &Keyword) -> bool {
+        let (consequence, class) = match keyword.zero {
+            Zero::Wrong => return false,
+            Zero::One => ("1 is used", Class::Complaint),
+            Zero::Ignored => ("the line is ignored", Class::Complaint),
+            Zero::Default => ("the line is ignored", Class::Unnoticed),
+        };
+        let is_zero = micros(token).is_some_and(|time| time.micros == 0);
+        if is_zero {
+            Language::OutOfRange
+                .warning(format!("`{}` cannot be 0", keyword.name))
+                .class(class)
+                .at(token.span, consequence)
+                .report_to(self);
+        }
+        is_zero
     }
 
     /// A number that fits `T`.
@@ -190,6 +205,9 @@ impl<'a> Context<'a> {
             _ => return None,
         };
         let token = self.argument(item, keyword)?;
+        if self.takes_zero(token, keyword) {
+            return (keyword.zero == Zero::One).then_some((Duration::from_secs(1), token.span));
+        }
         self.seconds_token(token, keyword.name, min, max)
     }
 

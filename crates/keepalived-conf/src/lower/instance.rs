@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::num::NonZeroU8;
 
+use findings::Severity;
 use findings::source::Span;
 
 use super::context::{Context, Words, Written};
@@ -99,6 +100,10 @@ impl Context<'_> {
                     if !i.state_master && &**token != "BACKUP" {
                         let known = ["MASTER", "BACKUP"];
                         self.unknown_word(token, "state", &known, "BACKUP is used");
+                        // `SLAVE` and `backup` are common, and priorities decide in any case.
+                        if let Some(last) = self.diagnostics.last_mut() {
+                            last.severity = Severity::Warning;
+                        }
                     }
                     i.origins.set("state", Origin::Written(token.span));
                 }

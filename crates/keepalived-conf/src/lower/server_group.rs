@@ -175,7 +175,7 @@ pub(super) fn check_groups(cx: &mut Context<'_>, model: &Model) {
         let portless = |entry: &GroupEntry| matches!(entry, GroupEntry::Addresses { port: 0, .. });
         if vs.persistence_timeout.is_none() && group.entries.iter().any(portless) {
             Language::Conflict
-                .error(format!(
+                .warning(format!(
                     "the group `{name}` has a member without a port, and only a persistent \
                          service can do without"
                 ))

@@ -12,7 +12,7 @@ use crate::model::vrrp::{OwnDevice, Version};
 impl Context<'_> {
     pub(super) fn strict_says(&mut self, i: &Instance, at: Option<Span>, rule: &str, label: &str) {
         let mut diagnostic =
-            Language::Strict.error(format!("`vrrp_instance {}`: in strict mode {rule}", i.name));
+            Language::Strict.warning(format!("`vrrp_instance {}`: in strict mode {rule}", i.name));
         let strict = i.origin("strict_mode").span();
         if let Some(span) = at.or(strict) {
             diagnostic = diagnostic.at(span, label);
