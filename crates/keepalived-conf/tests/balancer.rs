@@ -643,3 +643,13 @@ fn what_runs_as_it_was_meant_is_no_error() {
     let vs = &lowered.model.virtual_servers[0];
     assert_eq!((vs.persistence_timeout, vs.quorum), (None, 1));
 }
+
+#[test]
+fn milliseconds_in_place_of_seconds_are_ignored() {
+    let (vs, said) = service("connect_timeout 10000", "TCP_CHECK {\n connect_timeout 5000\n }");
+    let CheckerKind::Tcp(target) = &vs.real_servers[0].checkers[0].kind else { panic!("TCP") };
+    assert_eq!((target.timeout, said), (Duration::from_secs(5), vec![Language::OutOfRange; 2]));
+    let script =
+        |lines: &str| read(&format!("vrrp_script s {{\n script /bin/true\n {lines}\n}}\n")).model;
+    assert_eq!(script("interval 5000\n timeout 5000"), script(""));
+}

@@ -9,7 +9,7 @@ use sys::script::ScriptCommand;
 use super::settings::{Common, SCHEDULE, checker, kw};
 use super::{Check, CheckerKind};
 use crate::keywords::Value::{self, Flag};
-use crate::keywords::{Block, Place, U32, Zero, count, special};
+use crate::keywords::{Block, Place, U32_SECONDS, Zero, count, special};
 use crate::lower::context::Context;
 use crate::model::Command;
 use crate::tree::Item;
@@ -43,7 +43,7 @@ pub(super) const MISC_CHECK: Block = checker(
         &[
             kw("misc_path", Value::Command, "", "What to run. Without it the checker is void.")
                 .lenient(),
-            kw("misc_timeout", count(1, U32, "s"), "delay_loop", "How long it may run.")
+            kw("misc_timeout", count(1, U32_SECONDS, "s"), "delay_loop", "How long it may run.")
                 .zero(Zero::Default)
                 .fills(&Place(|run: &mut Run| &mut run.timeout)),
             kw("misc_dynamic", Flag, "", "Exit status 2 to 255 sets the weight to 0 to 253.")

@@ -14,7 +14,8 @@ use crate::diagnostic::{Balancing, IntoDiagnostic};
 use crate::keywords::Role::Balancer;
 use crate::keywords::Value::{Bool, Interface};
 use crate::keywords::{
-    Block, BlockId, Content, IP, Keyword, LONG, Place, U32, Value, Zero, int, micros, seconds,
+    Block, BlockId, Content, IP, Keyword, LONG, Place, U32, U32_MICROS, Value, Zero, int, micros,
+    seconds,
 };
 use crate::lower::context::Context;
 use crate::model::{Global, Host};
@@ -162,7 +163,7 @@ pub(super) const CONNECTION: &[Keyword] = &[
         .fills(&Place(|target: &mut Target| &mut target.bind_port)),
     kw("bind_if", Interface, "", "Our interface.")
         .fills(&Place(|target: &mut Target| &mut target.interface)),
-    kw("connect_timeout", PERIOD, "5", "How long a connection may take.")
+    kw("connect_timeout", micros(1, U32_MICROS), "5", "How long a connection may take.")
         .fills(&Place(|check: &mut CheckSettings| &mut check.connect_timeout)),
     kw("fwmark", int(0, U32), "0: none", "Mark of our packets.")
         .fills(&Place(|target: &mut Target| &mut target.mark)),

@@ -4,7 +4,8 @@ use super::BlockId as B;
 use super::Role::{Balancer, Mail, Snmp};
 use super::Value::{Bool, Command, Flag, Path};
 use super::{
-    Block, Content, I32, Keyword, LONG, Place, TEXT, U32, Value, Zero, count, int, seconds, special,
+    Block, Content, I32, Keyword, LONG, Place, TEXT, U32, U32_MICROS, Value, Zero, count, int,
+    seconds, special,
 };
 use crate::checker::CheckSettings;
 use crate::model::balancer::{RealServer, Ssl, VirtualServer};
@@ -40,7 +41,7 @@ const INHERITED: &[Keyword] = &[
         .fills(&Place(|check: &mut CheckSettings| &mut check.delay_before_retry)),
     kw("warmup", DELAY, "delay_loop", "The first check is at a random time up to this.")
         .fills(&Place(|check: &mut CheckSettings| &mut check.warmup)),
-    kw("connect_timeout", PERIOD, "5", "How long a connection may take.")
+    kw("connect_timeout", super::micros(1, U32_MICROS), "5", "How long a connection may take.")
         .fills(&Place(|check: &mut CheckSettings| &mut check.connect_timeout)),
     kw("virtualhost", TEXT, "", "Host header of web checks.")
         .fills(&Place(|check: &mut CheckSettings| &mut check.virtualhost))

@@ -4,8 +4,8 @@ use super::BlockId as B;
 use super::Role::{Balancer, Bfd, Daemon, Dbus, Failover, Mail, Snmp};
 use super::Value::{Bool, Command, Flag, Interface, Path};
 use super::{
-    Block, Content, I32, Keyword, LONG, Place, TEXT, Target, U32, U32_MICROS, Value, Zero, count,
-    instance, int, micros, seconds, special,
+    Block, Content, I32, Keyword, LONG, Place, TEXT, Target, U32, U32_MICROS, U32_SECONDS, Value,
+    Zero, count, instance, int, micros, seconds, special,
 };
 
 use crate::lower::global::GlobalDraft;
@@ -448,7 +448,7 @@ const VRRP: &[Keyword] = &[
     )
     .global(|g| &mut g.vrrp.proxy_grace)
     .ours(),
-    vrrp("vrrp_startup_delay", seconds(0, LONG), "0", "Wait so long before VRRP starts.")
+    vrrp("vrrp_startup_delay", micros(0, U32_MICROS), "0", "Wait so long before VRRP starts.")
         .global(|g| &mut g.vrrp.startup_delay),
     vrrp(
         "vrrp_delay_after_boot",
@@ -540,7 +540,7 @@ const OTHERS: &[Keyword] = &[
     kw("smtp_helo_name", TEXT, "the host's name", Mail, "How we greet the server.")
         .global(|g| &mut g.mail.helo)
         .lenient(),
-    kw("smtp_connect_timeout", count(1, LONG as i64, "s"), "30", Mail, "How long to wait for it.")
+    kw("smtp_connect_timeout", count(1, U32_SECONDS, "s"), "30", Mail, "How long to wait for it.")
         .zero(Zero::One)
         .global(|g| &mut g.mail.timeout),
     kw(

@@ -5,8 +5,8 @@ use super::Role::{Balancer, Bfd, Failover, Mail};
 use super::Value::{Block as Blk, Bool, Command, Flag, Interface};
 use super::lines::{ADDRESS_LINES, ROUTE_LINES, RULE_LINES};
 use super::{
-    ANY, Block, Content, I32, IP, Keyword, Place, U32, Value, Zero, count, int, micros, seconds,
-    special,
+    ANY, Block, Content, I32, IP, Keyword, Place, U32, U32_SECONDS, Value, Zero, count, int,
+    micros, seconds, special,
 };
 use crate::model::vrrp::{HmacConfig, NotifyScripts};
 use crate::model::{Announcement, SyncGroup, Tracks};
@@ -254,7 +254,7 @@ const ROUTER: &[Keyword] = &[
     kw("auth_hmac", Blk(B::AuthHmac), "", "Authentication by keyed hash.").since("2.4"),
     kw(
         "garp_master_delay",
-        count(0, U32, "s"),
+        count(0, U32_SECONDS, "s"),
         "vrrp_garp_master_delay",
         "From becoming MASTER to the second set of announcements.",
     )
@@ -279,7 +279,7 @@ const ROUTER: &[Keyword] = &[
     .zero(Zero::One),
     kw(
         "garp_lower_prio_delay",
-        count(0, U32, "s"),
+        count(0, U32_SECONDS, "s"),
         "vrrp_garp_lower_prio_delay",
         "From an advert of lower priority to the second set.",
     )

@@ -607,7 +607,9 @@ pub(crate) const fn special(grammar: &'static str, good: &'static str, bad: &'st
 }
 
 /// Greatest time that Keepalived holds in a timer of 32 bits of microseconds.
-const U32_MICROS: u64 = u32::MAX as u64;
+pub(crate) const U32_MICROS: u64 = u32::MAX as u64;
+/// The same in whole seconds. Keepalived ignores more: who writes `interval 5000` means milliseconds.
+pub(crate) const U32_SECONDS: i64 = U32 / 1_000_000;
 /// Greatest time that is taken at all, seconds.
 pub(crate) const LONG: u64 = u32::MAX as u64;
 pub(crate) const U32: i64 = u32::MAX as i64;

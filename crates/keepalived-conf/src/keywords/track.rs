@@ -3,14 +3,14 @@
 use super::BlockId as B;
 use super::Role::Failover;
 use super::Value::{Command, Flag, Path};
-use super::{Block, Content, Keyword, LONG, Place, U32, Value, Zero, int, micros, special};
+use super::{Block, Content, Keyword, Place, U32, U32_SECONDS, Value, Zero, int, micros, special};
 use crate::model::{TrackFile, TrackProcess, TrackScript};
 
 const fn kw(name: &'static str, value: Value, default: &'static str, doc: &'static str) -> Keyword {
     Keyword::new(name, value, default, Failover, doc)
 }
 
-const LONG_MICROS: u64 = LONG * 1_000_000;
+const SCRIPT_TIME: Value = micros(1, U32_SECONDS as u64 * 1_000_000);
 const PROCESS_DELAY: Value = micros(1, 3_600_000_000);
 
 /// A list of references with weights.
@@ -35,10 +35,10 @@ pub(super) const BLOCKS: &[Block] = &[
         doc: "A script that is run again and again; its exit status counts.",
         content: Content::Keywords(&[&[
             kw("script", Command, "", "What to run. Without it the block is void.").fills(&Place(|s: &mut TrackScript| &mut s.script)).lenient(),
-            kw("interval", micros(1, LONG_MICROS), "1", "From start to start.").zero(Zero::One).fills(&Place(|s: &mut TrackScript| &mut s.interval)),
+            kw("interval", SCRIPT_TIME, "1", "From start to start.").zero(Zero::One).fills(&Place(|s: &mut TrackScript| &mut s.interval)),
             kw(
                 "timeout",
-                micros(1, LONG_MICROS),
+                SCRIPT_TIME,
                 "interval", "After which it is terminated and counts as failed.",
             ).zero(Zero::One).fills(&Place(|s: &mut TrackScript| &mut s.timeout)),
             kw(
