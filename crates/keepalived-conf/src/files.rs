@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use findings::files::{FileSystem, ReadError, RealFiles};
 
+use crate::preprocess::include;
+
 /// The running system, but for executable files: Keepalived reads none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlainFiles;
@@ -17,6 +19,25 @@ pub fn refusal(path: &Path) -> Option<ReadError> {
     });
     let reason = "it is not a regular non-executable file; remove its execute permission";
     refused.then(|| ReadError::Other(reason.to_owned()))
+}
+
+/// Reads the main file. As in Keepalived it may be a pattern: then it reads like a file that includes
+/// what the pattern matches.
+///
+/// # Errors
+/// It cannot be read, and matches nothing.
+pub fn read_main(files: &dyn FileSystem, path: &Path) -> Result<Vec<u8>, ReadError> {
+    match files.read(path) {
+        Err(ReadError::Missing) if matches_files(files, path) => {
+            Ok(format!("includer {}\n", files.current_dir().join(path).display()).into_bytes())
+        }
+        read => read,
+    }
+}
+
+/// Whether a path, read as the pattern of an `include`, names any file.
+pub fn matches_files(files: &dyn FileSystem, path: &Path) -> bool {
+    !include::find(files, &files.current_dir(), &path.to_string_lossy()).paths.is_empty()
 }
 
 impl FileSystem for PlainFiles {

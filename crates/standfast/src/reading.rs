@@ -9,7 +9,7 @@ use findings::files::{FileSystem, ReadError};
 use findings::render::{self, log_line};
 use findings::source::{SourceFile, SourceMap};
 use keepalived_conf::diagnostic::{Class, Code, Diagnostic, Language};
-use keepalived_conf::files::PlainFiles;
+use keepalived_conf::files::{PlainFiles, read_main};
 use keepalived_conf::model::Model;
 use keepalived_conf::{Loaded, Options as LoadOptions};
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ pub(crate) struct Opened {
 impl Opened {
     /// Reads the main file.
     pub(crate) fn new(path: &Path) -> Result<Self, ReadError> {
-        let text = PlainFiles.read(path)?;
+        let text = read_main(&PlainFiles, path)?;
         let steps = LargeSteps::to_read(text.len());
         Ok(Self {
             path: path.to_owned(),

@@ -71,9 +71,9 @@ const MOST_ALTERNATIVES: usize = 1024;
 
 /// What a pattern came to.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Found {
+pub(crate) struct Found {
     /// The files, in the order of the alternatives, each sorted.
-    pub(super) paths: Vec<PathBuf>,
+    pub(crate) paths: Vec<PathBuf>,
     /// Alternatives that match nothing.
     pub(super) empty: Vec<String>,
     /// Whether one of the empty alternatives has a wildcard.
@@ -83,7 +83,7 @@ pub(super) struct Found {
 }
 
 /// Finds the files of a pattern; relative ones start from `directory`.
-pub(super) fn find(files: &dyn FileSystem, directory: &Path, pattern: &str) -> Found {
+pub(crate) fn find(files: &dyn FileSystem, directory: &Path, pattern: &str) -> Found {
     let alternatives = alternatives(pattern);
     let mut found = Found { braces: alternatives.len() > 1, ..Found::default() };
     for alternative in alternatives {

@@ -15,7 +15,7 @@
 mod comment;
 mod define;
 mod expand;
-mod include;
+pub(crate) mod include;
 mod insert;
 mod line;
 mod read;
@@ -132,7 +132,7 @@ impl<'a> Preprocessor<'a> {
             bytes: 0,
             lines: 0,
         };
-        match files.read(path) {
+        match crate::files::read_main(files, path) {
             Ok(bytes) => this.push_file(path, bytes, None),
             Err(error) => {
                 let message = format!("cannot read {}: {error}", path.display());

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use findings::files::ReadError;
-use keepalived_conf::files::refusal;
+use keepalived_conf::files::{matches_files, refusal};
 
 use super::texts::Texts;
 use crate::services;
@@ -36,7 +36,7 @@ pub(crate) fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
         let failover = services::failover();
         let mut proxy = services::proxy().into_iter().filter(|it| it.exists());
         let node = Node {
-            failover: Some(failover.clone()).filter(|it| it.exists()),
+            failover: Some(failover.clone()).filter(|it| it.exists() || matches_files(texts, it)),
             proxy: proxy.next(),
             more: proxy.collect(),
         };
@@ -70,6 +70,9 @@ pub(crate) fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
                 Some(error) => found.unreadable.push((path, error)),
                 None => found.nodes.push(Node { failover: Some(path), ..Node::default() }),
             },
+            Err(ReadError::Missing) if matches_files(texts, &path) => {
+                found.nodes.push(Node { failover: Some(path), ..Node::default() });
+            }
             Err(ReadError::Directory) => match folder(&path) {
                 Some(node) => found.nodes.push(node),
                 None => found.unreadable.push((path, ReadError::Directory)),

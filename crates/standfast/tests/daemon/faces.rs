@@ -103,7 +103,12 @@ fn config_test(stage: &mut Stage) {
         assert_eq!(output.status.code(), Some(status));
         assert!(output.stderr.is_empty(), "with a log file it is silent");
     }
-    for path in ["/run/none.conf", "/run"] {
+    // A pattern stands for all files that it matches.
+    stage.write("/run/1.part", CONFIG);
+    assert_eq!(stage.run("keepalived", &["-t", "-f", "/run/*.part"]).status.code(), Some(0));
+    stage.write("/run/2.part", "frobnicate\n");
+    assert_eq!(stage.run("keepalived", &["-t", "-f", "/run/*.part"]).status.code(), Some(5));
+    for path in ["/run/none.conf", "/run/*.none", "/run"] {
         assert_eq!(stage.run("keepalived", &["-t", "-f", path]).status.code(), Some(6));
     }
 }
