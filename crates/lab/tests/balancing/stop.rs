@@ -60,7 +60,8 @@ fn stop(play: &mut Play, global: &str, arguments: &[&str]) {
 fn hanging(play: &mut Play) {
     play.director_only();
     let text = format!("child_wait_time 1\n{}", text("lvs_sync_daemon lo"));
-    for (arguments, twice) in [(&["-C", "-I"][..], false), (&["-C"], true)] {
+    // Returns whether the supervisor had to clean up itself.
+    let mut stop = |arguments: &[&str], twice: bool| {
         play.start_with(&text, arguments);
         play.log("Startup complete");
         assert!(play.run("ipvsadm -Ln --daemon").contains("master"));
@@ -74,7 +75,12 @@ fn hanging(play: &mut Play) {
         assert!(daemon.wait_exit(LIMIT).expect("ends").success());
         assert_eq!(play.table(), if arguments.contains(&"-I") { table } else { Vec::new() });
         assert_eq!(play.run("ipvsadm -Ln --daemon").trim(), "");
-    }
+        play.log("Stopped Standfast");
+        !play.log_of(&["it is done here"]).is_empty()
+    };
+    assert!(!stop(&["-C", "-I"], false));
+    // The process that cleans up can be done before it is killed.
+    assert!((0..10).any(|_| stop(&["-C"], true)), "the second process was never killed in time");
 }
 
 /// Both halves in one daemon: a stop ends both, and the parent's death too.
