@@ -653,3 +653,14 @@ fn milliseconds_in_place_of_seconds_are_ignored() {
         |lines: &str| read(&format!("vrrp_script s {{\n script /bin/true\n {lines}\n}}\n")).model;
     assert_eq!(script("interval 5000\n timeout 5000"), script(""));
 }
+
+#[test]
+fn switches_take_the_words_that_they_take_in_keepalived() {
+    assert!(!read("global_defs {\n no_checker_emails false\n}\n").model.global.mail.no_checker);
+    // As a template of Ansible writes it. Only that of a real server has an argument.
+    assert!(service("inhibit_on_failure True", "").0.real_servers[0].inhibit_on_failure);
+    assert!(
+        !service("inhibit_on_failure", "inhibit_on_failure off").0.real_servers[0]
+            .inhibit_on_failure
+    );
+}

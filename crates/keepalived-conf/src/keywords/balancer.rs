@@ -102,7 +102,7 @@ const SERVICE: &[Keyword] = &[
         .fills(&Place(|service: &mut VirtualServer| &mut service.quorum_down)),
     kw("weight", int(1, I32), "1", "Default weight of real servers.")
         .fills(&Place(|server: &mut RealServer| &mut server.weight)),
-    kw("inhibit_on_failure", Bool, "off", "A server that is down gets weight 0, and stays.")
+    kw("inhibit_on_failure", Flag, "", "A server that is down gets weight 0, and stays.")
         .fills(&Place(|server: &mut RealServer| &mut server.inhibit_on_failure)),
     kw("sorry_server", ENDPOINT, "", "Serves while the quorum is lost."),
     kw("sorry_server_inhibit", Flag, "", "While it does not serve it stays, with weight 0."),

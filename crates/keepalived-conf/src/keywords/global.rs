@@ -570,7 +570,7 @@ const OTHERS: &[Keyword] = &[
     kw("smtp_alert_checker", Bool, "unset", Mail, "Default of `smtp_alert` of checkers.")
         .global(|g| &mut g.mail.alert_checker),
     kw("no_email_faults", Flag, "", Mail, "No mail about FAULT.").global(|g| &mut g.mail.no_faults),
-    kw("no_checker_emails", Flag, "", Mail, "Mail about servers, not about each checker.")
+    kw("no_checker_emails", Bool, "off", Mail, "Mail about servers, not about each checker.")
         .global(|g| &mut g.mail.no_checker),
     kw("checker_log_all_failures", Bool, "off", Balancer, "Log every failed attempt.")
         .global(|g| &mut g.lvs.log_all_failures),
@@ -665,7 +665,8 @@ const OTHERS_MORE: &[Keyword] = &[
         Dbus,
         "Path element of instances without interface.",
     )
-    .global(|g| &mut g.dbus.no_interface_name),
+    .global(|g| &mut g.dbus.no_interface_name)
+    .lenient(),
 ];
 
 pub(super) const BLOCKS: &[Block] = &[
