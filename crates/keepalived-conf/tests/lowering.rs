@@ -529,3 +529,20 @@ fn a_reference_whose_first_option_is_wrong_is_not_tracked() {
     assert_eq!(tracked("chk weight").0, 0);
     assert_eq!(tracked("chk weight 5 wobble"), (1, vec![Language::UnknownOption]));
 }
+
+#[test]
+fn a_sign_behind_a_number_is_read_over() {
+    let text = |script: &str, weight: &str| {
+        let tracking = router(&format!("track_interface {{\n eth1 weight {weight}\n }}"));
+        format!("vrrp_script s {{\n script /bin/true\n {script}\n}}\n{tracking}")
+    };
+    let written = read(&text("interval 5s\n timeout 4s\n weight -20;\n fall 2,", "-9;"));
+    assert_eq!(codes(&written), [Language::BadNumber; 5]);
+    assert_eq!(
+        written.model,
+        read(&text("interval 5\n timeout 4\n weight -20\n fall 2", "-9")).model
+    );
+    // A node with Keepalived ignores these lines, and both must agree.
+    let (ignored, _) = instance("priority 150;\n advert_int 2s");
+    assert_eq!((ignored.priority.get(), ignored.advert_interval), (100, Duration::from_secs(1)));
+}

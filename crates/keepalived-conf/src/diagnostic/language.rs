@@ -8,7 +8,7 @@ findings::family! {
         MissingArgument = "SF0302" "missing-argument":
             "The keyword needs an argument and has none. Keepalived stops at once with status 2.";
         BadNumber = "SF0303" "bad-number":
-            "The argument is not a number, or something is glued to the number. The line is ignored and the default stays.";
+            "The argument is not a number, or something is glued to the number. The line is ignored and the default stays, unless the finding says which number is used.";
         OutOfRange = "SF0304" "out-of-range":
             "The number is outside the range of the keyword. The line is ignored and the default stays.";
         BadBoolean = "SF0305" "bad-boolean":

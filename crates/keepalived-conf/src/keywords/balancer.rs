@@ -75,6 +75,7 @@ const SERVICE: &[Keyword] = &[
         "none; alone: 360",
         "How long a client stays with a server, up to 31 days.",
     )
+    .exact()
     .zero(Zero::Ignored)
     .fills(&Place(|service: &mut VirtualServer| &mut service.persistence_timeout))
     .alone("360"),

@@ -146,14 +146,14 @@ const ROUTER: &[Keyword] = &[
     kw("interface", Interface, "", "Where it speaks; only unicast can do without."),
     kw("vrf", Interface, "", "The l3mdev that a router without interface speaks in.")
         .instance(|i| &mut i.vrf),
-    kw("virtual_router_id", int(1, 255), "", "Number of the virtual router.")
+    kw("virtual_router_id", int(1, 255), "", "Number of the virtual router.").exact()
         .instance(|i| &mut i.vrid),
     kw(
         "priority",
         int(1, 255),
         "100; 255 with `state MASTER`",
         "The highest is MASTER; 255 is the owner of the addresses.",
-    ),
+    ).exact(),
     kw("version", int(2, 3), "vrrp_version", "Version of the protocol.")
         .instance(|i| &mut i.version),
     kw(
@@ -161,7 +161,7 @@ const ROUTER: &[Keyword] = &[
         micros(10_000, 255_000_000),
         "1",
         "Interval of adverts: whole seconds in v2, hundredths up to 40.95 in v3.",
-    )
+    ).exact()
     .instance(|i| &mut i.advert_interval),
     kw("virtual_ipaddress", Blk(B::VirtualAddresses), "", "Addresses that it holds while MASTER."),
     kw(
@@ -187,7 +187,7 @@ const ROUTER: &[Keyword] = &[
     .instance(|i| &mut i.promote_secondaries),
     kw("preempt", Flag, "", "Take over from a lower priority (the default)."),
     kw("nopreempt", Flag, "", "Do not take over from a lower priority."),
-    kw("preempt_delay", seconds(0, 1000), "0", "How long to leave a lower-priority master alone.")
+    kw("preempt_delay", seconds(0, 1000), "0", "How long to leave a lower-priority master alone.").exact()
         .instance(|i| &mut i.preempt_delay),
     kw(
         "use_vmac",

@@ -218,6 +218,8 @@ pub struct Keyword {
     pub(crate) zero: Zero,
     /// A number out of range is read as the nearest within, with a complaint.
     pub(crate) nearest: bool,
+    /// A number with anything behind it is none.
+    pub(crate) exact: bool,
     /// Where its value goes.
     pub(crate) target: Target,
 }
@@ -245,6 +247,7 @@ impl Keyword {
             alone: None,
             zero: Zero::Wrong,
             nearest: false,
+            exact: false,
             target: Target::Lowering,
         }
     }
@@ -327,6 +330,12 @@ impl Keyword {
     /// A number out of range counts as the nearest within.
     pub(crate) const fn nearest(mut self) -> Self {
         self.nearest = true;
+        self
+    }
+
+    /// `5;` and `5s` are not read as 5. Keepalived does not, and the other nodes depend on the value.
+    pub(crate) const fn exact(mut self) -> Self {
+        self.exact = true;
         self
     }
 

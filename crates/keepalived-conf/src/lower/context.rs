@@ -1,6 +1,7 @@
 //! What every part of the lowering shares: the findings, and the reading of plain arguments as the
 //! table declares them.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -107,11 +108,42 @@ impl<'a> Context<'a> {
         if let (None, Some(alone)) = (item.args.first(), keyword.alone) {
             return whole(alone).ok().map(|number| (number, item.keyword.span));
         }
-        let token = self.argument(item, keyword)?;
+        let token = &*self.numeric_argument(item, keyword)?;
         if self.takes_zero(token, keyword) {
             return (keyword.zero == Zero::One).then_some((1, token.span));
         }
         self.integer_token(token, keyword.name, min, max)
+    }
+
+    /// The first argument of a keyword that takes a number.
+    pub(crate) fn numeric_argument<'i>(
+        &mut self,
+        item: &'i Item,
+        keyword: &Keyword,
+    ) -> Option<Cow<'i, Token>> {
+        let token = self.argument(item, keyword)?;
+        Some(self.without_tail(token, keyword))
+    }
+
+    /// A number without the `;` or `,` behind it, or the `s` of seconds, as other programs write it.
+    /// Keepalived reads over these.
+    pub(crate) fn without_tail<'t>(
+        &mut self,
+        token: &'t Token,
+        keyword: &Keyword,
+    ) -> Cow<'t, Token> {
+        let in_seconds =
+            matches!(keyword.value, Value::Seconds { .. } | Value::Int { unit: "s", .. });
+        let number = token.strip_suffix(|c| matches!(c, ';' | ',') || c == 's' && in_seconds);
+        let Some(number) = number.filter(|it| !keyword.exact && whole(it).is_ok()) else {
+            return Cow::Borrowed(token);
+        };
+        Language::BadNumber
+            .warning(format!("`{}` needs a number, not `{}`", keyword.name, &**token))
+            .at(token.span, format!("{number} is used"))
+            .suggest(token.span, number)
+            .report_to(self);
+        Cow::Owned(Token { text: number.into(), ..*token })
     }
 
     /// Whether the argument is a 0 that the keyword's row has a meaning for. Warns of it.
@@ -204,7 +236,7 @@ impl<'a> Context<'a> {
             }
             _ => return None,
         };
-        let token = self.argument(item, keyword)?;
+        let token = &*self.numeric_argument(item, keyword)?;
         if self.takes_zero(token, keyword) {
             return (keyword.zero == Zero::One).then_some((Duration::from_secs(1), token.span));
         }

@@ -300,7 +300,7 @@ impl Read for Ipv6Addr {
 impl Read for Weight {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
         let Value::Weight { most } = keyword.value else { return None };
-        let token = cx.argument(item, keyword)?;
+        let token = &*cx.numeric_argument(item, keyword)?;
         let (value, span) = match whole(token) {
             // Keepalived adds such a weight; 0 would make a failure FAULT.
             Ok(value) if keyword.nearest && value.abs() > most => {

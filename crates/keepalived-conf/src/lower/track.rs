@@ -365,7 +365,8 @@ impl Context<'_> {
             match (keyword.name, keyword.value) {
                 ("weight", Value::Int { .. }) => match self.option_value(words, keyword, word) {
                     Some(number) => {
-                        value = self.integer_token(number, "weight", -most, most).or(value);
+                        let number = self.without_tail(number, keyword);
+                        value = self.integer_token(&number, "weight", -most, most).or(value);
                     }
                     None if first => return None,
                     None => {}
