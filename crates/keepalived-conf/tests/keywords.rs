@@ -503,6 +503,8 @@ fn allowed_alone(at: BlockId, name: &str) -> bool {
     ["global_defs", "SSL", "prepend", "inet", "unicast"].contains(&name)
         || ["include_check", "iproute_usr_dir", "iproute_etc_dir"].contains(&name)
         || ["no_virtual_ipaddress", "-nodad", "noreverse", "no_reverse"].contains(&name)
+        // Only for a router without addresses.
+        || name == "native_ipv6"
         // Only for addresses on other interfaces.
         || ["use_vmac_addr", "vmac_addr_prefix"].contains(&name)
         // Only for a router without an interface.

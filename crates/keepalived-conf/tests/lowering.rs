@@ -546,3 +546,10 @@ fn a_sign_behind_a_number_is_read_over() {
     let (ignored, _) = instance("priority 150;\n advert_int 2s");
     assert_eq!((ignored.priority.get(), ignored.advert_interval), (100, Duration::from_secs(1)));
 }
+
+#[test]
+fn rare_ways_to_write_a_mac_and_a_family() {
+    assert_eq!(instance("use_vmac 02:00:00:00:07:"), instance("use_vmac 02:00:00:00:07:05"));
+    let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 5\n native_ipv6\n no_virtual_ipaddress\n}\n";
+    assert_eq!(read(text).model.vrrp[0].family, Family::V6);
+}

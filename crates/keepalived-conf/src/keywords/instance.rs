@@ -244,8 +244,7 @@ const ROUTER: &[Keyword] = &[
     )
     .instance(|i| &mut i.v3_checksum_as_v2)
     .since("2.3"),
-    kw("native_ipv6", Flag, "", "IPv6; the addresses say so themselves.")
-        .ignored("the first address decides the family"),
+    kw("native_ipv6", Flag, "", "IPv6, if no address decides the family."),
     kw("dont_track_primary", Flag, "", "Ignore the state of its own interface.")
         .instance(|i| &mut i.dont_track_primary),
     kw("accept", Flag, "", "Traffic to the addresses is let through."),

@@ -30,8 +30,8 @@ impl Context<'_> {
         global: &Global,
     ) -> Option<Instance> {
         self.usable(block, &draft)?;
-        let Draft { mut instance, device, family, peers, unicast_word, group, auth, hmac, .. } =
-            draft;
+        let family = draft.family.or(draft.native_ipv6.map(|span| (Family::V6, span)));
+        let Draft { mut instance, device, peers, unicast_word, group, auth, hmac, .. } = draft;
         let i = &mut instance;
         i.family = family.map_or(Family::V4, |(family, _)| family);
         self.version(i, family.map(|(_, span)| span));

@@ -22,6 +22,8 @@ pub(super) struct Draft {
     pub(super) device: Option<(Device, Span)>,
     /// The family and what decided it.
     pub(super) family: Written<Family>,
+    /// `native_ipv6`, which decides the family where no address does.
+    pub(super) native_ipv6: Option<Span>,
     pub(super) peers: Vec<UnicastPeer>,
     /// The first keyword that only makes sense with unicast.
     pub(super) unicast_word: Option<Span>,
@@ -58,6 +60,7 @@ impl Context<'_> {
             instance,
             device: None,
             family: None,
+            native_ipv6: None,
             peers: Vec::new(),
             unicast_word: None,
             group: None,
@@ -187,7 +190,7 @@ impl Context<'_> {
                     d.instance.origins.set(keyword.name, Origin::Written(span));
                 }
             }
-            "native_ipv6" => {}
+            "native_ipv6" => d.native_ipv6 = Some(item.keyword.span),
             "use_vmac" => d.device = self.device(item, false).or(d.device.take()),
             "use_ipvlan" => d.device = self.device(item, true).or(d.device.take()),
             "authentication" => d.auth = Some(self.authentication(item)),
@@ -338,10 +341,10 @@ impl Read for OldUnicastChecksum {
     }
 }
 
-/// `a:b:…`, two to six octets.
+/// `a:b:…`, two to six octets. A colon at the end stands for the router id, as five octets do.
 fn mac_octets(text: &str) -> Option<Vec<u8>> {
     let octets: Option<Vec<u8>> = text
-        .split(':')
+        .split_terminator(':')
         .map(|part| if part.len() > 2 { None } else { u8::from_str_radix(part, 16).ok() })
         .collect();
     octets.filter(|o| (2..=6).contains(&o.len()))
