@@ -553,3 +553,10 @@ fn rare_ways_to_write_a_mac_and_a_family() {
     let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 5\n native_ipv6\n no_virtual_ipaddress\n}\n";
     assert_eq!(read(text).model.vrrp[0].family, Family::V6);
 }
+
+#[test]
+fn state_master_is_not_taken_back() {
+    let (twice, said) = instance("state MASTER\n state BACKUP");
+    assert_eq!((twice.state_master, twice.priority.get()), (true, 255));
+    assert_eq!(said, [Language::Conflict]);
+}

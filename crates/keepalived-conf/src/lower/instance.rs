@@ -99,6 +99,14 @@ impl Context<'_> {
         match keyword.name {
             "state" => {
                 if let Some(token) = self.argument(item, keyword) {
+                    // As in Keepalived: `@main state MASTER` may stand above `state BACKUP`.
+                    if i.state_master && &**token == "BACKUP" {
+                        let first = i.origin("state").span().map(|span| (span, "this one is used"));
+                        let message =
+                            format!("`vrrp_instance {}` has `state MASTER` already", i.name);
+                        self.conflict(message, Some(token.span), first, "leave one of the two out");
+                        return true;
+                    }
                     i.state_master = &**token == "MASTER";
                     if !i.state_master && &**token != "BACKUP" {
                         let known = ["MASTER", "BACKUP"];
