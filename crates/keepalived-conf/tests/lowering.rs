@@ -536,7 +536,7 @@ fn a_sign_behind_a_number_is_read_over() {
         let tracking = router(&format!("track_interface {{\n eth1 weight {weight}\n }}"));
         format!("vrrp_script s {{\n script /bin/true\n {script}\n}}\n{tracking}")
     };
-    let written = read(&text("interval 5s\n timeout 4s\n weight -20;\n fall 2,", "-9;"));
+    let written = read(&text("interval 5s\n timeout 4s\n weight -20;\n fall 2//twice", "-9.5"));
     assert_eq!(codes(&written), [Language::BadNumber; 5]);
     assert_eq!(
         written.model,

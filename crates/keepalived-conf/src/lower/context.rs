@@ -125,24 +125,30 @@ impl<'a> Context<'a> {
         Some(self.without_tail(token, keyword))
     }
 
-    /// A number without the `;` or `,` behind it, or the `s` of seconds, as other programs write it.
-    /// Keepalived reads over these.
+    /// A whole number without what is glued to it, which Keepalived reads over: a `;`, a comment, the
+    /// `s` of seconds. Other letters may be another unit, and stay.
     pub(crate) fn without_tail<'t>(
         &mut self,
         token: &'t Token,
         keyword: &Keyword,
     ) -> Cow<'t, Token> {
-        let in_seconds =
-            matches!(keyword.value, Value::Seconds { .. } | Value::Int { unit: "s", .. });
-        let number = token.strip_suffix(|c| matches!(c, ';' | ',') || c == 's' && in_seconds);
-        let Some(number) = number.filter(|it| !keyword.exact && whole(it).is_ok()) else {
+        let sign = usize::from(token.starts_with(['+', '-']));
+        let digits = literal::leading_digits(&token[sign..]).len();
+        let (number, tail) = token.split_at(sign + digits);
+        let is_decimal = matches!(keyword.value, Value::Seconds { .. });
+        let in_seconds = is_decimal || matches!(keyword.value, Value::Int { unit: "s", .. });
+        let is_harmless = matches!(tail, ";" | ",") || tail == "s" && in_seconds;
+        let goes_on = |c: char| c.is_ascii_alphanumeric() || c == '.' && is_decimal;
+        if keyword.exact || digits == 0 || !is_harmless && !tail.starts_with(|c| !goes_on(c)) {
             return Cow::Borrowed(token);
+        }
+        let message = format!("`{}` needs a number, not `{}`", keyword.name, &**token);
+        let diagnostic = match is_harmless {
+            true => Language::BadNumber.warning(message).suggest(token.span, number),
+            // `10,5` may be a fraction.
+            false => Language::BadNumber.error(message).suggest(token.span, number).unsure(),
         };
-        Language::BadNumber
-            .warning(format!("`{}` needs a number, not `{}`", keyword.name, &**token))
-            .at(token.span, format!("{number} is used"))
-            .suggest(token.span, number)
-            .report_to(self);
+        diagnostic.at(token.span, format!("{number} is used")).report_to(self);
         Cow::Owned(Token { text: number.into(), ..*token })
     }
 
