@@ -658,15 +658,9 @@ const OTHERS_MORE: &[Keyword] = &[
     kw("dbus_service_name", TEXT, "org.keepalived.Vrrp1", Dbus, "Our name on D-Bus.")
         .global(|g| &mut g.dbus.service_name)
         .lenient(),
-    kw(
-        "dbus_no_interface_name",
-        TEXT,
-        "none",
-        Dbus,
-        "Path element of instances without interface.",
-    )
-    .global(|g| &mut g.dbus.no_interface_name)
-    .lenient(),
+    kw("dbus_no_interface_name", TEXT, "none", Dbus, "In paths of instances without interface.")
+        .global(|g| &mut g.dbus.no_interface_name)
+        .lenient(),
 ];
 
 pub(super) const BLOCKS: &[Block] = &[
