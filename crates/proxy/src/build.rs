@@ -30,6 +30,22 @@ impl World {
         before: Option<&Self>,
         generation: u64,
     ) -> Self {
+        Self::build(config, process, before, generation, false)
+    }
+
+    /// The next state. `is_read`: the configuration comes from the files, not from an order that changed the last one.
+    pub(crate) fn next(&self, config: Config, is_read: bool) -> Self {
+        let process = Arc::clone(&self.process);
+        Self::build(Arc::new(config), process, Some(self), self.generation + 1, is_read)
+    }
+
+    fn build(
+        config: Arc<Config>,
+        process: Arc<Process>,
+        before: Option<&Self>,
+        generation: u64,
+        is_read: bool,
+    ) -> Self {
         let fullconns = fullconns(&config, process.maxconn.load(Ordering::Relaxed));
         let stuck_to = stuck_to(&config);
         let proxies: Vec<_> = config
@@ -37,7 +53,7 @@ impl World {
             .iter()
             .zip(fullconns)
             .map(|(proxy, fullconn)| {
-                state(&stuck_to, fullconn, proxy, &Heritage::of(proxy, before))
+                state(&stuck_to, fullconn, proxy, &Heritage::of(proxy, before), is_read)
             })
             .collect();
         let places = |wanted: fn(&Proxy) -> bool| {
@@ -138,6 +154,7 @@ fn state(
     fullconn: u32,
     proxy: &Arc<Proxy>,
     heritage: &Heritage<'_>,
+    is_read: bool,
 ) -> Arc<ProxyState> {
     // Orders of the runtime API change one proxy: the others are as they were.
     if let Some(same) = heritage.unchanged(proxy) {
@@ -154,7 +171,8 @@ fn state(
     let known = |server: &Server| {
         let place = *places.get(&*server.name)?;
         let before = old?.servers.get(place)?;
-        (lasts || goes_on(before, server)).then_some((place, before))
+        (lasts || goes_on(before, server) && !(is_read && is_elsewhere(before, server)))
+            .then_some((place, before))
     };
     let servers: Vec<_> = proxy
         .servers
@@ -292,6 +310,12 @@ fn goes_on(old: &ServerState, server: &Server) -> bool {
         || has_same_name(&old.config, server)
         || first_address(server).is_some_and(|at| old.address() == Some(at));
     is_same && old.config.added == server.added
+}
+
+/// Whether `set server … addr` has given a server to another machine than its line names. Controllers fill spare lines
+/// in this way. The file that they reload has the last word, also where a line is what it was at the last reload.
+fn is_elsewhere(old: &ServerState, server: &Server) -> bool {
+    matches!(server.address.host, Host::Ip(_)) && old.address() != first_address(server)
 }
 
 fn server_state(

@@ -324,7 +324,7 @@ impl Shared {
 
     fn reload(self: &Arc<Self>, config: Config, listeners: Listeners) -> Result<(), String> {
         let _alone = lock(&self.changing);
-        self.go_over(config, listeners)
+        self.go_over(config, listeners, true)
     }
 
     /// Changes the configuration in force; nobody else changes it meanwhile.
@@ -333,18 +333,21 @@ impl Shared {
         let mut config = (*self.world().config).clone();
         change(&mut config);
         let listeners = lock(&self.listeners).clone();
-        self.go_over(config, listeners)
+        self.go_over(config, listeners, false)
     }
 
-    fn go_over(self: &Arc<Self>, config: Config, listeners: Listeners) -> Result<(), String> {
+    fn go_over(
+        self: &Arc<Self>,
+        config: Config,
+        listeners: Listeners,
+        is_read: bool,
+    ) -> Result<(), String> {
         // The same sockets: who accepts on them goes on.
         let listeners = listeners.as_known(&lock(&self.listeners));
         // Everything that can be refused comes before the first change.
         let openings = openings(&config, &listeners, &self.process.lines)?;
         let before = self.world();
-        let process = Arc::clone(&self.process);
-        let generation = before.generation + 1;
-        let world = Arc::new(World::new(Arc::new(config), process, Some(&before), generation));
+        let world = Arc::new(before.next(config, is_read));
         let other = |scripts: &Arc<lua::Scripts>| {
             before.config.global.scripts.as_ref().is_none_or(|old| !Arc::ptr_eq(old, scripts))
         };
@@ -376,9 +379,7 @@ impl Shared {
         if before.generation != from {
             return false;
         }
-        let generation = from + 1;
-        let process = Arc::clone(&self.process);
-        let world = Arc::new(World::new(Arc::new(config), process, Some(&before), generation));
+        let world = Arc::new(before.next(config, false));
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
         self.process.put_in_force(&world);
         before.close_what_is_not_in(&world);
