@@ -103,7 +103,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("alpn", PROTOCOLS, |it| &mut it.tls.alpn),
     option("no-alpn", "", |_, it, _| {
         it.tls.alpn.clear();
-        Ok(())
+        put(&mut it.tls.no_usual_alpn, true)
     }),
     field("verify", CHOICE, |it| &mut it.tls.verify),
     field("ca-file", FILE, |it| &mut it.tls.authorities),

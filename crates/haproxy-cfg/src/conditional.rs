@@ -37,6 +37,12 @@ const ENABLED: &[&str] = &["EPOLL", "GETADDRINFO", "REUSEPORT"];
 /// What Debian's HAProxy is built with: a file takes the same branches here as there.
 const OPENSSL: &str = "3.0.0";
 
+/// The variable that names the version of HAProxy for which a file was written.
+pub(crate) const WRITTEN_FOR: &str = "STANDFAST_HAPROXY_VERSION";
+
+/// Versions from which somebody may come, beside [`VERSION`].
+const LATER: [&str; 8] = ["2.7", "2.8", "2.9", "3.0", "3.1", "3.2", "3.3", "3.4"];
+
 /// The deepest nesting of parentheses and `!`.
 const DEEPEST: u32 = 64;
 
@@ -55,6 +61,30 @@ pub(crate) fn holds(
         Err(parser.broken("unparsable conditional expression"))
     } else {
         Ok(value)
+    }
+}
+
+/// Whether a later HAProxy would decide otherwise than we do, and nobody has said which one is meant.
+pub(crate) fn is_unsure(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> bool {
+    let with = |later: &str| {
+        holds(text, &|name| if name == WRITTEN_FOR { Some(later.into()) } else { variable(name) })
+    };
+    variable(WRITTEN_FOR).is_none() && LATER.iter().any(|it| with(it) != holds(text, variable))
+}
+
+/// Whether the file was written for this version of HAProxy, or for a later one.
+pub(crate) fn is_at_least(wanted: &str, variable: &dyn Fn(&str) -> Option<String>) -> bool {
+    let named = variable(WRITTEN_FOR).and_then(|text| named_version(&text));
+    named.unwrap_or_else(|| version(VERSION)) >= version(wanted)
+}
+
+/// A value of [`WRITTEN_FOR`]: `3.2.4`, or `3.2` for the last one of that branch.
+pub(crate) fn named_version(text: &str) -> Option<(u32, u32, i64)> {
+    let numbers: Option<Vec<u32>> = text.split('.').map(|it| it.parse().ok()).collect();
+    match numbers?[..] {
+        [major, minor] => Some((major, minor, i64::MAX)),
+        [major, minor, last] => Some((major, minor, last.into())),
+        _ => None,
     }
 }
 
@@ -161,8 +191,8 @@ impl Parser<'_> {
             "streq" => first == second,
             "strneq" => first != second,
             "strstr" => first.contains(second),
-            "version_atleast" => version(VERSION) >= version(first),
-            "version_before" => version(VERSION) < version(first),
+            "version_atleast" => is_at_least(first, self.variable),
+            "version_before" => !is_at_least(first, self.variable),
             "openssl_version_atleast" => version(OPENSSL) >= version(first),
             "openssl_version_before" => version(OPENSSL) < version(first),
             "awslc_api_atleast" => version("1.1.1") >= version(first),

@@ -2,6 +2,8 @@
 
 use findings::source::Span;
 
+use crate::conditional;
+
 /// One word of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Word {
@@ -52,7 +54,15 @@ pub(crate) fn split(
     if !bytes.iter().any(|byte| matches!(byte, b'\'' | b'"' | b'\\' | b'#')) {
         return Ok(plain(line, whole));
     }
-    let mut splitter = Splitter { line, whole, words: Vec::new(), text: Vec::new(), start: None };
+    let mut splitter = Splitter {
+        line,
+        whole,
+        variable,
+        words: Vec::new(),
+        text: Vec::new(),
+        start: None,
+        unset: false,
+    };
     // The place of the quote that is open.
     let (mut single, mut double) = (None, None);
     let mut at = 0;
@@ -78,7 +88,7 @@ pub(crate) fn split(
                 continue;
             }
             b'$' if double.is_some() => {
-                at += splitter.expand(at, variable)?;
+                at += splitter.expand(at)?;
                 continue;
             }
             _ => {
@@ -135,10 +145,13 @@ fn escape(bytes: &[u8], double: bool) -> Option<(u8, usize)> {
 struct Splitter<'l> {
     line: &'l str,
     whole: Span,
+    variable: &'l dyn Fn(&str) -> Option<String>,
     words: Vec<Word>,
     text: Vec<u8>,
     /// Where the word began; `None` between words.
     start: Option<usize>,
+    /// The word names a variable that is not set and has no default.
+    unset: bool,
 }
 
 impl Splitter<'_> {
@@ -148,17 +161,18 @@ impl Splitter<'_> {
 
     fn end(&mut self, at: usize) {
         let Some(start) = self.start.take() else { return };
+        let is_nothing = std::mem::take(&mut self.unset) && self.text.is_empty();
+        // HAProxy 2.6 has an empty word here, which ends the line.
+        if is_nothing && conditional::is_at_least("3.0", self.variable) {
+            return;
+        }
         let text = sample::raw::hide(&std::mem::take(&mut self.text));
         let offset = self.line.get(start..at).and_then(|raw| raw.find(&text));
         self.words.push(Word { text, place: self.whole.part(start, at - start), offset });
     }
 
     /// `$NAME`, `${NAME}`, `${NAME-default}`, `${LIST[*]}`: how long it is.
-    fn expand(
-        &mut self,
-        at: usize,
-        variable: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<usize, SyntaxError> {
+    fn expand(&mut self, at: usize) -> Result<usize, SyntaxError> {
         let rest = &self.line[at + 1..];
         let (braces, rest) = match rest.strip_prefix('{') {
             Some(rest) => (1, rest),
@@ -177,7 +191,7 @@ impl Splitter<'_> {
         let length = 1 + rest.bytes().skip(1).take_while(|it| valid(*it)).count();
         let (name, after) = rest.split_at(length);
         let mut used = 1 + braces + length;
-        let (mut list, mut default) = (false, "");
+        let (mut list, mut default) = (false, None);
         if braces == 1 {
             let broken = || (at + 2, "unmatched brace in environment variable name".to_owned());
             let (inside, _) = after.split_once('}').ok_or_else(broken)?;
@@ -190,13 +204,15 @@ impl Splitter<'_> {
                 None => inside,
             };
             default = match inside.strip_prefix('-') {
-                Some(default) => default,
-                None if inside.is_empty() => "",
+                Some(default) => Some(default),
+                None if inside.is_empty() => None,
                 None => return Err(broken()),
             };
         }
         self.begin(at);
-        let value = variable(name).unwrap_or_else(|| default.to_owned());
+        let value = (self.variable)(name).or_else(|| default.map(str::to_owned));
+        self.unset |= value.is_none();
+        let value = value.unwrap_or_default();
         if !list {
             self.text.extend_from_slice(value.as_bytes());
             return Ok(used);

@@ -84,7 +84,7 @@ pub use model::Config;
 pub use saved::{States, restore_tls};
 pub use tls::system_authorities;
 
-/// The version that `version_atleast()` and the like compare with.
+/// The version that we tell, and that `version_atleast()` compares with unless the file names another one.
 pub const VERSION: &str = "2.6.12";
 
 /// All keywords by the kind of line in which they stand, and whether they are acted on.

@@ -1,5 +1,6 @@
 //! Files and folders become sections of lines: conditional blocks are decided, variables expanded.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -7,6 +8,7 @@ use findings::files::ReadError;
 use findings::source::{FileId, SourceMap, Span};
 use findings::{Severity, invisible};
 
+use crate::conditional::WRITTEN_FOR;
 use crate::diagnostics::{Finding, HaproxyLevel, Syntax};
 use crate::lexer::{self, Word};
 use crate::overlay::Overlay;
@@ -100,6 +102,11 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
         }
     }
     let Reader { sources, mut findings, environment, sections } = reader;
+    let named = environment.variable(WRITTEN_FOR);
+    if let Some(named) = named.filter(|it| conditional::named_version(it).is_none()) {
+        let message = format!("{WRITTEN_FOR} is '{named}': a version such as 3.2 is needed");
+        findings.push(Finding::error(Syntax::Version, message));
+    }
     let (mut config, not_acted_on) =
         sections::configuration(&sections, options, (&environment, &sources), &mut findings);
     config.environment = environment.variables();
@@ -188,8 +195,13 @@ impl Reader<'_> {
             if word.text.starts_with('.') && trimmed.starts_with('.') {
                 let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
                 let (rest, keyword) = (rest.join(" "), word.text.clone());
-                let holds = |text: &str| conditional::holds(text, &variable);
+                let is_unsure = Cell::new(false);
+                let holds = |text: &str| {
+                    is_unsure.set(conditional::is_unsure(text, &variable));
+                    conditional::holds(text, &variable)
+                };
                 let result = directive(&keyword, &rest, place, &mut branches, &holds);
+                let result = result.or_else(|| is_unsure.get().then(|| unsure(&rest)));
                 self.findings.extend(result.map(|finding| finding.at(place, "")));
                 continue;
             }
@@ -240,6 +252,17 @@ impl Reader<'_> {
             }
         }
     }
+}
+
+/// The warning for a condition that depends on the version.
+fn unsure(condition: &str) -> Finding {
+    let version = crate::VERSION;
+    let message = format!(
+        "'{condition}' is decided as by HAProxy {version}; later versions take other lines"
+    );
+    Finding::warning(Syntax::Version, message).help(format!(
+        "name the version that ran this file in 'global', above this line: 'setenv {WRITTEN_FOR} 3.2'"
+    ))
 }
 
 fn span(file: FileId, start: usize, end: usize) -> Span {

@@ -12,6 +12,7 @@ use findings::source::Span;
 use sample::Makes;
 
 use crate::bandwidth;
+use crate::conditional;
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::fcgi;
@@ -95,6 +96,16 @@ fn wrong(context: &mut Context<'_>, code: Consistency, place: Span, message: Str
     context.findings.push(Finding::error(code, message).at(place, ""));
 }
 
+/// Since HAProxy 2.8 a `bind … ssl` without `alpn` offers both versions of HTTP.
+fn offer_http2(proxy: &mut Proxy) {
+    let open = proxy.binds.iter_mut().filter(|bind| bind.protocol.as_deref() != Some("h1"));
+    for tls in open.filter_map(|bind| bind.tls.as_mut()) {
+        if tls.alpn.is_empty() && !tls.no_usual_alpn {
+            tls.alpn = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        }
+    }
+}
+
 fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config: &Config) -> Proxy {
     let (what, name) = (kind(draft.proxy.kind), Arc::clone(&draft.proxy.name));
     let (place, has_bind) = (draft.proxy.place, draft.has_bind);
@@ -111,6 +122,9 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
         quic(&mut draft.proxy, config.global.tune.quic.off, context);
     }
     let http = draft.proxy.mode == Mode::Http;
+    if http && conditional::is_at_least("2.8", &|name| context.environment.variable(name)) {
+        offer_http2(&mut draft.proxy);
+    }
     context.state_files.extend(draft.state_file.take().map(|file| (Arc::clone(&name), file)));
     if let (Some(uri), fail) = std::mem::take(&mut draft.monitor) {
         draft.proxy.monitor = Some((uri, fail));

@@ -161,6 +161,8 @@ pub struct ServerTls {
     pub strict_sni: bool,
     /// `alpn`, in order.
     pub alpn: Vec<Vec<u8>>,
+    /// `no-alpn`: HTTP/2 is not offered by itself, whichever version the file was written for.
+    pub no_usual_alpn: bool,
     /// `verify`
     pub verify: Verify,
     /// `ca-file`, read: PEM.
