@@ -351,6 +351,7 @@ fn empty(name: PathBuf, place: Span) -> Certificate {
         response: None,
         listed: None,
         managed: None,
+        is_default: false,
     }
 }
 

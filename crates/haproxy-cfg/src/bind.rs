@@ -12,7 +12,9 @@ use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option, options};
 use crate::lexer::Word;
-use crate::model::bind::{Bind, Endpoint, Quic, ServerTls, TicketKeys, Verify, Versions};
+use crate::model::bind::{
+    Bind, Certificate, Endpoint, Quic, ServerTls, TicketKeys, Verify, Versions,
+};
 use crate::tls;
 use crate::value::{
     CHOICE, COUNT, FILE, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME, put, range, set, text, words,
@@ -88,9 +90,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
     option("default-crt", "<file>", |context, it, args| {
         let word = args.need("a certificate file")?;
         let wish = acme::behind(context, args)?;
-        let mut first = tls::certificates(context, word, &[], &wish)?;
-        first.append(&mut it.tls.certificates);
-        it.tls.certificates = first;
+        let found = tls::certificates(context, word, &[], &wish)?.into_iter();
+        it.tls.certificates.extend(found.map(|it| Certificate { is_default: true, ..it }));
         Ok(())
     }),
     option("crt-list", "<file>", |context, it, args| {

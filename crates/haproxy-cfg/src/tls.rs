@@ -16,7 +16,7 @@ use crate::keyword::{Keyword, Table, field, ignored_option, option};
 use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
 use crate::reader::Prefix;
-use crate::value::{CHOICE, FILE, ON, PROTOCOLS, set, text};
+use crate::value::{CHOICE, FILE, ON, PROTOCOLS, put, set, text};
 
 /// A line that may allow only some versions, ciphers and curves.
 pub(crate) trait HasVersions {
@@ -77,6 +77,7 @@ static TABLES: Table<OwnTls> = &[OPTIONS, &limits(), &acme::acme_options()];
 
 static OPTIONS: &[Keyword<OwnTls>] = &[
     field("alpn", PROTOCOLS, |it| &mut it.alpn),
+    option("no-alpn", "", |_, it, _| put(&mut it.alpn, Some(Vec::new()))),
     field("verify", CHOICE, |it| &mut it.verify),
     field("ca-file", FILE, |it| &mut it.authorities),
     field("crl-file", FILE, |it| &mut it.revoked),
@@ -316,6 +317,7 @@ pub(crate) fn certificate(
         pem: pem.into(),
         settings: None,
         names: names.to_vec(),
+        is_default: false,
         place: word.place,
         response: None,
         listed: None,
@@ -429,24 +431,14 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
 
 /// `ssl-f-use crt <file> [<option>…]`: a line of the list that all `bind … ssl` lines of its frontend have.
 pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(), Fault> {
-    let (mut file, mut files, mut options) = (None, Vec::new(), Vec::new());
+    let (mut file, mut options) = (None, Vec::new());
     while let Some(word) = args.word() {
         match word.text.as_str() {
-            "crt" => file = Some((word, args.need("a certificate file")?)),
-            "key" | "ocsp" | "issuer" | "sctl" => {
-                files.extend([word.clone(), args.need("a file")?.clone()]);
-            }
+            "crt" => file = Some(args.need("a certificate file")?),
             _ => options.push(word.clone()),
         }
     }
-    let (keyword, file) = file.ok_or_else(|| args.missing("'crt' with a file"))?;
-    if !files.is_empty() {
-        files.extend([keyword.clone(), file.clone()]);
-        crate::crt_store::unnamed(
-            context,
-            &mut Args::new("load", file.place, &files, Prefix::None),
-        )?;
-    }
+    let file = file.ok_or_else(|| args.missing("'crt' with a file"))?;
     let list = file.with_text(format!("@{}", context.name));
     let last = context.certificates.first().and_then(|it| it.listed.as_ref());
     let line = last.map_or(1, |last| last.line + 1);
@@ -454,6 +446,25 @@ pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Res
     // As in HAProxy 3.2 the last line has the default certificate.
     context.certificates.splice(..0, found);
     Ok(())
+}
+
+/// Loads a certificate whose line names its other files, as a `crt-store` does. Returns the remaining options.
+fn load_parts(context: &mut Context<'_>, file: &Word, words: &[Word]) -> Result<Vec<Word>, Fault> {
+    let (mut files, mut options) = (Vec::new(), Vec::new());
+    let mut args = Args::new("load", file.place, words, Prefix::None);
+    while let Some(word) = args.word() {
+        match word.text.as_str() {
+            "key" | "ocsp" | "issuer" | "sctl" => {
+                files.extend([word.clone(), args.need("a file")?.clone()]);
+            }
+            _ => options.push(word.clone()),
+        }
+    }
+    if !files.is_empty() {
+        files.extend([file.with_text("crt"), file.clone()]);
+        crt_store::unnamed(context, &mut Args::new("load", file.place, &files, Prefix::None))?;
+    }
+    Ok(options)
 }
 
 /// The certificates of one line of a list, each with the line's options.
@@ -464,6 +475,7 @@ fn listed(
     options: &[Word],
     names: &[String],
 ) -> Result<Vec<Certificate>, Fault> {
+    let options = &load_parts(context, file, options)?;
     let settings = match options.is_empty() {
         true => None,
         false => {

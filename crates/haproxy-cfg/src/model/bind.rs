@@ -248,6 +248,8 @@ pub struct Certificate {
     pub settings: Option<Arc<OwnTls>>,
     /// Filters of `crt-list`; empty: the names in the certificate. `!` excludes.
     pub names: Vec<String>,
+    /// `default-crt`: it is one of those for clients that ask for no known name, as with the filter `*`.
+    pub is_default: bool,
     /// Where it is named.
     pub place: Span,
     /// What its authority says of it (OCSP), for clients that ask: the file beside it with `.ocsp`.
