@@ -84,9 +84,10 @@ fn parse_plain(text: &str) -> Result<Address, String> {
     };
     let (v6, foreign) = match family {
         "" if rest.starts_with('/') => return local(Host::Unix(path())),
-        "" | "ip" | "tcp" => (None, None),
-        "ipv4" | "tcp4" => (Some(false), None),
-        "ipv6" | "tcp6" => (Some(true), None),
+        // Who speaks Multipath TCP falls back to TCP by himself.
+        "" | "ip" | "tcp" | "mptcp" => (None, None),
+        "ipv4" | "tcp4" | "mptcp4" => (Some(false), None),
+        "ipv6" | "tcp6" | "mptcp6" => (Some(true), None),
         "unix" | "uxst" | "uxdg" => return local(Host::Unix(path())),
         "abns" => return local(Host::Abstract(crate::model::bind::padded(rest).into_bytes())),
         "abnsz" => return local(Host::Abstract(rest.as_bytes().to_vec())),
@@ -95,9 +96,9 @@ fn parse_plain(text: &str) -> Result<Address, String> {
                 rest.parse().map_err(|_| format!("file descriptor '{rest}' is not a number"))?;
             return local(Host::Descriptor(number));
         }
-        "udp" | "quic" | "rhttp" | "mptcp" => (None, Some(family.to_owned())),
-        "udp4" | "quic4" | "mptcp4" => (Some(false), Some(family.to_owned())),
-        "udp6" | "quic6" | "mptcp6" => (Some(true), Some(family.to_owned())),
+        "udp" | "quic" | "rhttp" => (None, Some(family.to_owned())),
+        "udp4" | "quic4" => (Some(false), Some(family.to_owned())),
+        "udp6" | "quic6" => (Some(true), Some(family.to_owned())),
         "sockpair" => {
             let foreign = Some(prefix.to_owned());
             return Ok(Address { host: Host::Any(false), port: Port::None, foreign });
