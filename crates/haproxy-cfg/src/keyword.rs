@@ -418,7 +418,11 @@ pub(crate) fn options<T>(
     args: &mut Args<'_>,
 ) -> Result<(), Fault> {
     while let Some(word) = args.word_of_list() {
-        let Some((row, _)) = find(table, &mut context.indexes, &word.text, "") else {
+        // `set-proxy-v2-tlv-fmt(0xE0)` has an argument in its name.
+        let (name, inside) = word.text.split_at(word.text.find('(').unwrap_or(word.text.len()));
+        let found = find(table, &mut context.indexes, name, "");
+        let found = found.filter(|(row, _)| inside.is_empty() || row.arguments.starts_with('('));
+        let Some((row, _)) = found else {
             let names: Vec<&str> = table.iter().copied().flatten().map(|row| row.name).collect();
             let message = format!("{what} : unknown keyword '{}'", word.text);
             let finding = similar(message, word, names.iter().copied());
@@ -427,7 +431,7 @@ pub(crate) fn options<T>(
                 _ => finding,
             }));
         };
-        args.begin(row.name, word.place);
+        args.begin(if inside.is_empty() { row.name } else { &word.text }, word.place);
         match row.with {
             Handling::Field(field, value) => field(target).set(context, args, value)?,
             Handling::Read(read) => read(context, target, args)?,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use findings::source::Span;
+use sample::{Format, Makes};
 
 use crate::acme::AcmeOptions;
 use crate::address::{self, Host, Port};
@@ -43,6 +44,8 @@ pub(crate) struct Draft {
     proxy_versions: [bool; 2],
     /// `proxy-v2-options`
     proxy_options: Vec<String>,
+    /// `set-proxy-v2-tlv-fmt`
+    proxy_values: Vec<(u8, Format)>,
     /// `init-addr`; empty: not written.
     first: Vec<First>,
 }
@@ -174,6 +177,17 @@ static OPTIONS: &[Keyword<Draft>] = &[
             None => Ok(()),
         }
     }),
+    option("set-proxy-v2-tlv-fmt", "(<id>) <format>", |context, it, args| {
+        let id = args.keyword.split_once('(').and_then(|(_, id)| id.strip_suffix(')'));
+        let id = id.and_then(|id| match id.strip_prefix("0x") {
+            Some(digits) => u8::from_str_radix(digits, 16).ok(),
+            None => id.parse().ok(),
+        });
+        let id = id.ok_or_else(|| args.missing("a number from 0 to 255 in parentheses"))?;
+        let format = context.log_format(args.need("a format")?, Makes::Value)?;
+        it.proxy_values.push((id, format));
+        Ok(())
+    }),
     option("source", "<address> [usesrc …] [interface <name>]", |context, it, args| {
         set(&mut it.server.source, source(context, args))
     }),
@@ -293,7 +307,6 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("pool-conn-name", "<expression>"),
     ignored_option("renegotiate", ""),
     ignored_option("no-renegotiate", ""),
-    ignored_option("set-proxy-v2-tlv-fmt", "<format>"),
     ignored_option("shard", "<number>"),
     ignored_option("sigalgs", "<list>"),
     ignored_option("sni-auto", ""),
@@ -385,8 +398,12 @@ impl Draft {
         let server = &mut self.server;
         let wrong = |message: &str| Err(bad(word, format!("server {} : {message}", word.text)));
         server.send_proxy = match self.proxy_versions {
-            [_, true] => Some(ProxyProtocol { version: 2, options: self.proxy_options }),
-            [true, _] => Some(ProxyProtocol { version: 1, options: Vec::new() }),
+            [_, true] => Some(ProxyProtocol {
+                version: 2,
+                options: self.proxy_options,
+                values: self.proxy_values,
+            }),
+            [true, _] => Some(ProxyProtocol { version: 1, ..ProxyProtocol::default() }),
             _ => None,
         };
         if server.pool_purge.is_zero() {

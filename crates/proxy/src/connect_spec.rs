@@ -182,7 +182,7 @@ impl ConnectSpec {
             });
         }
         if let Some(protocol) = &server.config.send_proxy {
-            spec.header = header(txn, protocol);
+            spec.header = header(txn, protocol)?;
         }
         if server.config.protocol.as_deref() == Some("fcgi") {
             // A server that was added at run time may have come to the wrong backend.
@@ -311,8 +311,29 @@ fn header_address(txn: &Transaction, name: &str, place: i32) -> Option<SocketAdd
     Some(SocketAddr::new(ip, 0))
 }
 
+/// `set-proxy-v2-tlv-fmt`: kinds and values.
+///
+/// # Errors
+/// They do not fit into a header.
+pub(crate) fn proxy_values(
+    txn: &Transaction,
+    protocol: &ProxyProtocol,
+) -> io::Result<Vec<(u8, Vec<u8>)>> {
+    let values = protocol.values.iter().map(|(kind, format)| {
+        let mut value = Vec::new();
+        format.render(&txn.plain(), &mut value);
+        (*kind, value)
+    });
+    let values: Vec<_> = values.collect();
+    if values.iter().map(|(_, value)| 3 + value.len()).sum::<usize>() > proxy_protocol::ROOM {
+        return Err(io::Error::other("the values of set-proxy-v2-tlv-fmt are too long"));
+    }
+    Ok(values)
+}
+
 /// The PROXY header that tells a server of this client.
-fn header(txn: &Transaction, protocol: &ProxyProtocol) -> Vec<u8> {
+fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
+    let values = proxy_values(txn, protocol)?;
     let wants = |option: &str| protocol.options.iter().any(|it| it == option);
     let tls = txn.client.tls.as_ref();
     let id = if wants("unique-id") { txn.plain().unique_id() } else { None };
@@ -345,11 +366,12 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> Vec<u8> {
         alpn: tls.and_then(|tls| tls.alpn.as_deref()),
         authority: authority.filter(|_| wants("authority")),
         unique_id: id.as_deref(),
+        values: &values,
     };
     let mut header = Vec::new();
     match protocol.version {
         1 => proxy_protocol::write_text(&info, &mut header),
         _ => proxy_protocol::write_binary(&info, &mut header),
     }
-    header
+    Ok(header)
 }

@@ -14,6 +14,9 @@ const LONGEST_TEXT: usize = 107;
 /// The longest name of a host, and the longest `unique-id`, in one of version 2.
 const LONGEST_AUTHORITY: usize = 255;
 const LONGEST_ID: usize = 128;
+/// Bytes for the options that the configuration makes, each with the three before its value. The length of a header
+/// has 16 bits, and other options need some of it.
+pub const ROOM: usize = 48 << 10;
 
 /// What a header says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -177,6 +180,8 @@ pub struct ClientInfo<'a> {
     pub namespace: Option<&'a str>,
     /// `proxy-v2-options unique-id`
     pub unique_id: Option<&'a [u8]>,
+    /// `set-proxy-v2-tlv-fmt`: kinds and values, which take [`ROOM`] at most.
+    pub values: &'a [(u8, Vec<u8>)],
 }
 
 /// What is told of the client's TLS session. All is empty of a client that speaks none.
@@ -229,6 +234,9 @@ pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
         }
         None => 0,
     };
+    for (kind, value) in info.values {
+        option(*kind, value, &mut body);
+    }
     let sum = 16 + body.len() + 3;
     if info.checksum {
         option(0x03, &[0; 4], &mut body);

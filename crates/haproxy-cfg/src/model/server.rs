@@ -204,12 +204,14 @@ impl Choice for OnError {
 }
 
 /// `send-proxy`, `send-proxy-v2` and the like.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProxyProtocol {
     /// Version 1 (text) or 2 (binary).
     pub version: u8,
     /// `proxy-v2-options`, `send-proxy-v2-ssl`, `-ssl-cn`: `ssl`, `cert-cn`, `authority`, `unique-id`, …
     pub options: Vec<String>,
+    /// `set-proxy-v2-tlv-fmt`: further options, with their kinds.
+    pub values: Vec<(u8, sample::Format)>,
 }
 
 /// `source`: where connections to servers come from.

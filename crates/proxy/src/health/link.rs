@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use super::subject::{Subject, no_address};
 use crate::buffer::Buffer;
 use crate::connect_spec::Protocol;
+use crate::connect_spec::proxy_values;
 use crate::fcgi;
 use crate::flow::Side;
 use crate::h2::{Codec, upstream};
@@ -80,6 +81,8 @@ pub(super) struct ConnectSpec<'a> {
     via: Option<SocketAddr>,
     /// The version of the PROXY header.
     header: Option<u8>,
+    /// `set-proxy-v2-tlv-fmt`: a server may let nobody in without them.
+    values: Vec<(u8, Vec<u8>)>,
     /// `pp2-never-send-local`: it says that we are a client.
     as_client: bool,
     tls: Option<Tls<'a>>,
@@ -132,6 +135,11 @@ impl<'a> ConnectSpec<'a> {
         let tls = line.is_some_and(|line| line.tls) || (default && check.tls.unwrap_or(as_traffic));
         let version = server.send_proxy.as_ref().map_or(1, |it| it.version);
         let header = line.is_some_and(|line| line.send_proxy) || (default && check.send_proxy);
+        let values = match server.send_proxy.as_ref().filter(|it| header && !it.values.is_empty()) {
+            Some(protocol) => proxy_values(&super::script::transaction(subject, http), protocol)
+                .map_err(|error| Verdict::error(Status::SocketError, &error))?,
+            None => Vec::new(),
+        };
         let header = header.then_some(version);
         let tls = match tls {
             true => Some(Tls {
@@ -154,7 +162,18 @@ impl<'a> ConnectSpec<'a> {
         };
         let (source, namespace) = (subject.source(), subject.namespace());
         let as_client = subject.world.config.global.checks_as_clients;
-        Ok(Self { to, source, namespace, via, header, as_client, tls, protocol, application })
+        Ok(Self {
+            to,
+            source,
+            namespace,
+            via,
+            header,
+            values,
+            as_client,
+            tls,
+            protocol,
+            application,
+        })
     }
 }
 
@@ -166,8 +185,19 @@ impl<'a> ConnectSpec<'a> {
         let (source, namespace) = (subject.source(), subject.namespace());
         let to = To::Ip((ip, agent.port).into());
         let (via, header, as_client, tls) = (None, None, false, None);
-        let (protocol, application) = (Protocol::Plain, None);
-        Ok(Self { to, source, namespace, via, header, as_client, tls, protocol, application })
+        let (values, protocol, application) = (Vec::new(), Protocol::Plain, None);
+        Ok(Self {
+            to,
+            source,
+            namespace,
+            via,
+            header,
+            values,
+            as_client,
+            tls,
+            protocol,
+            application,
+        })
     }
 }
 
@@ -221,7 +251,7 @@ impl Link {
         }
         let mut plain = Stream::Plain(socket);
         if let Some(version) = spec.header {
-            let header = proxy_header(version, spec.as_client, &plain);
+            let header = proxy_header(version, spec, &plain);
             let sent = deadline.wait(Status::L4Timeout, plain.send(&header)).await?;
             sent.map_err(|error| Verdict::error(Status::SocketError, &error))?;
         }
@@ -363,16 +393,14 @@ fn connect_abstract(name: &[u8]) -> io::Result<UnixStream> {
 }
 
 /// Version 1 tells our own address; version 2 says that nobody stands behind this connection.
-fn proxy_header(version: u8, as_client: bool, stream: &Stream) -> Vec<u8> {
-    if version == 2 && !as_client {
-        return b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0".to_vec();
-    }
+fn proxy_header(version: u8, spec: &ConnectSpec<'_>, stream: &Stream) -> Vec<u8> {
     let address = |found: io::Result<socket2::SockAddr>| found.ok()?.as_socket();
     let addresses = stream
         .options()
+        .filter(|_| version == 1 || spec.as_client)
         .and_then(|options| address(options.local_addr()).zip(address(options.peer_addr())));
     let mut header = Vec::with_capacity(108);
     let write = if version == 2 { write_binary } else { write_text };
-    write(&ClientInfo { addresses, ..ClientInfo::default() }, &mut header);
+    write(&ClientInfo { addresses, values: &spec.values, ..ClientInfo::default() }, &mut header);
     header
 }

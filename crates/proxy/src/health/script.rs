@@ -26,6 +26,16 @@ pub(super) struct Run<'a> {
     method: Vec<u8>,
 }
 
+/// What expressions of a check look at.
+pub(super) fn transaction(subject: &Subject, http: bool) -> Transaction {
+    let proxy = &subject.proxy;
+    let world = Arc::clone(&subject.world);
+    let mut txn = Transaction::new(world, Arc::clone(proxy), Connection::default(), http);
+    txn.back = Some(Arc::clone(proxy));
+    txn.server = Some(Arc::clone(&subject.server));
+    txn
+}
+
 /// Runs the steps one after the other.
 pub(super) async fn run(
     subject: &Subject,
@@ -33,11 +43,7 @@ pub(super) async fn run(
     http: bool,
     deadline: &mut Deadline,
 ) -> Result<Verdict, Verdict> {
-    let proxy = &subject.proxy;
-    let world = Arc::clone(&subject.world);
-    let mut txn = Transaction::new(world, Arc::clone(proxy), Connection::default(), http);
-    txn.back = Some(Arc::clone(proxy));
-    txn.server = Some(Arc::clone(&subject.server));
+    let txn = transaction(subject, http);
     let response = Response::default();
     let mut run = Run { subject, txn, http, link: None, response, method: Vec::new() };
     // Without `expect` after the last request, 2xx and 3xx are good.
