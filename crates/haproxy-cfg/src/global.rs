@@ -1,5 +1,6 @@
 //! The keywords of `global`.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -94,6 +95,22 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         Ok(())
     }),
     field("noreuseport", ON, |it| &mut it.own_ports),
+    key("dns-accept-family", "ipv4|ipv6|auto[,…]", ANY, |context, it, args| {
+        let word = args.need("'ipv4', 'ipv6' or 'auto'")?;
+        it.only_ipv4 = match word.text.as_str() {
+            "ipv4" => Some(true),
+            "ipv6" => Some(false),
+            "ipv4,ipv6" | "ipv6,ipv4" => None,
+            text if text.split(',').any(|it| it == "auto") => {
+                context.not_acted_on("dns-accept-family auto", word.place);
+                None
+            }
+            _ => return Err(bad(word, "'dns-accept-family' takes 'ipv4', 'ipv6', both or 'auto'")),
+        };
+        Ok(())
+    }),
+    key("http-err-codes", CODES, ANY, |_, it, args| codes(&mut it.counted_codes[0], args)),
+    key("http-fail-codes", CODES, ANY, |_, it, args| codes(&mut it.counted_codes[1], args)),
     field("fd-hard-limit", COUNT, |it| &mut it.most_descriptors),
     field("pp2-never-send-local", ON, |it| &mut it.checks_as_clients),
     field("h2-workaround-bogus-websocket-clients", SWITCH, |it| &mut it.tune.h2_no_websockets),
@@ -363,6 +380,11 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         it.lua.paths.push((pattern, is_c));
         Ok(())
     }),
+    field(
+        "tune.lua.bool-sample-conversion",
+        words(&[("normal", true), ("pre-3.1-bug", false)]),
+        |it| &mut it.lua_booleans,
+    ),
     field("tune.lua.forced-yield", NUMBER, |it| &mut it.lua.forced_yield),
     key("tune.lua.maxmem", "<megabytes>", ANY, |_, it, args| {
         put(&mut it.lua.memory, args.number(0..=usize::MAX >> 20)? << 20)
@@ -385,6 +407,29 @@ pub(crate) fn path(args: &mut Args<'_>) -> Result<PathBuf, Fault> {
 /// All words that are left, with a space between them.
 pub(crate) fn joined(args: &mut Args<'_>) -> String {
     args.rest().iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(" ")
+}
+
+const CODES: &str = "[+|-]<status>[-<status>][,…]…";
+
+/// Words that add statuses to a set (`+`), take some away (`-`), or replace it.
+fn codes(set: &mut Vec<(RangeInclusive<u16>, bool)>, args: &mut Args<'_>) -> Result<(), Fault> {
+    let first = args.need("a range of statuses")?;
+    for word in std::iter::once(first).chain(args.rest()) {
+        let ranges = word.text.strip_prefix(['+', '-']).unwrap_or_else(|| {
+            set.push((0..=u16::MAX, false));
+            &word.text
+        });
+        for range in ranges.split(',') {
+            let (low, high) = range.split_once('-').unwrap_or((range, range));
+            match (low.parse(), high.parse()) {
+                (Ok(low @ 100..), Ok(high @ ..600)) if low <= high => {
+                    set.push((low..=high, !word.text.starts_with('-')));
+                }
+                _ => return Err(bad(word, format!("'{range}' is no range within 100-599"))),
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A file of Lua; it is loaded once `global` is read.
@@ -509,13 +554,10 @@ const IDLE: &[&str] = &[
     "deviceatlas-log-level",
     "deviceatlas-properties-cookie",
     "deviceatlas-separator",
-    "dns-accept-family",
     "force-cfg-parser-pause",
     "h1-do-not-close-on-insecure-transfer-encoding",
     "harden.reject-privileged-ports.quic",
     "harden.reject-privileged-ports.tcp",
-    "http-err-codes",
-    "http-fail-codes",
     "httpclient.resolvers.disabled",
     "httpclient.resolvers.id",
     "httpclient.resolvers.prefer",
@@ -570,7 +612,6 @@ const IDLE: &[&str] = &[
     "tune.h2.log-errors",
     "tune.h2.zero-copy-fwd-send",
     "tune.listener.default-shards",
-    "tune.lua.bool-sample-conversion",
     "tune.lua.burst-timeout",
     "tune.lua.log.loggers",
     "tune.lua.log.stderr",

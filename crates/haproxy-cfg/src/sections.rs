@@ -89,6 +89,7 @@ pub(crate) fn configuration(
         crate::log::settle(&mut forward.targets, &config.rings);
     }
     small_sections::add_default_resolvers(&context, &mut config);
+    config.resolvers.iter_mut().for_each(|it| it.only_ipv4 = config.global.only_ipv4);
     resolve::all(drafts, &mut context, &mut config);
     acme::finish(&mut context, &mut config);
     lua_files::initialize(&mut context, &config);

@@ -135,6 +135,7 @@ pub(crate) fn add_default_resolvers(context: &Context<'_>, config: &mut Config) 
 pub(crate) fn resolvers(name: &str) -> Resolvers {
     let hold = Duration::from_secs(30);
     Resolvers {
+        only_ipv4: None,
         name: name.to_owned(),
         servers: Vec::new(),
         by_tcp: Vec::new(),

@@ -316,7 +316,7 @@ impl Session {
 
     /// Stick tables count what the server answers, whatever rules make of it.
     pub(crate) fn judge_answer(&self) {
-        if let Some(data) = rules::counter_of(self.txn.response.status()) {
+        for data in rules::counters_of(&self.txn) {
             self.txn.count(data, 1);
         }
     }

@@ -458,19 +458,22 @@ fn track(
             table.add(&key, Data::RequestCount, 0, 1, time());
         }
         // Other entries have counted the response before its rules.
-        if let Some(data) = counter_of(txn.response.status()) {
+        for data in counters_of(txn) {
             table.add(&key, data, 0, 1, time());
         }
         txn.tracked.follow(counter, Tracked { table, key }, of_session);
     }
 }
 
-/// What counts a server's answer of this status in a stick table.
-pub(crate) fn counter_of(status: u16) -> Option<Data> {
-    match status {
-        400..=499 => Some(Data::ErrorCount),
-        501 | 505 => None,
-        500..=599 => Some(Data::FailureCount),
-        _ => None,
-    }
+/// What counts the server's answer in a stick table.
+pub(crate) fn counters_of(txn: &Transaction) -> impl Iterator<Item = Data> + use<> {
+    let (status, codes) = (txn.response.status(), &txn.world.config.global.counted_codes);
+    let counts = |which: usize, usual: bool| {
+        let last = codes[which].iter().rfind(|(range, _)| range.contains(&status));
+        last.map_or(usual, |(_, counts)| *counts)
+    };
+    let is_error = counts(0, matches!(status, 400..=499));
+    let is_failure = counts(1, matches!(status, 500 | 502..=504 | 506..=599));
+    let all = [is_error.then_some(Data::ErrorCount), is_failure.then_some(Data::FailureCount)];
+    all.into_iter().flatten()
 }

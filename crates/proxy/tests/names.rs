@@ -150,6 +150,12 @@ fn servers_of_one_name_get_the_family_that_each_prefers() {
 }
 
 #[test]
+fn only_the_accepted_family_is_asked_for() {
+    let stage = Stage::start(" server s dual.example:80\nglobal\n dns-accept-family ipv4\n");
+    stage.expect(&["203.0.113.1:80"]);
+}
+
+#[test]
 fn that_a_name_is_gone_counts_although_another_name_server_is_silent() {
     let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let at = silent.local_addr().expect("an address");

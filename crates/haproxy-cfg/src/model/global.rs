@@ -1,5 +1,6 @@
 //! `global`: the process.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +87,11 @@ pub struct Global {
     pub external_check: bool,
     /// `noreuseport`: a port that another process listens on is an error at the start.
     pub own_ports: bool,
+    /// `dns-accept-family`: name servers are asked for IPv4 alone (`true`), or for IPv6 alone.
+    pub only_ipv4: Option<bool>,
+    /// `http-err-codes` and `http-fail-codes`: whether a status counts for `http_err_cnt` and for `http_fail_cnt`, where
+    /// that is not as usual. The last range with the status decides.
+    pub counted_codes: [Vec<(RangeInclusive<u16>, bool)>; 2],
     /// `strict-limits`: a limit that cannot be had is an error.
     pub strict_limits: bool,
     /// `quiet`, `zero-warning`
@@ -102,6 +108,8 @@ pub struct Global {
     pub variables: Vec<(sample::variables::Name, super::action::Set)>,
     /// `tune.lua.*` and `lua-prepend-path`
     pub lua: lua::Settings,
+    /// `tune.lua.bool-sample-conversion normal`: scripts get `true` and `false` from expressions, not 1 and 0.
+    pub lua_booleans: bool,
     /// `lua-load` and `lua-load-per-thread`: the file, and whether all threads share its state.
     pub lua_files: Vec<(PathBuf, bool, Span)>,
     /// What those files registered; `None`: there are none.

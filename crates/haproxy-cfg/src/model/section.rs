@@ -44,6 +44,8 @@ pub struct Resolvers {
     pub hold: Hold,
     /// `accepted_payload_size`
     pub payload: u16,
+    /// See [`super::Global::only_ipv4`].
+    pub only_ipv4: Option<bool>,
 }
 
 /// `hold`

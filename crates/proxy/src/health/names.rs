@@ -122,16 +122,29 @@ impl Trouble {
 #[derive(Clone, Copy, Debug)]
 struct Families {
     /// The first of them.
-    ipv4_first: bool,
+    order: Order,
     /// Another one prefers the other family.
     both: bool,
 }
 
 impl Families {
-    fn of(servers: &[Arc<ServerState>]) -> Self {
+    fn of(servers: &[Arc<ServerState>], section: &Resolvers) -> Self {
         let mut wishes = servers.iter().map(|server| server.config.prefer_ipv4);
         let ipv4_first = wishes.next().unwrap_or_default();
-        Self { ipv4_first, both: wishes.any(|ipv4| ipv4 != ipv4_first) }
+        let both = section.only_ipv4.is_none() && wishes.any(|ipv4| ipv4 != ipv4_first);
+        Self { order: order(section, ipv4_first), both }
+    }
+}
+
+/// The families that are asked for, the preferred one first: `true` is IPv4.
+type Order = &'static [bool];
+
+fn order(section: &Resolvers, ipv4_first: bool) -> Order {
+    match (section.only_ipv4, ipv4_first) {
+        (Some(true), _) => &[true],
+        (Some(false), _) => &[false],
+        (None, true) => &[true, false],
+        (None, false) => &[false, true],
     }
 }
 
@@ -249,7 +262,7 @@ impl Group {
         };
         let mut good = clock::tick();
         loop {
-            let families = Families::of(&self.servers());
+            let families = Families::of(&self.servers(), &self.section);
             let answers = self.ask(&sources, families).await;
             let servers = self.servers();
             match answers {
@@ -300,7 +313,7 @@ impl Group {
     /// Gives each server a place.
     fn assign(&self, servers: &[Arc<ServerState>], answers: &[Answer]) {
         let now: Vec<_> = servers.iter().map(|server| server.address()).collect();
-        let both = Families::of(servers).both;
+        let both = Families::of(servers, &self.section).both;
         let wishes: Vec<_> = servers.iter().map(|server| Wish::of(&server.config, both)).collect();
         for (server, answer) in servers.iter().zip(share(&now, &wishes, answers)) {
             match answer {
@@ -362,12 +375,12 @@ struct Question {
 
 impl Question {
     async fn ask(&self) -> Result<Vec<Record>, Trouble> {
-        let Families { ipv4_first, both } = self.families;
+        let Families { order, both } = self.families;
         if !is_service(&self.name) {
             let resolver = &self.source.resolver;
-            let mut found = addresses(resolver, ipv4_first, &self.name).await?;
+            let mut found = addresses(resolver, order, &self.name).await?;
             if both {
-                let mut others = addresses(resolver, !ipv4_first, &self.name).await?;
+                let mut others = addresses(resolver, &[!order[0], order[0]], &self.name).await?;
                 others.retain(|ip| !found.contains(ip));
                 found.extend(others);
             }
@@ -388,17 +401,16 @@ impl Question {
             for (place, service) in some.iter().enumerate() {
                 // 0 takes a service out, unless all have it: then there are no weights.
                 let weight = if weighs { u32::from(service.weight).div_ceil(256) } else { 1 };
-                let told = told_address(found.additionals(), &service.target, ipv4_first);
+                let told = told_address(found.additionals(), &service.target, order);
                 let service = (service.port, weight, service.target.to_ascii());
                 let resolver = Rc::clone(resolver);
                 lookups.spawn_local(async move {
                     let (port, weight, target) = service;
                     let found = match told {
                         Some(ip) => Ok(vec![ip]),
-                        None => addresses(&resolver, ipv4_first, &target).await,
+                        None => addresses(&resolver, order, &target).await,
                     };
-                    let ip =
-                        found.and_then(|found| one_of(found, ipv4_first).ok_or(Trouble::NoName));
+                    let ip = found.and_then(|found| one_of(found, order).ok_or(Trouble::NoName));
                     (place, Record { target, ip, service: Some((port, weight)) })
                 });
             }
@@ -416,15 +428,15 @@ impl Question {
 }
 
 /// The address of a host, if it came with the SRV records: then nobody need ask for it.
-fn told_address(additionals: &[rr::Record], host: &Name, ipv4_first: bool) -> Option<IpAddr> {
+fn told_address(additionals: &[rr::Record], host: &Name, order: Order) -> Option<IpAddr> {
     let records = additionals.iter().filter(|record| record.name == *host);
     let addresses = records.filter_map(|record| record.data.ip_addr());
-    one_of(addresses.filter(|ip| !ip.is_unspecified()), ipv4_first)
+    one_of(addresses.filter(|ip| !ip.is_unspecified() && order.contains(&ip.is_ipv4())), order)
 }
 
 /// The address that stands for a host with several: the same one in whatever order they come.
-fn one_of(addresses: impl IntoIterator<Item = IpAddr>, ipv4_first: bool) -> Option<IpAddr> {
-    addresses.into_iter().min_by_key(|ip| (ip.is_ipv4() != ipv4_first, *ip))
+fn one_of(addresses: impl IntoIterator<Item = IpAddr>, order: Order) -> Option<IpAddr> {
+    addresses.into_iter().min_by_key(|ip| (ip.is_ipv4() != order[0], *ip))
 }
 
 /// A name as DNS allows it. The resolver would read it by the rules for domains, without the `_` that Docker and Consul
@@ -436,12 +448,12 @@ fn parse(name: &str) -> Result<Name, Trouble> {
 /// The addresses of the preferred family, or of the other one if it has none.
 async fn addresses(
     resolver: &TokioResolver,
-    ipv4_first: bool,
+    order: &[bool],
     name: &str,
 ) -> Result<Vec<IpAddr>, Trouble> {
     let name = parse(name)?;
     let mut last = Trouble::NoName;
-    for ipv4 in [ipv4_first, !ipv4_first] {
+    for ipv4 in order {
         let found = match ipv4 {
             true => resolver.ipv4_lookup(name.clone()).await,
             false => resolver.ipv6_lookup(name.clone()).await,
@@ -472,8 +484,8 @@ pub(crate) async fn look_up_all(section: &Resolvers, ipv4_first: bool, name: &st
     let mut questions = JoinSet::new();
     for (_, server) in &section.servers {
         let Ok(resolver) = resolver(section, *server) else { continue };
-        let name = name.to_owned();
-        questions.spawn(async move { addresses(&resolver, ipv4_first, &name).await });
+        let (name, order) = (name.to_owned(), order(section, ipv4_first));
+        questions.spawn(async move { addresses(&resolver, order, &name).await });
     }
     first_answer(questions, section.timeout).await.unwrap_or_default()
 }

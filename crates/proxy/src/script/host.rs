@@ -327,6 +327,7 @@ fn look(world: &World, inputs: &Inputs<'_>, name: &str, args: &Args) -> Answer {
     let proxy = inputs.backend.unwrap_or(inputs.frontend);
     let found = |found: Option<Value<'_>>, as_text: bool| match found {
         Some(value) if as_text => Datum::Text(value.into_bytes().into_owned()),
+        Some(Value::Bool(yes)) if world.config.global.lua_booleans => Datum::Bool(yes),
         Some(value) => datum(value),
         None if as_text => "".into(),
         None => Datum::Nil,
