@@ -145,7 +145,7 @@ impl<'a> Context<'a> {
             extras: ExtraFiles::default(),
             bind_tls: ServerTls::default(),
             server_versions: Versions::default(),
-            verify_servers: true,
+            verify_servers: !options.trusts_servers,
             unix: UnixBind::default(),
             administers_network: false,
             missing: Needs::empty(),

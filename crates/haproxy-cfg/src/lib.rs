@@ -111,6 +111,14 @@ pub struct Options {
     pub ignore_unresolved: bool,
     /// `-dW`: a warning is an error.
     pub zero_warning: bool,
+    /// `-N`: `maxconn` of proxies that have none.
+    pub proxy_maxconn: Option<u32>,
+    /// `-dV`: as `ssl-server-verify none` before the first line.
+    pub trusts_servers: bool,
+    /// `-dR`: as `noreuseport`.
+    pub own_ports: bool,
+    /// `-4`: as `dns-accept-family ipv4` behind the last line.
+    pub only_ipv4: bool,
 }
 
 /// A keyword that is known and has no effect here.

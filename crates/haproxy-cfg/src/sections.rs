@@ -53,6 +53,8 @@ pub(crate) fn configuration(
         enter(section);
         small_sections::lines(GLOBAL, section, &mut context, &mut config.global);
     }
+    config.global.own_ports |= options.own_ports;
+    config.global.only_ipv4 = options.only_ipv4.then_some(true).or(config.global.only_ipv4);
     lua_files::load(&mut context, &mut config.global);
     let tls = &mut config.global.tls;
     let asks_others =
@@ -263,7 +265,11 @@ fn one(
         context.findings.extend(found.used_by(kind, from.is_some(), place_of_head));
         found.draft.clone()
     });
-    let mut draft = inherited.unwrap_or_else(Draft::new);
+    let mut draft = inherited.unwrap_or_else(|| {
+        let mut draft = Draft::new();
+        draft.proxy.maxconn = context.options.proxy_maxconn.filter(|most| *most > 0);
+        draft
+    });
     draft.checks.inherited = true;
     draft.inherits_stats = true;
     let text = name.map_or("", |name| name.text.as_str());

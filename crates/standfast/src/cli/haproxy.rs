@@ -67,8 +67,14 @@ pub(crate) struct Options {
     pub(crate) ignore_unresolved: bool,
     /// `-dW`: warnings are errors.
     pub(crate) zero_warning: bool,
-    /// Accepted options without effect here, although users may expect one.
-    pub(crate) not_acted_on: Vec<String>,
+    /// `-N`: `maxconn` of proxies that have none.
+    pub(crate) proxy_maxconn: Option<u32>,
+    /// `-dV`: as `ssl-server-verify none`.
+    pub(crate) trusts_servers: bool,
+    /// `-dR`: as `noreuseport`.
+    pub(crate) own_ports: bool,
+    /// `-4`: as `dns-accept-family ipv4`.
+    pub(crate) only_ipv4: bool,
 }
 
 /// Parses the command line, without the program's name.
@@ -96,11 +102,12 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
             "Ws" => (options.master, options.foreground) = (true, true),
             "q" => options.quiet = true,
             "V" => options.verbose = true,
-            "d" => (options.foreground, options.debug) = (true, true),
             "db" => options.foreground = true,
             "dr" => options.ignore_unresolved = true,
             "dW" => options.zero_warning = true,
-            "dV" => options.not_acted_on.push(arg.to_owned()),
+            "dV" => options.trusts_servers = true,
+            "dR" => options.own_ports = true,
+            "4" => options.only_ipv4 = true,
             "sf" | "st" => {
                 let pids = if word == "sf" { &mut options.finish } else { &mut options.terminate };
                 while let Some(pid) = args.next_if(|next| !next.starts_with('-')) {
@@ -113,7 +120,9 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
             "-" => options.files.extend(args.by_ref().map(PathBuf::from)),
             _ if word.starts_with("dK") => return Ok(Action::Keywords),
             // Switches for HAProxy's implementation: memory, pollers, splicing, resolver, traces.
-            _ if word == "4" || has_no_effect(word) => {}
+            _ if has_no_effect(word) => {}
+            // With a letter that HAProxy does not know, as in `-ds`, it is `-d`.
+            _ if word.starts_with('d') => (options.foreground, options.debug) = (true, true),
             _ => {
                 let value = args.next().ok_or(Usage)?;
                 match word {
@@ -121,13 +130,13 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
                     "cc" => condition = Some(value.to_owned()),
                     "C" => options.directory = Some(value.into()),
                     "p" => options.pid_file = Some(value.into()),
-                    "n" => options.maxconn = Some(value.parse().map_err(|_| Usage)?),
+                    "n" => options.maxconn = Some(number(value)?),
                     "L" => options.local_peer = Some(value.to_owned()),
                     "x" => options.sockets_from = Some(value.into()),
                     "-keepalived-conf" => options.keepalived_conf = Some(value.into()),
                     "S" => options.master_api.push(value.to_owned()),
-                    "m" => options.memory = Some(value.parse().map_err(|_| Usage)?),
-                    "N" => options.not_acted_on.push(format!("{arg} {value}")),
+                    "m" => options.memory = Some(number(value)?),
+                    "N" => options.proxy_maxconn = Some(number(value)?),
                     _ => return Err(Usage),
                 }
             }
@@ -141,10 +150,16 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
     }
 }
 
+/// The number at the beginning of a word: HAProxy reads `-m 512M` as `-m 512`.
+fn number<T: std::str::FromStr>(word: &str) -> Result<T, Usage> {
+    let digits = word.split(|it: char| !it.is_ascii_digit()).next().unwrap_or_default();
+    digits.parse().map_err(|_| Usage)
+}
+
 /// `-dM…`, `-de` and similar.
 fn has_no_effect(word: &str) -> bool {
     let letter = word.strip_prefix('d').and_then(|rest| rest.chars().next());
-    letter.is_some_and(|letter| "MepkSRGDLFIZctCA".contains(letter))
+    letter.is_some_and(|letter| "MepkSGDLFIZctCA".contains(letter))
 }
 
 #[cfg(test)]
@@ -167,7 +182,16 @@ mod tests {
         assert_eq!(options.pid_file, Some("/run/x.pid".into()));
         assert_eq!(options.sockets_from, Some("s".into()));
         assert_eq!(options.keepalived_conf, Some("k.conf".into()));
-        assert_eq!((options.memory, options.not_acted_on), (Some(100), vec![]));
+        assert_eq!(options.memory, Some(100));
+    }
+
+    #[test]
+    fn numbers_end_at_a_letter_and_unknown_switches_of_debugging_are_plain_ones() {
+        let Ok(Action::Run(it)) = read("-f a -m 512M -N 7 -ds -dV -dR -4") else {
+            panic!("not a run")
+        };
+        assert_eq!((it.memory, it.proxy_maxconn), (Some(512), Some(7)));
+        assert!(it.debug && it.trusts_servers && it.own_ports && it.only_ipv4);
     }
 
     #[test]

@@ -75,6 +75,10 @@ pub(super) fn load(options: &Options, world: &dyn Environment, size: usize) -> h
         master_api: options.master_api.clone(),
         ignore_unresolved: options.ignore_unresolved,
         zero_warning: options.zero_warning,
+        proxy_maxconn: options.proxy_maxconn,
+        trusts_servers: options.trusts_servers,
+        own_ports: options.own_ports,
+        only_ipv4: options.only_ipv4,
     };
     haproxy_cfg::load(&options.files, &reading, world)
 }
@@ -111,9 +115,6 @@ pub(super) fn run(mut options: Options) -> u8 {
             "[haproxy.main()] No enabled listener found (check for 'bind' directives) ! Exiting."
         );
         return 1;
-    }
-    if !options.not_acted_on.is_empty() {
-        log::info!("read but not acted on: {}", options.not_acted_on.join(", "));
     }
     options.master |= config.global.master_worker;
     options.background |= config.global.daemon && !options.foreground;

@@ -18,6 +18,9 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
         -cc check condition : evaluate a condition and exit
         -n sets the maximum total # of connections
         -m limits it to what fits into so many megabytes
+        -N sets the maximum # of connections of proxies without 'maxconn'
+        -4 asks name servers for IPv4 only
+        -dR is 'noreuseport' ; -dV is 'ssl-server-verify none'
         -L set local peer name (default to hostname)
         -p writes the pid of the process to this file
         -dr ignores server address resolution failures
@@ -27,7 +30,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
         -S <bind>[,<bind options>...] new master CLI
         --keepalived-conf <file> virtual IPs that can be bound before they are here
                                  (default: /etc/keepalived/keepalived.conf)
-        -de -dp -dS -dG -dR -dL -dM -dD -N are accepted and change nothing.
+        -de -dp -dS -dG -dL -dM -dD are accepted and change nothing.
 
 ";
 

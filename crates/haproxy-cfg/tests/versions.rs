@@ -1,0 +1,57 @@
+//! Files and command lines of those who come from a later HAProxy than 2.6.
+
+use haproxy_cfg::model::bind::Verify;
+use haproxy_cfg::{Loaded, Memory, Options, Verdict, load};
+
+const PROXY: &str = "listen web\n timeout client 1s\n timeout connect 1s\n timeout server 1s\n";
+
+fn read(text: &str, options: &Options) -> Loaded {
+    load(&["a.cfg".into()], options, &Memory::new().with("a.cfg", text))
+}
+
+#[test]
+fn a_condition_that_a_later_version_decides_otherwise_is_told_until_the_version_is_named() {
+    let file = |global: &str, condition: &str| {
+        let text =
+            format!("global\n{global}\n{PROXY} bind :80\n.if {condition}\n retries 7\n.endif\n");
+        let loaded = read(&text, &Options::default());
+        let told = loaded.lines(1).contains("setenv STANDFAST_HAPROXY_VERSION");
+        (loaded.config.map(|it| it.proxies[0].retries == 7), told)
+    };
+    assert_eq!(file("", "version_atleast(2.8)"), (Some(false), true));
+    assert_eq!(file("", "version_before(3.0)"), (Some(true), true));
+    assert_eq!(file("", "version_atleast(2.8) && version_before(3.0)"), (Some(false), true));
+    assert_eq!(file("", "version_atleast(2.4) && version_before(99.0)"), (Some(true), false));
+    let named = |version: &str| format!("setenv STANDFAST_HAPROXY_VERSION {version}");
+    assert_eq!(file(&named("2.6"), "version_atleast(2.8)"), (Some(false), false));
+    assert_eq!(file(&named("3.2"), "version_atleast(3.2.4)"), (Some(true), false));
+    assert_eq!(file(&named("3.2.3"), "version_atleast(3.2.4)"), (Some(false), false));
+    assert_eq!(file(&named("latest"), "version_atleast(2.8)").0, None);
+}
+
+#[test]
+fn multipath_addresses_are_served_by_tcp() {
+    let text = format!("{PROXY} bind mptcp@:80,mptcp6@:81\n server a mptcp4@198.51.100.1:80\n");
+    let loaded = read(&text, &Options::default());
+    assert_eq!(loaded.verdict(), Verdict::Good);
+    assert_eq!(loaded.config.unwrap().proxies[0].binds[0].endpoints.len(), 2);
+}
+
+#[test]
+fn options_of_the_command_line_are_settings() {
+    let text = format!(
+        "resolvers dns\n nameserver a 198.51.100.2:53\n{PROXY} bind :80\n server a 198.51.100.1:443 ssl\n"
+    );
+    assert_eq!(read(&text, &Options::default()).verdict(), Verdict::Wrong);
+    let options = Options {
+        proxy_maxconn: Some(7),
+        trusts_servers: true,
+        own_ports: true,
+        only_ipv4: true,
+        ..Options::default()
+    };
+    let config = read(&text, &options).config.unwrap();
+    assert_eq!((config.proxies[0].maxconn, config.global.own_ports), (Some(7), true));
+    assert_eq!(config.proxies[0].servers[0].tls.as_ref().unwrap().verify, Verify::None);
+    assert_eq!(config.resolvers[0].only_ipv4, Some(true));
+}
