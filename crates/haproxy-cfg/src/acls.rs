@@ -25,11 +25,26 @@ pub(crate) fn together(lines: &[Line]) -> Vec<&Line> {
     let mut ordered = Vec::with_capacity(lines.len());
     for line in lines {
         match name(line) {
-            Some(name) => ordered.extend(by_name.remove(name).unwrap_or_default()),
+            Some(name) => put(name, &mut by_name, &mut ordered),
             None => ordered.push(line),
         }
     }
     ordered
+}
+
+/// Moves the lines of an ACL into the order, behind those that they name with `acl()`.
+fn put<'a>(name: &str, left: &mut HashMap<&str, Vec<&'a Line>>, ordered: &mut Vec<&'a Line>) {
+    let lines = left.remove(name).unwrap_or_default();
+    let criteria = lines.iter().filter_map(|line| line.words.get(2)?.text.strip_prefix("acl("));
+    for named in criteria.flat_map(names) {
+        put(named, left, ordered);
+    }
+    ordered.extend(lines);
+}
+
+/// The parts of a word that may be names of ACLs: `!a`, `%[acl(a,!b)]`.
+fn names(word: &str) -> impl Iterator<Item = &str> {
+    word.split(['!', '(', ',', ')'])
 }
 
 /// ACLs of the section that nothing names.
@@ -39,7 +54,7 @@ pub(crate) fn unused(section: &Section, context: &mut Context<'_>) {
         // Rules that are not acted on name ACLs too.
         let is_named = |line: &Line| {
             name(line).is_none()
-                && line.words.iter().any(|word| word.text.trim_start_matches('!') == unused)
+                && line.words.iter().any(|word| names(&word.text).any(|it| it == unused))
         };
         let first = section.lines.iter().find(|line| name(line) == Some(&unused));
         if let Some(first) = first.filter(|_| !section.lines.iter().any(is_named)) {

@@ -60,6 +60,8 @@ pub(crate) struct Draft {
     pub(crate) names_said: bool,
     /// The section has had no `stats` line yet.
     pub(crate) inherits_stats: bool,
+    /// For formats with `acl()`.
+    pub(crate) acls: sample::Acls,
     /// Kinds of rules that were there, by bits, as [`PHASES`] has them.
     phases: u8,
 }

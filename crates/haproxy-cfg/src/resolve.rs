@@ -109,10 +109,10 @@ fn offer_http2(proxy: &mut Proxy) {
 fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config: &Config) -> Proxy {
     let (what, name) = (kind(draft.proxy.kind), Arc::clone(&draft.proxy.name));
     let (place, has_bind) = (draft.proxy.place, draft.has_bind);
-    // Conditions are compiled already: no ACL is looked up any more.
     context.begin(what, &name);
     engines(&mut draft, backends, context);
     context.begin(what, &name);
+    context.compiler.swap_acls(&mut draft.acls);
     logs(&mut draft, context, config);
     switching(&mut draft, backends, context);
     servers(&mut draft, context);

@@ -315,6 +315,7 @@ fn one(
     draft.proxy.captured_request = request;
     draft.proxy.captured_response = response;
     if kind.is_some() {
+        context.compiler.swap_acls(&mut draft.acls);
         return Some(draft);
     }
     let place = draft.proxy.place;

@@ -120,12 +120,7 @@ impl Logger {
         let special = proxy.logs.error_format.as_ref().filter(|_| malformed);
         let format = special.or(proxy.logs.format.as_ref());
         let Some(format) = format.filter(|_| !proxy.logs.targets.is_empty()) else { return };
-        let record = inputs.record;
-        let cause = record.termination[0];
-        let failed = record.redispatched
-            || !matches!(cause, b'-' | b'L')
-            || (cause == b'-' && record.retries > 0)
-            || record.status >= 500;
+        let failed = inputs.record.has_failed();
         if !failed && proxy.options.dont_log_normal {
             return;
         }

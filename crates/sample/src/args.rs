@@ -57,6 +57,8 @@ pub(crate) enum Kind {
     Environment,
     /// The kind of an option of a PROXY header: its number or its name.
     ProxyOption,
+    /// The name of an ACL, perhaps with `!` before it.
+    Acl,
 }
 
 /// An argument, ready for use.
@@ -79,6 +81,7 @@ pub(crate) enum Arg {
     Mask4(u32),
     Mask6(u128),
     Address(std::net::IpAddr),
+    Condition(crate::condition::Condition),
 }
 
 /// An argument as it was written, without its quotes.

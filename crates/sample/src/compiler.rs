@@ -72,6 +72,10 @@ pub struct Compiler<'a> {
     pub(crate) scripts: script::Names,
 }
 
+/// The named ACLs of a proxy.
+#[derive(Clone, Debug, Default)]
+pub struct Acls(BTreeMap<String, Arc<Acl>>);
+
 /// ACLs that need no declaration.
 const PREDEFINED: &[(&str, &[&str])] = &[
     ("FALSE", &["always_false"]),
@@ -139,6 +143,11 @@ impl<'a> Compiler<'a> {
         self.proxy = proxy.into();
         self.acls.clear();
         self.predefined.clear();
+    }
+
+    /// Exchanges the ACLs of the current proxy for others: its formats are compiled when all proxies are read.
+    pub fn swap_acls(&mut self, acls: &mut Acls) {
+        std::mem::swap(&mut self.acls, &mut acls.0);
     }
 
     /// A `userlist` section was read.

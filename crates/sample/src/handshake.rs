@@ -16,6 +16,10 @@ pub struct ClientHello {
     pub groups: Vec<u8>,
     /// Forms in which it takes points of curves, a byte each.
     pub formats: Vec<u8>,
+    /// Versions of TLS, two bytes each.
+    pub versions: Vec<u8>,
+    /// Algorithms of signatures, two bytes each.
+    pub signatures: Vec<u8>,
 }
 
 /// The first message of a server.
@@ -88,6 +92,8 @@ impl ClientHello {
             match u16::from_be_bytes(*kind) {
                 10 => hello.groups = vector(&mut content, 2).unwrap_or_default().to_vec(),
                 11 => hello.formats = vector(&mut content, 1).unwrap_or_default().to_vec(),
+                13 => hello.signatures = vector(&mut content, 2).unwrap_or_default().to_vec(),
+                43 => hello.versions = vector(&mut content, 1).unwrap_or_default().to_vec(),
                 _ => {}
             }
         }
@@ -102,6 +108,8 @@ impl ClientHello {
             (&mut self.extensions, 2),
             (&mut self.groups, 2),
             (&mut self.formats, 1),
+            (&mut self.versions, 2),
+            (&mut self.signatures, 2),
         ] {
             list.truncate(left / unit * unit);
             left -= list.len();

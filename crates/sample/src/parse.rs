@@ -132,6 +132,12 @@ impl Compiler<'_> {
             steps.push(Step { converter, args });
             end = after;
         }
+        for arg in args.iter().chain(steps.iter().flat_map(|step| &step.args)) {
+            if let Arg::Condition(condition) = arg {
+                // The condition itself tells whether it has to wait.
+                needs |= condition.needs().difference(Needs::MAY_CHANGE | Needs::DECIDES);
+            }
+        }
         if matches!(source, Source::Counter(_)) {
             needs |= Needs::CLIENT;
         }
@@ -310,6 +316,9 @@ impl Compiler<'_> {
                     .ok_or_else(|| wrong("0 to 255, or the name of an option"))?
                     .into(),
             ),
+            Kind::Acl => {
+                Arg::Condition(self.condition(&[text]).map_err(|it| (it.message, it.help))?)
+            }
             Kind::Environment => {
                 Arg::Text(self.files.environment(text).unwrap_or_default().into_bytes().into())
             }

@@ -110,6 +110,15 @@ impl Record {
         if self.to_proxy { b"proxy-authorization" } else { b"authorization" }
     }
 
+    /// Something went wrong: it is logged despite `option dontlog-normal`.
+    pub fn has_failed(&self) -> bool {
+        let cause = self.termination[0];
+        self.redispatched
+            || !matches!(cause, b'-' | b'L')
+            || (cause == b'-' && self.retries > 0)
+            || self.status >= 500
+    }
+
     /// HTTP was expected, and what came was no request.
     pub fn is_malformed(&self) -> bool {
         self.http && self.request_line.is_none()

@@ -91,6 +91,10 @@ pub(super) fn query(document: &[u8], path: &[u8], as_int: bool) -> Option<Value<
         },
         serde_json::Value::String(text) if as_int => text.parse().ok().map(Value::Int),
         serde_json::Value::String(text) => Some(Value::Text(Cow::Owned(text.clone().into_bytes()))),
+        // As since HAProxy 2.9: rules look for a role or an audience in it.
+        serde_json::Value::Array(_) if !as_int => {
+            Some(Value::Text(Cow::Owned(found.to_string().into_bytes())))
+        }
         _ => None,
     }
 }

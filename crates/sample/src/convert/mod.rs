@@ -13,6 +13,7 @@ pub(crate) mod text;
 use std::borrow::Cow;
 
 use crate::args::{Arg, Args, Kind};
+use crate::condition::Holds;
 use crate::fetch::counters::Counter;
 use crate::fetch::state::variable;
 use crate::inputs::Inputs;
@@ -82,7 +83,7 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Converters of HAProxy that are not here: docs/compatibility.md says why.
-pub(crate) const UNSUPPORTED: &[&str] = &["51d.single", "da-csv-conv", "iif_fmt", "when"];
+pub(crate) const UNSUPPORTED: &[&str] = &["51d.single", "da-csv-conv", "iif_fmt"];
 
 impl Converter {
     /// Its arguments, and how many of them must be there.
@@ -135,6 +136,12 @@ impl Converter {
             }
             "aes_gcm_dec" if !matches!(args.int(0), Some(128 | 192 | 256)) => {
                 Err("unsupported number of bits (128, 192 or 256)".to_owned())
+            }
+            "has_ctl" if controls(args.text(0)).is_none() => {
+                Err("a mask is a number, 'any' or 'http'".to_owned())
+            }
+            "when" if (args.int(0) < Some(2)) != matches!(args[1], Arg::Condition(_)) => {
+                Err("the name of an ACL follows 'acl', and nothing follows the others".to_owned())
             }
             "fix_tag_value" if fix::tag(args.text(0)).is_none() => {
                 Err("unknown FIX tag name".to_owned())
@@ -195,6 +202,42 @@ fn operand(args: &[Arg], inputs: &Inputs<'_>) -> Option<i64> {
         Arg::Variable(name) => variable(inputs, name)?.to_int(),
         _ => None,
     }
+}
+
+/// The mask of `has_ctl`: a bit for each of the bytes 0 to 31, and bit 32 for DEL.
+fn controls(text: &[u8]) -> Option<u64> {
+    const ALL: u64 = (1 << 33) - 1;
+    match std::str::from_utf8(text).ok()? {
+        "" => Some(ALL & !(1 << b'\t')),
+        "any" => Some(ALL),
+        "http" => Some(1 | 1 << b'\n' | 1 << b'\r'),
+        text => match text.strip_prefix("0x") {
+            Some(digits) => u64::from_str_radix(digits, 16).ok(),
+            None => text.parse().ok(),
+        },
+    }
+}
+
+/// What `when` asks for, each with its opposite behind it.
+const OCCASIONS: &str = "acl !acl error !error normal !normal forwarded !forwarded toapplet !toapplet \
+                         processed !processed stopping !stopping";
+
+/// Whether the arguments of `when` hold.
+fn is_occasion(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
+    let (record, word) = (inputs.record, args.int(0)?);
+    let is_forwarded = inputs.server.is_some() || record.server_address.is_some();
+    // `<STATS>`, `<CACHE>`, `<lua.name>`
+    let is_applet = record.server.as_ref().is_some_and(|name| name.starts_with('<'));
+    let holds = match (word / 2, args.get(1)) {
+        (0, Some(Arg::Condition(condition))) => condition.holds(inputs) == Holds::Yes,
+        (1, _) => record.has_failed(),
+        (2, _) => !record.has_failed(),
+        (3, _) => is_forwarded,
+        (4, _) => is_applet,
+        (5, _) => is_forwarded || is_applet,
+        _ => inputs.world.process().stopping,
+    };
+    Some(holds == (word % 2 == 0))
 }
 
 /// A text that is written or that a variable has.

@@ -8,8 +8,8 @@ use balance::hash::{avalanche, crc32, djb2, sdbm, wt6};
 use super::codes::{STANDARD, URL, from_base64, to_base64, to_hex, url_decode, url_encode};
 use super::digest::{ALGORITHMS, crc32c, decrypt, digest, hmac, sha1, xxh3, xxh32, xxh64};
 use super::{
-    Row, fix, forwarded, json, look_up, look_up_groups, look_up_key, mqtt, operand, protobuf, text,
-    text_or_variable,
+    OCCASIONS, Row, controls, fix, forwarded, is_occasion, json, look_up, look_up_groups,
+    look_up_key, mqtt, operand, protobuf, text, text_or_variable,
 };
 use crate::args::{Arg, Args, Kind};
 use crate::date::Date;
@@ -101,14 +101,17 @@ pub(super) static ROWS: &[Row] = &[
     .args(2, &[Kind::Int, Kind::Text, Kind::Int]),
     Row::new(&["field"], Some(Text), Some(Text), |value, args, _| part(value, args, true))
         .args(2, &[Kind::Int, Kind::Text, Kind::Int]),
-    Row::new(&["bytes"], Some(Binary), Some(Binary), |value, args, _| {
+    Row::new(&["bytes"], Some(Binary), Some(Binary), |value, args, inputs| {
         let length = value.bytes().len();
-        let start = usize::try_from(args.int(0)?).ok()?.min(length);
-        // A negative length means the rest, as in HAProxy.
-        let count = args.int(1).and_then(|count| usize::try_from(count).ok()).unwrap_or(length);
+        let start = usize::try_from(operand(args, inputs)?).ok()?.min(length);
+        let count = match args.get(1) {
+            Some(Arg::Variable(_)) => usize::try_from(operand(&args[1..], inputs)?).ok()?,
+            // A negative length means the rest, as in HAProxy.
+            _ => args.int(1).and_then(|count| usize::try_from(count).ok()).unwrap_or(length),
+        };
         Some(slice(value, start, start.saturating_add(count).min(length)))
     })
-    .args(1, &[Kind::Int, Kind::Int]),
+    .args(1, &[Kind::Operand, Kind::Operand]),
     Row::new(&["ltrim"], Some(Text), Some(Text), |value, args, _| {
         let text = value.bytes();
         let start = text.iter().position(|byte| !args.text(0).contains(byte));
@@ -122,6 +125,15 @@ pub(super) static ROWS: &[Row] = &[
         Some(slice(value, 0, end.map_or(0, |at| at + 1)))
     })
     .args(1, &[Kind::Text]),
+    Row::new(&["has_ctl"], Some(Binary), Some(Bool), |value, args, _| {
+        let mask = controls(args.text(0))?;
+        Some(Value::Bool(value.bytes().iter().any(|byte| match byte {
+            0..32 => mask >> byte & 1 == 1,
+            127 => mask >> 32 & 1 == 1,
+            _ => false,
+        })))
+    })
+    .args(0, &[Kind::Text]),
     Row::new(&["cut_crlf"], Some(Text), Some(Text), |value, _, _| {
         let end = value.bytes().iter().position(|byte| b"\r\n".contains(byte));
         let end = end.unwrap_or_else(|| value.bytes().len());
@@ -424,6 +436,10 @@ pub(super) static ROWS: &[Row] = &[
         let (backend, server) = name.split_once('/').or_else(|| Some((inputs.backend?, name)))?;
         Some(Value::Int(i64::from(inputs.world.server(backend, server)?.queued)))
     }),
+    Row::new(&["when"], None, None, |value, args, inputs| {
+        is_occasion(args, inputs)?.then_some(value)
+    })
+    .args(1, &[Kind::Word(OCCASIONS), Kind::Acl]),
     Row::new(&["debug"], None, None, |value, _, _| Some(value)).args(0, &[Kind::Text, Kind::Text]),
 ];
 

@@ -2,9 +2,12 @@
 
 use std::net::SocketAddr;
 
+use balance::stick::Key;
+
 use super::state::here;
 use super::{Row, number, owned};
-use crate::args::{Args, Kind};
+use crate::args::{Arg, Args, Kind};
+use crate::condition::Holds;
 use crate::expression::Needs;
 use crate::inputs::{Connection, Inputs, Origin, TcpState};
 use crate::value::Type::{Address, Bool, Int, Text};
@@ -93,6 +96,9 @@ pub(super) static ROWS: &[Row] = &[
         .needs(SERVER),
     Row::new(&["bc_err_str"], Text, |inputs, _| server(inputs).map_or(Found::Nothing, error))
         .needs(SERVER),
+    Row::new(&["fc_err_name"], Text, |inputs, _| error_name(inputs.client)).needs(CLIENT),
+    Row::new(&["bc_err_name"], Text, |inputs, _| server(inputs).map_or(Found::Nothing, error_name))
+        .needs(SERVER),
     Row::new(&["fc_http_major"], Int, |inputs, _| major(inputs.request)).needs(CLIENT),
     Row::new(&["bc_http_major"], Int, |inputs, _| major(inputs.response)).needs(SERVER),
     Row::new(&["dst_conn"], Int, |inputs, _| {
@@ -139,6 +145,16 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["last_rule_line"], Int, |inputs, _| {
         last_rule(inputs).map(|(_, line)| number(line)).into()
     }),
+    Row::new(&["last_entity"], Text, |inputs, _| {
+        last_rule(inputs).map(|(file, line)| owned(format!("{file}:{line}"))).into()
+    }),
+    Row::new(&["acl"], Bool, all_hold).args(1, &[Kind::Acl; 12]),
+    Row::new(&["sc_key"], Text, |inputs, args| tracked_key(inputs, args.int(0)).into())
+        .args(1, &[Kind::Int])
+        .any_kind(),
+    Row::new(&["sc0_key"], Text, |inputs, _| tracked_key(inputs, Some(0)).into()).any_kind(),
+    Row::new(&["sc1_key"], Text, |inputs, _| tracked_key(inputs, Some(1)).into()).any_kind(),
+    Row::new(&["sc2_key"], Text, |inputs, _| tracked_key(inputs, Some(2)).into()).any_kind(),
     Row::new(&["internal.strm.is_htx"], Bool, |inputs, _| Value::Bool(inputs.record.http).into()),
     Row::new(&["be_name"], Text, |inputs, _| Value::text(backend(inputs).as_bytes()).into())
         .needs(Needs::BACKEND),
@@ -214,6 +230,31 @@ fn timeout_now(inputs: &Inputs<'_>, which: usize) -> Option<Value<'static>> {
     if inputs.backend.is_some() { backend_timeout(inputs, which) } else { Some(Value::Int(0)) }
 }
 
+/// `acl(a,!b)`
+fn all_hold<'a>(inputs: &Inputs<'a>, args: &'a [Arg]) -> Found<'a> {
+    for arg in args {
+        let Arg::Condition(condition) = arg else { continue };
+        match condition.holds(inputs) {
+            Holds::Yes => {}
+            Holds::No => return Value::Bool(false).into(),
+            Holds::NotYet => return Found::NotYet,
+        }
+    }
+    Value::Bool(true).into()
+}
+
+/// The key of the entry that a counter follows.
+fn tracked_key<'a>(inputs: &Inputs<'a>, counter: Option<i64>) -> Option<Value<'a>> {
+    let tracked = inputs.tracked.get(usize::try_from(counter?).ok()?)?.as_ref()?;
+    Some(match &tracked.key {
+        Key::Ip(ip) => Value::Address((*ip).into()),
+        Key::Ipv6(ip) => Value::Address((*ip).into()),
+        Key::Integer(key) => number(*key),
+        Key::Text(text) => Value::text(text),
+        Key::Binary(bytes) => Value::Binary(bytes[..].into()),
+    })
+}
+
 fn last_rule(inputs: &Inputs<'_>) -> Option<(String, u32)> {
     inputs.world.line(inputs.overrides.last_rule?)
 }
@@ -250,6 +291,27 @@ fn error<'a>(connection: &Connection) -> Found<'a> {
         _ => "SSL handshake failure",
     };
     Value::text(text.as_bytes()).into()
+}
+
+fn error_name<'a>(connection: &Connection) -> Found<'a> {
+    let name = match connection.error {
+        0 => "-",
+        11 => "PRX_EMPTY",
+        13 => "PRX_TIMEOUT",
+        14 => "PRX_TRUNCATED",
+        15 => "PRX_NOT_HDR",
+        16 => "PRX_BAD_HDR",
+        17 => "PRX_BAD_PROTO",
+        18 => "CIP_EMPTY",
+        20 => "CIP_TIMEOUT",
+        21 => "CIP_TRUNCATED",
+        22 => "CIP_BAD_MAGIC",
+        23 => "CIP_BAD_PROTO",
+        24 => "SSL_EMPTY",
+        26 => "SSL_TIMEOUT",
+        _ => "SSL_HANDSHAKE",
+    };
+    Value::text(name.as_bytes()).into()
 }
 
 fn major<'a>(head: Option<&http::Head>) -> Found<'a> {

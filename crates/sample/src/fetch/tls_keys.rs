@@ -60,6 +60,8 @@ pub(super) static ROWS: &[Row] = &[
     offer!("ssl_fc_cipherlist_bin", it => &it.hello.ciphers),
     offer!("ssl_fc_extlist_bin", it => &it.hello.extensions),
     offer!("ssl_fc_eclist_bin", it => &it.hello.groups),
+    offer!("ssl_fc_supported_versions_bin", it => &it.hello.versions),
+    offer!("ssl_fc_sigalgs_bin", it => &it.hello.signatures),
     Row::new(&["ssl_fc_ecformats_bin"], Binary, |inputs, _| {
         offered(inputs).map(|it| binary(&it.hello.formats)).into()
     })
