@@ -117,6 +117,7 @@ static COMMANDS: &[Command] = &[
     command("disable frontend", Admin, |call| limit::pause(call, true), "<frontend>", "temporarily disable specific frontend"),
     command("disable health", Admin, |call| server::obey(call, Order::Check(false)), "", "disable health checks"),
     command("disable server", Admin, |call| server::obey(call, Order::Maintain), "(DEPRECATED)", "disable a server for maintenance (use 'set server' instead)"),
+    command("dump ssl cert", Admin, pem_texts::dump, "<certfile>", "write the key and the certificates of a file, as PEM"),
     command("echo", User, |call| Ok(call.words.join(" ")), "<text>", "answer with this text"),
     command("enable agent", Admin, server::enable_agent, "", "enable agent checks"),
     command("enable dynamic-cookie backend", Admin, cookie::enable, "<bk>", "enable dynamic cookies on a specific backend"),
@@ -245,7 +246,15 @@ pub(super) fn run(
 fn importance(words: &str) -> Option<u8> {
     match words {
         "add server" | "del server" | "show version" | "show cli level" => Some(6),
+        // The Data Plane API counts the colons before the number of the version.
+        "prepare acl" | "prepare map" => Some(6),
         "enable frontend" | "disable frontend" => Some(5),
+        "abort ssl ca-file" | "abort ssl cert" | "abort ssl crl-file" | "add ssl ca-file" => {
+            Some(5)
+        }
+        "del ssl ca-file" | "del ssl cert" | "del ssl crl-file" | "del ssl crt-list" => Some(5),
+        "new ssl ca-file" | "new ssl cert" | "new ssl crl-file" => Some(5),
+        "set ssl ca-file" | "set ssl cert" | "set ssl crl-file" => Some(5),
         "set server" => Some(4),
         _ => None,
     }
@@ -318,10 +327,11 @@ fn lower(call: &mut Call<'_>, level: Level) -> Answer {
     Ok(String::new())
 }
 
-/// `set severity-output`
+/// `set severity-output`; `-` as for [`lower`].
 fn severity(call: &mut Call<'_>) -> Answer {
     let wrong = "one of 'none', 'number', 'string' is a required argument\n";
     call.session.severity = Severity::from_word(call.word(0)).ok_or(wrong)?;
+    call.session.bare = call.word(1) == "-";
     Ok(String::new())
 }
 

@@ -17,8 +17,7 @@ use super::server::{Named, find};
 use crate::state::lock;
 
 /// Options of a `server` line that need a file.
-const REFUSED: [&str; 9] = [
-    "cookie",
+const REFUSED: [&str; 8] = [
     "fqdn",
     "init-addr",
     "namespace",

@@ -98,6 +98,31 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
     Ok(if wanted.is_some() && out.len() == before { String::new() } else { out })
 }
 
+/// `dump ssl cert`: the key, then the certificates. `*` before the name: of its transaction.
+pub(super) fn dump(call: &mut Call<'_>) -> Answer {
+    let mut shelves = lock(&call.world.process.pem_files);
+    let (shelf, name) = (shelves.of(Kind::Certificate), call.word(0));
+    let known = used(&call.world.config, Kind::Certificate);
+    let pem = match name.strip_prefix('*') {
+        Some(path) => shelf.drafts.get(path).map(|draft| &draft.pem),
+        None => known.get(name).or_else(|| shelf.unused.get(name)),
+    };
+    let missing = "Can't display the certificate: Not found or the certificate is a bundle!\n";
+    let pem = text(pem.ok_or(missing)?);
+    let mut out = String::new();
+    for label in ["PRIVATE KEY", "CERTIFICATE"] {
+        for part in pem.split("-----BEGIN ") {
+            let end = format!("{label}-----");
+            if part.lines().next().is_some_and(|first| first.trim_end().ends_with(&end))
+                && let Some((block, _)) = part.rsplit_once(&end)
+            {
+                let _ = writeln!(out, "-----BEGIN {block}{end}");
+            }
+        }
+    }
+    Ok(out)
+}
+
 fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(pem).filter_map(Result::ok).collect()
 }

@@ -40,9 +40,12 @@ const HELP: &str = "\
 The following commands are valid at this level:
   @!<pid>                                 : send a command to the <pid> process
   @<relative pid>                         : send a command to the <relative pid> process
+  @@<relative pid>                        : send all commands of the line to that process
   @master                                 : send a command to the master process
+  echo <text>                             : answer with this text
   operator                                : lower the level of the current CLI session to operator
   reload                                  : reload haproxy
+  set severity-output [none|number|string]: have the worker mark its answers with their level
   show cli level                          : display the level of the current CLI session
   show proc                               : show processes status
   show version                            : show version of the current process
@@ -211,6 +214,8 @@ struct Session {
     level: Level,
     /// `experimental-mode on`, for the worker.
     experimental: bool,
+    /// `set severity-output`, likewise.
+    severity: Option<String>,
     prompt: bool,
     /// The process that gets commands without `@`; empty: the master.
     target: String,
@@ -218,7 +223,7 @@ struct Session {
 
 fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
     let (mut reader, mut writer) = (BufReader::new(client.reader()), client.writer());
-    let mut session = Session { level, experimental: false, prompt: false, target: String::new() };
+    let mut session = Session::new(level);
     loop {
         if session.prompt {
             let worker = lock(shared).worker.as_ref().map(|worker| worker.pid);
@@ -232,6 +237,13 @@ fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
             Some((commands, end)) => (commands, Some(payload(&mut reader, end)?)),
             None => (&*line, None),
         };
+        // `@@1 a; b`: the worker gets the whole line.
+        if let Some(whole) = commands.trim().strip_prefix('@').filter(|it| it.starts_with('@')) {
+            if obey(whole, payload.as_deref(), &mut session, shared, client)?.is_break() {
+                return Ok(());
+            }
+            continue;
+        }
         let mut commands = proxy::api::split(commands, [';'])
             .map(str::trim)
             .filter(|command| !command.is_empty())
@@ -316,6 +328,10 @@ fn obey(
 }
 
 impl Session {
+    fn new(level: Level) -> Self {
+        Self { level, experimental: false, severity: None, prompt: false, target: String::new() }
+    }
+
     /// A command for the worker, after what this client may do there: the worker knows us as somebody who may do
     /// everything.
     fn introduce(&self, command: &str) -> String {
@@ -325,7 +341,8 @@ impl Session {
             Level::User => "user -;",
         };
         let mode = if self.experimental { "experimental-mode on -;" } else { "" };
-        format!("{mode}{level}{command}")
+        let severity = self.severity.as_ref().map(|it| format!("set severity-output {it} -;"));
+        format!("{}{mode}{level}{command}", severity.unwrap_or_default())
     }
 }
 
@@ -354,6 +371,11 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
             session.experimental = word == "on";
             String::new()
         }
+        ["set", "severity-output", word @ ("none" | "number" | "string")] => {
+            session.severity = Some(word.to_owned());
+            String::new()
+        }
+        ["echo", ref words @ ..] => format!("{}\n\n", words.join(" ")),
         ["reload"] if session.level < Level::Operator => DENIED.to_owned(),
         ["reload"] => match reload(shared) {
             // As HAProxy answers since 2.7; before that it said nothing.
@@ -498,8 +520,7 @@ mod tests {
             "operator\n\nuser\n\n"
         );
         let session = |level, experimental| {
-            Session { level, experimental, prompt: false, target: String::new() }
-                .introduce("show info")
+            Session { experimental, ..Session::new(level) }.introduce("show info")
         };
         assert_eq!(session(Level::Admin, false), "show info");
         assert_eq!(session(Level::Operator, false), "operator -;show info");
