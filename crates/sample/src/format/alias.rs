@@ -211,6 +211,15 @@ impl Alias {
         )
     }
 
+    /// The flag `X` changes it.
+    pub(super) fn has_hex(self) -> bool {
+        let addresses = [Self::ClientIp, Self::FrontendIp, Self::BackendIp, Self::ServerIp];
+        let ports = [Self::ClientPort, Self::FrontendPort, Self::BackendPort, Self::ServerPort];
+        let numbers =
+            [Self::Seconds, Self::Millis, Self::LogCounter, Self::RequestCounter, Self::Pid];
+        addresses.contains(&self) || ports.contains(&self) || numbers.contains(&self)
+    }
+
     /// The part of a start line that it means.
     fn of_line(self, line: &[u8]) -> &[u8] {
         let mut words = line.splitn(3, |&byte| byte == b' ');

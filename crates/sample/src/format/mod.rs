@@ -3,6 +3,7 @@
 
 mod alias;
 mod encode;
+mod json;
 
 pub use encode::{decimal, ip};
 
@@ -27,6 +28,14 @@ struct Flags {
     hex: bool,
     /// Without `M`: nothing is nothing, where a log line has `-`.
     may_be_empty: bool,
+    /// `bin`: bytes do not end at their first NUL.
+    binary: bool,
+    /// `json`: as a value of JSON.
+    json: bool,
+    /// `utf8`: JSON has no escapes for characters beyond ASCII.
+    utf8: bool,
+    /// The type that it has in JSON: `%(name:sint)`.
+    kind: Option<Type>,
 }
 
 #[derive(Debug)]
@@ -141,7 +150,7 @@ impl Format {
         expression: &mut dyn FnMut(&str) -> Result<(Expression, usize)>,
     ) -> Result<Self> {
         let mut parts: Vec<Part> = Vec::new();
-        let mut plain = Vec::new();
+        let (mut plain, mut names) = (Vec::new(), Vec::new());
         let mut general = Flags { may_be_empty: makes != Makes::Line, ..Flags::default() };
         let mut at = 0;
         let bytes = text.as_bytes();
@@ -159,7 +168,15 @@ impl Format {
                 plain.push(byte);
                 continue;
             }
+            let (label, kind, rest) = json::label(&text[at..]).unwrap_or(("", None, &text[at..]));
+            at = text.len() - rest.len();
             match bytes.get(at) {
+                Some(b'(') if general.json => {
+                    return Err(Error::new(start..text.len(), "a name is not understood").help(
+                        "write '%(name)' or '%(name:str|sint|bool)' before an alias or '[…]', with letters, \
+                         digits, '_' and '-'",
+                    ));
+                }
                 Some(b'%') => {
                     plain.push(b'%');
                     at += 1;
@@ -169,15 +186,19 @@ impl Format {
                 Some(next) if !next.is_ascii_alphanumeric() && !b"{[ \t".contains(next) => continue,
                 _ => {}
             }
-            let mut flags = general;
+            let mut flags = Flags { kind, ..general };
             if bytes.get(at) == Some(&b'{') {
                 let Some(length) = text[at..].find('}') else {
                     return Err(Error::new(start..text.len(), "missing '}' after the flags"));
                 };
-                flags = flags.read(&text[at + 1..at + length]);
+                flags = flags.read(&text[at + 1..at + length]).ok_or_else(|| {
+                    Error::new(at..at + length, "the flag 'cbor' is not supported")
+                        .help("'json' is")
+                })?;
                 at += length + 1;
             }
             flush(&mut plain, &mut parts);
+            let named = (!label.is_empty()).then_some((parts.len(), label));
             if bytes.get(at) == Some(&b'[') {
                 let (found, length) =
                     expression(&text[at + 1..]).map_err(|error| error.moved(at + 1))?;
@@ -191,6 +212,7 @@ impl Format {
                         .help("quote arguments that have a parenthesis in them"));
                 }
                 parts.push(Part::Expression(found, flags));
+                names.extend(named);
                 at = end + 1;
                 continue;
             }
@@ -208,8 +230,12 @@ impl Format {
                     .help("write '%%' for the character '%'"));
             };
             parts.push(Part::Alias(alias, flags));
+            names.extend(named);
         }
         flush(&mut plain, &mut parts);
+        if general.json {
+            parts = json::object(parts, &names, general);
+        }
         Ok(Self(Arc::new(Inner { text: text.to_owned(), parts, makes })))
     }
 
@@ -228,9 +254,14 @@ impl Format {
                     after_space = true;
                     continue;
                 }
+                Part::Alias(alias, flags) if flags.json => json::alias(*alias, inputs, *flags, out),
+                Part::Expression(expression, flags) if flags.json => {
+                    json::value(expression.eval(inputs).value(), *flags, out);
+                }
                 Part::Alias(alias, flags) => alias.write(inputs, *flags, out),
                 Part::Expression(expression, flags) => {
                     let value = match expression.eval(inputs) {
+                        Found::Value(value) if flags.binary => Some(value),
                         Found::Value(value) => value.cast(Type::Text),
                         Found::Nothing | Found::NotYet => None,
                     };
@@ -258,10 +289,10 @@ fn flush(plain: &mut Vec<u8>, parts: &mut Vec<Part>) {
 }
 
 impl Flags {
-    /// Reads `+Q,-X`.
-    fn read(mut self, text: &str) -> Self {
+    /// Reads `+Q,-X`. `None`: it asks for CBOR.
+    fn read(mut self, text: &str) -> Option<Self> {
         let mut on = true;
-        for c in text.chars() {
+        for (at, c) in text.char_indices() {
             match c {
                 '+' => on = true,
                 '-' => on = false,
@@ -270,10 +301,14 @@ impl Flags {
                 'E' => self.escape = on,
                 'X' => self.hex = on,
                 'M' => self.may_be_empty &= !on,
+                _ if text[at..].starts_with("bin") => self.binary = on,
+                _ if text[at..].starts_with("json") => self.json = on,
+                _ if text[at..].starts_with("utf8") => self.utf8 = on,
+                _ if text[at..].starts_with("cbor") && on => return None,
                 // HAProxy ignores others too.
                 _ => {}
             }
         }
-        self
+        Some(self)
     }
 }
