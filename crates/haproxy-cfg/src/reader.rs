@@ -1,6 +1,5 @@
 //! Files and folders become sections of lines: conditional blocks are decided, variables expanded.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -195,13 +194,7 @@ impl Reader<'_> {
             if word.text.starts_with('.') && trimmed.starts_with('.') {
                 let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
                 let (rest, keyword) = (rest.join(" "), word.text.clone());
-                let is_unsure = Cell::new(false);
-                let holds = |text: &str| {
-                    is_unsure.set(conditional::is_unsure(text, &variable));
-                    conditional::holds(text, &variable)
-                };
-                let result = directive(&keyword, &rest, place, &mut branches, &holds);
-                let result = result.or_else(|| is_unsure.get().then(|| unsure(&rest)));
+                let result = directive(&keyword, &rest, place, &mut branches, &variable);
                 self.findings.extend(result.map(|finding| finding.at(place, "")));
                 continue;
             }
@@ -261,7 +254,7 @@ fn unsure(condition: &str) -> Finding {
         "'{condition}' is decided as by HAProxy {version}; later versions take other lines"
     );
     Finding::warning(Syntax::Version, message).help(format!(
-        "name the version that ran this file in 'global', above this line: 'setenv {WRITTEN_FOR} 3.2'"
+        "name the version that ran this file in 'global', above this line: 'setenv {WRITTEN_FOR} 3.2', or 2.6"
     ))
 }
 
@@ -275,23 +268,24 @@ pub(crate) fn directive(
     rest: &str,
     place: Span,
     branches: &mut Vec<Branch>,
-    holds: &dyn Fn(&str) -> Result<bool, lexer::SyntaxError>,
+    variable: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Finding> {
     let wrong = |message: String| Some(Finding::error(Syntax::Conditional, message));
     let active = branches.iter().all(|branch| branch.active);
     let evaluate = |keyword: &str| {
-        holds(rest).map_err(|(at, message)| {
+        conditional::holds(rest, variable).map_err(|(at, message)| {
             Box::new(Finding::error(
                 Syntax::Conditional,
                 format!("{message} '{rest}' in '{keyword}' at position {}", at + 1),
             ))
         })
     };
+    let doubt = || conditional::is_unsure(rest, variable).then(|| unsure(rest));
     match keyword {
         ".if" => {
             let (value, problem) = match active.then(|| evaluate(keyword)) {
                 None => (false, None),
-                Some(Ok(value)) => (value, None),
+                Some(Ok(value)) => (value, doubt()),
                 Some(Err(finding)) => (false, Some(*finding)),
             };
             branches.push(Branch { active: value, decided: value || !active, last: false, place });
@@ -310,9 +304,10 @@ pub(crate) fn directive(
                         Ok(value) => value,
                         Err(finding) => return Some(*finding),
                     });
+            let is_asked = !branch.decided && keyword == ".elif";
             branch.active = value;
             branch.decided |= value;
-            None
+            is_asked.then(doubt).flatten()
         }
         ".endif" => match branches.pop() {
             Some(_) => None,

@@ -10,14 +10,14 @@ use sample::variables::{Name, Scope};
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
-use crate::diagnostics::{Consistency, Finding, HaproxyLevel};
+use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Syntax};
 use crate::keyword::{Keyword, SectionInfo, apply, done, field, key, place::ANY};
 use crate::lexer::{self, Word};
+use crate::log;
 use crate::model::Name as Named;
 use crate::model::spoe::{Engine, Event, Message};
 use crate::reader::{Branch, Line, Prefix, directive};
 use crate::value::{LIMIT, SWITCH, TIMEOUT, put, range, text};
-use crate::{conditional, log};
 
 /// A `filter spoe` line.
 #[derive(Clone, Debug)]
@@ -232,7 +232,7 @@ fn new_agent(filter: &Filter, name: &str) -> Agent {
 }
 
 /// The sections of the engine's scope.
-fn sections(context: &Context<'_>, filter: &Filter) -> Result<Vec<Section>, Fault> {
+fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, Fault> {
     let file = &filter.file;
     let text = context.file(file, &file.text)?;
     let wanted = filter.engine.as_ref().map(|engine| engine.text.as_str());
@@ -253,13 +253,16 @@ fn sections(context: &Context<'_>, filter: &Filter) -> Result<Vec<Section>, Faul
         let Some(first) = words.first() else { continue };
         if is_directive {
             let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
-            let holds = |text: &str| conditional::holds(text, &variable);
-            match directive(&first.text, &rest.join(" "), file.place, &mut branches, &holds) {
+            match directive(&first.text, &rest.join(" "), file.place, &mut branches, &variable) {
                 Some(said) if said.class == HaproxyLevel::Alert => {
                     return Err(wrong(&said.message));
                 }
-                _ => continue,
+                Some(said) if said.code == Syntax::Version.into() => {
+                    context.findings.push(said.at(file.place, ""));
+                }
+                _ => {}
             }
+            continue;
         }
         if let Some(name) = first.text.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
             scope = Some(name.to_owned());
