@@ -70,6 +70,8 @@ fn hashed(
 fn hashed_expression(context: &mut Context<'_>, word: &Word) -> Result<Balance, Fault> {
     let expression = context.expression(word)?;
     hashed(move |inputs, hash| match expression.eval(inputs) {
+        // `none` reads digits.
+        Found::Value(value) if hash.function == Function::None => Some(hash.hash(&value.bytes())),
         Found::Value(value) => Some(hash.hash(&value.into_binary())),
         _ => None,
     })
