@@ -132,6 +132,8 @@ static ALGORITHMS: &[Row] = &[
         hashed_expression(context, &name.with_text(format!("req.rdp_cookie({text})")))
     }),
     ("first", Parentheses::None, |_, _, _| Ok(Algorithm::First.into())),
+    // Only backends of `mode log` stay with a server when an earlier one is back.
+    ("sticky", Parentheses::None, |_, _, _| Ok(Algorithm::First.into())),
     ("random", Parentheses::Optional, |_, _, draws| match draws.text.as_str() {
         "" => Ok(Algorithm::Random(2).into()),
         text => match text.parse() {
@@ -190,8 +192,8 @@ pub(crate) fn balance(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<
     };
     let row = ALGORITHMS.iter().find(|(known, wanted, _)| *known == name && fits(*wanted));
     let Some((name, _, read)) = row else {
-        // HAProxy 3 has them.
-        if let "log-hash" | "sticky" = name {
+        // HAProxy 3 has it.
+        if name == "log-hash" {
             context.not_acted_on(&format!("balance {name}"), word.place);
             args.rest();
             return Ok(Balance::default());

@@ -62,6 +62,8 @@ pub(crate) struct Context<'a> {
     pub(crate) captures: [Vec<Capture>; 2],
     /// Tables that are named, to be looked for at the end.
     pub(crate) tables: Vec<Word>,
+    /// Backends that `log` lines name, likewise.
+    pub(crate) log_backends: Vec<Word>,
     /// What expressions name, likewise.
     pub(crate) mentions: Vec<(Span, Mention)>,
     /// Where lists of patterns and maps are first used.
@@ -132,6 +134,7 @@ impl<'a> Context<'a> {
             list: list::REQUEST,
             captures: [Vec::new(), Vec::new()],
             tables: Vec::new(),
+            log_backends: Vec::new(),
             mentions: Vec::new(),
             list_places: Vec::new(),
             changed_lists: Vec::new(),

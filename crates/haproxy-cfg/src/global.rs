@@ -55,7 +55,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("pidfile", FILE, |it| &mut it.pid_file),
     key("log", log::ARGUMENTS, ANY, |context, it: &mut Global, args| {
         if args.on() {
-            it.logs.extend(log::target(context, args)?);
+            it.logs.push(log::target(context, args)?);
         } else {
             it.logs.clear();
         }

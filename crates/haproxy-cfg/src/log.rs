@@ -58,19 +58,15 @@ pub(crate) fn line(
     } else if args.flag("global") {
         *global = true;
     } else {
-        targets.extend(target(context, args)?);
+        targets.push(target(context, args)?);
     }
     Ok(())
 }
 
-/// A `log` line that names a target; `None` for one that is not served.
-pub(crate) fn target(
-    context: &mut Context<'_>,
-    args: &mut Args<'_>,
-) -> Result<Option<Target>, Fault> {
+/// A `log` line that names a target.
+pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Target, Fault> {
     let word = args.need("<address> and <facility> as arguments")?;
     let wrong = |message: String| bad(word, format!("log : {message}"));
-    let mut foreign = false;
     let sink = match word.text.split_once('@') {
         _ if word.text == "stdout" => Sink::Descriptor(1),
         _ if word.text == "stderr" => Sink::Descriptor(2),
@@ -81,9 +77,9 @@ pub(crate) fn target(
                 false,
             )
         }
-        Some(("backend", _)) => {
-            foreign = true;
-            Sink::Descriptor(2)
+        Some(("backend", name)) => {
+            context.log_backends.push(word.with_text(name));
+            Sink::Backend(name.to_owned())
         }
         _ => {
             let text = word.text.strip_prefix("udp@").unwrap_or(&word.text);
@@ -139,10 +135,7 @@ pub(crate) fn target(
     if args.peek().is_some() {
         target.least_level = number(args, LEVELS, "optional minimum log level")?;
     }
-    if foreign {
-        context.not_acted_on("log to a backend", word.place);
-    }
-    Ok((!foreign).then_some(target))
+    Ok(target)
 }
 
 /// A level by its name.

@@ -147,11 +147,12 @@ macro_rules! gone {
 pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("mode", "tcp|http|udp", ALL, |context, draft, args| {
         let word = args.need("a mode: 'tcp' or 'http'")?;
+        draft.proxy.takes_logs = word.text == "log";
         draft.proxy.mode = match word.text.as_str() {
-            "tcp" | "spop" => Mode::Tcp,
+            "tcp" | "spop" | "log" => Mode::Tcp,
             "http" => Mode::Http,
             "udp" => Mode::Udp,
-            "log" | "health" | "haterm" => {
+            "health" | "haterm" => {
                 context.not_acted_on(&format!("mode {}", word.text), word.place);
                 Mode::Tcp
             }

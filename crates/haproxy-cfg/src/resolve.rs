@@ -83,6 +83,7 @@ pub(crate) fn all(drafts: Vec<Draft>, context: &mut Context<'_>, config: &mut Co
         config.proxies.push(Arc::new(proxy));
     }
     names::check(context, config);
+    logs::backends(context, config);
     bandwidth::check(context, config);
     tracked(context, config);
     state(context, config);
@@ -220,7 +221,7 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
         );
         warn(context, Consistency::Undefined, place, message);
     }
-    let serves = proxy.kind.is_backend() && !proxy.servers.is_empty();
+    let serves = proxy.kind.is_backend() && !proxy.servers.is_empty() && !proxy.takes_logs;
     let mut times = proxy.timeouts.clone();
     if !http && times.tunnel.is_some() {
         times.server = times.server.or(times.tunnel);

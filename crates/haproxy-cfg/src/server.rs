@@ -212,6 +212,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
         ])?;
         Ok(())
     }),
+    field("log-proto", words(&[("legacy", false), ("octet-count", true)]), |it| {
+        &mut it.server.counts_octets
+    }),
     field("non-stick", ON, |it| &mut it.server.non_stick),
     field("stick", OFF, |it| &mut it.server.non_stick),
     // ---- names --------------------------------------------------------------------------------
@@ -298,7 +301,6 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("idle-ping", "<time>"),
     ignored_option("ktls", "<on>"),
     ignored_option("log-bufsize", "<size>"),
-    ignored_option("log-proto", "<protocol>"),
     ignored_option("no-check-reuse-pool", ""),
     ignored_option("no-sni-auto", ""),
     ignored_option("no-check-sni-auto", ""),
@@ -349,7 +351,9 @@ impl Draft {
         let what = format!("'server {}/{}'", context.name, self.server.name);
         let wrong = |message: String| bad(word, format!("{what} : {message}"));
         let address = address::parse(&word.text, context.environment).map_err(wrong)?;
-        if let Some(protocol) = &address.foreign {
+        self.server.takes_datagrams =
+            address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
+        if let Some(protocol) = address.foreign.filter(|_| !self.server.takes_datagrams) {
             return Err(wrong(format!("'{protocol}@' is not served")));
         }
         self.server.address.port = match address.port {

@@ -247,7 +247,7 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<LogForward>]] = &[&[
         if args.flag("global") {
             it.targets.extend(context.global.logs.iter().cloned());
         } else {
-            it.targets.extend(log::target(context, args)?);
+            it.targets.push(log::target(context, args)?);
         }
         Ok(())
     }),

@@ -3,6 +3,7 @@
 //! Whoever logs never waits for a target: lines go into a queue in memory; what does not fit is
 //! dropped and counted (`DroppedLogs` of `show info`).
 
+mod backend;
 pub(crate) mod forward;
 pub(crate) mod line;
 mod outlet;
@@ -59,6 +60,8 @@ struct Inner {
     rings: Arc<Rings>,
     /// Who else gets what goes into a ring.
     followers: RwLock<HashMap<String, Vec<Arc<Outlet>>>>,
+    /// Backends of `mode log`, by name.
+    backends: RwLock<HashMap<String, backend::Backend>>,
     /// How many lines each target with `sample` has seen, by the target's place in memory: a reload
     /// begins anew.
     seen: Mutex<HashMap<usize, u32>>,
@@ -90,7 +93,8 @@ impl Logger {
         let others = config.forwards.iter().flat_map(|forward| &forward.targets);
         let scripts = config.applications.iter().flat_map(|it| &it.logs.targets);
         let mut wanted: Vec<Arc<Outlet>> = Vec::new();
-        for target in config.global.logs.iter().chain(targets).chain(others).chain(scripts) {
+        let all = config.global.logs.iter().chain(targets).chain(others).chain(scripts);
+        for target in all.filter(|target| !matches!(target.sink, Sink::Backend(_))) {
             wanted.push(self.outlet(&target.sink, None));
         }
         {
@@ -225,6 +229,12 @@ impl Logger {
     }
 
     fn send(&self, sink: &Sink, line: &[u8]) {
+        if let Sink::Backend(name) = sink {
+            if self.send_to_backend(name, line).is_none() {
+                crate::state::count(&self.0.dropped);
+            }
+            return;
+        }
         let push = |outlet: &Outlet| {
             if !outlet.push(line) {
                 crate::state::count(&self.0.dropped);

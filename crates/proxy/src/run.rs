@@ -111,6 +111,7 @@ impl Proxy {
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
         world.configure_process();
         process.logger.configure(&config);
+        process.logger.use_backends(&world);
         if !options.quiet {
             unheeded::warn(&config);
         }

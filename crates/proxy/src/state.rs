@@ -221,6 +221,7 @@ impl Process {
     pub fn put_in_force(&self, world: &Arc<World>) {
         *lock(&self.current.1) = Arc::downgrade(world);
         self.current.0.store(world.generation, Ordering::Release);
+        self.logger.use_backends(world);
         self.watchers.tell();
     }
 

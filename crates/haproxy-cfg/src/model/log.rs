@@ -54,6 +54,8 @@ pub enum Sink {
     Descriptor(i32),
     /// `ring@name`
     Ring(String),
+    /// `backend@name`
+    Backend(String),
 }
 
 /// What stands before the message.

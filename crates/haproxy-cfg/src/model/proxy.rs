@@ -32,6 +32,8 @@ pub struct Proxy {
     pub place: Span,
     /// `mode`
     pub mode: Mode,
+    /// `mode log`: its servers get the lines of `log backend@…`.
+    pub takes_logs: bool,
     /// `disabled`
     pub disabled: bool,
     /// An operator has said `shutdown frontend`.

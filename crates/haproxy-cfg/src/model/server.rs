@@ -42,6 +42,10 @@ pub struct Server {
     pub backup: bool,
     /// `disabled`
     pub disabled: bool,
+    /// `udp@`, in a backend of `mode log`.
+    pub takes_datagrams: bool,
+    /// `log-proto octet-count`: the length stands before each log line.
+    pub counts_octets: bool,
     /// It is in no file: `add server` made it.
     pub added: bool,
     /// The name of its host is in no file: `set server … fqdn` gave it.

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use sample::{Format, Makes};
 
-use super::{kind, warn};
+use super::{kind, warn, wrong};
 use crate::context::Context;
 use crate::diagnostics::Consistency;
 use crate::lexer::Word;
 use crate::model::Config;
 use crate::model::proxy::{Kind, Mode};
+use crate::model::server::Host;
 use crate::proxy::{Draft, LogFormat};
 use crate::small_sections;
 
@@ -71,5 +72,36 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
     if proxy.logs.targets.is_empty() && !proxy.disabled {
         let message = format!("log format ignored for {what} '{name}' since it has no log address");
         warn(context, Consistency::NoLog, place, message);
+    }
+}
+
+/// `log backend@…` names backends of `mode log`, and only these have what is for logs.
+pub(super) fn backends(context: &mut Context<'_>, config: &Config) {
+    for word in std::mem::take(&mut context.log_backends) {
+        if !config.proxies.iter().any(|it| it.takes_logs && *it.name == word.text) {
+            let message = format!("there is no backend '{}' with 'mode log'", word.text);
+            wrong(context, Consistency::Undefined, word.place, message);
+        }
+    }
+    for proxy in &config.proxies {
+        if proxy.balance.name == "sticky" && !proxy.takes_logs {
+            let place = proxy.places.balance.unwrap_or(proxy.place);
+            context.not_acted_on("balance sticky (it is 'first')", place);
+        }
+        for server in &proxy.servers {
+            let is_ip = matches!(server.address.host, Host::Ip(_) | Host::Name(..));
+            let why = match proxy.takes_logs {
+                true if !is_ip => "'mode log' needs an IP address or a name",
+                true if server.takes_datagrams
+                    && server.tls.as_ref().is_some_and(|it| it.traffic) =>
+                {
+                    "there is no 'ssl' with 'udp@'"
+                }
+                false if server.takes_datagrams => "'udp@' is served in 'mode log' only",
+                _ => continue,
+            };
+            let message = format!("'server {}/{}' : {why}", proxy.name, server.name);
+            wrong(context, Consistency::Modes, server.place, message);
+        }
     }
 }

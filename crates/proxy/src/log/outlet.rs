@@ -220,6 +220,8 @@ impl Way {
             Sink::Tcp(to, counted) => {
                 Stream::new(*to, *counted, tls).map_or(Self::File(None), Self::Tcp)
             }
+            // Each of its servers has an outlet.
+            Sink::Backend(_) => Self::File(None),
             Sink::Ring(name) => {
                 rings.add(name);
                 Self::Ring(Arc::clone(rings), name.clone())

@@ -1,0 +1,84 @@
+//! `log backend@name`: each line goes to one server of a backend of `mode log`.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use balance::select::{Answer, Wish};
+use haproxy_cfg::model::log::Sink;
+
+use super::Logger;
+use crate::state::{ProxyState, ServerState, Servers, World, lock};
+use crate::transaction::time;
+
+/// A backend that takes log lines.
+#[derive(Debug)]
+pub(super) struct Backend {
+    proxy: Arc<ProxyState>,
+    turns: Mutex<Turns>,
+}
+
+#[derive(Debug, Default)]
+struct Turns {
+    /// Who got the last line.
+    last: Option<Arc<ServerState>>,
+    /// Where each server was when it last got one.
+    places: HashMap<Arc<str>, Sink>,
+}
+
+impl Logger {
+    /// Takes over the backends of a configuration that comes into force.
+    pub(crate) fn use_backends(&self, world: &World) {
+        let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
+        let proxies = world.proxies.iter().filter(|proxy| proxy.config.takes_logs);
+        let backends = proxies.map(|proxy| {
+            let known = all.remove(&*proxy.config.name);
+            let turns = known.map(|it| it.turns).unwrap_or_default();
+            (proxy.config.name.to_string(), Backend { proxy: Arc::clone(proxy), turns })
+        });
+        *all = backends.collect();
+    }
+
+    /// Queues a line for the server whose turn it is. `None`: there is none, or no room.
+    pub(super) fn send_to_backend(&self, name: &str, line: &[u8]) -> Option<()> {
+        let backends = self.0.backends.read().unwrap_or_else(PoisonError::into_inner);
+        let Backend { proxy, turns } = backends.get(name)?;
+        let mut turns = lock(turns);
+        // Who logs what happened to this very backend may hold its lock. The last choice stands then.
+        if let Ok(mut pool) = proxy.pool.try_lock() {
+            let stays = turns.last.take().filter(|_| proxy.config.balance.name == "sticky");
+            turns.last = choose(&mut pool, stays.as_deref());
+        }
+        let server = turns.last.clone()?;
+        let (config, address) = (&server.config, server.address()?);
+        let sink = match config.takes_datagrams {
+            true => Sink::Udp(address),
+            false => Sink::Tcp(address, config.counts_octets),
+        };
+        let tls = config.tls.as_deref().filter(|tls| tls.traffic);
+        let before = turns.places.insert(Arc::clone(&config.name), sink.clone());
+        if let Some(before) = before.filter(|before| *before != sink) {
+            let mut outlets = self.0.outlets.write().unwrap_or_else(PoisonError::into_inner);
+            outlets
+                .extract_if(.., |outlet| outlet.is(&before, tls))
+                .for_each(|outlet| outlet.end());
+        }
+        self.outlet(&sink, tls).push(line).then_some(())
+    }
+}
+
+/// The next server by `balance`; `stays` as long as it can be used.
+fn choose(pool: &mut Servers, stays: Option<&ServerState>) -> Option<Arc<ServerState>> {
+    let server = stays.and_then(|stays| pool.find(0, |it| it.is(stays)));
+    let server = server.filter(|place| pool.in_use().contains(place));
+    match pool.ask(&Wish { server, ..Wish::default() }, time()) {
+        Answer::Server(place) => {
+            pool.give_back(place, time());
+            pool.who(place).cloned()
+        }
+        Answer::Wait(ticket) => {
+            pool.withdraw(ticket);
+            None
+        }
+        Answer::Nobody(_) => None,
+    }
+}
