@@ -42,7 +42,7 @@ use std::sync::Arc;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 pub use pattern::Drafts;
 pub use process::usage;
@@ -63,6 +63,8 @@ pub trait Running: Send + Sync + 'static {
     fn change(&self, config: Config, from: u64) -> bool;
     /// How many connections each thread serves.
     fn threads(&self) -> Vec<u32>;
+    /// Gives each thread a copy of this, which it drops when it has done what was to be done now.
+    fn catch_up(&self, token: mpsc::Sender<()>);
     /// Changes the configuration that is in force at that moment, also its listeners: a reload may have been
     /// under way when the order came.
     ///

@@ -549,6 +549,13 @@ impl api::Running for Handle {
         self.0.workers.iter().map(|worker| worker.connections.load(Ordering::Relaxed)).collect()
     }
 
+    fn catch_up(&self, token: mpsc::Sender<()>) {
+        for worker in self.0.workers.iter() {
+            // A thread that has ended has nothing to do.
+            let _ = worker.orders.send(Order::CatchUp(token.clone()));
+        }
+    }
+
     fn amend(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
         self.0.amend(change)
     }

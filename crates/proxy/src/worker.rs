@@ -45,6 +45,8 @@ pub(crate) enum Order {
     Listen(Arc<World>, Vec<BoundSocket>, Arc<[Worker]>),
     /// End connections that wait for a request.
     Part,
+    /// Drop this when what has happened until now is dealt with.
+    CatchUp(mpsc::Sender<()>),
 }
 
 /// A socket that listens, and what belongs to its line.
@@ -158,6 +160,13 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                     work.world = Some(world);
                 }
                 Some(Order::Part) => work.part(),
+                Some(Order::CatchUp(token)) => {
+                    tokio::task::spawn_local(async move {
+                        // The thread looks at its sockets before it comes back here.
+                        tokio::task::yield_now().await;
+                        drop(token);
+                    });
+                }
             },
             _ = second.tick() => work.look_round(),
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::{Bind, Level};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::mpsc;
 
 use super::wait::Wait;
 use super::{Running, command, handover, show};
@@ -144,6 +145,9 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 split(one.trim(), [' ', '\t']).filter(|word| !word.is_empty()).collect();
             let words: Vec<_> = words.iter().map(|word| unescape(word)).collect();
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
+            if words.first().is_some_and(|word| word == "show") {
+                catch_up(proxy).await;
+            }
             let world = proxy.world();
             let mut answer = match words.as_slice() {
                 [] if session.interactive => String::new(),
@@ -187,6 +191,15 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     // A client that neither reads nor closes is left alone.
     let _ = tokio::time::timeout(Duration::from_secs(1), drain).await;
     Ok(())
+}
+
+/// A thread counts a request after it has sent the answer. Whoever has that answer and asks here next is to find it
+/// counted; but a thread that hangs must not keep an operator waiting.
+async fn catch_up(proxy: &dyn Running) {
+    const PATIENCE: Duration = Duration::from_millis(100);
+    let (token, mut dropped) = mpsc::channel(1);
+    proxy.catch_up(token);
+    let _ = tokio::time::timeout(PATIENCE, dropped.recv()).await;
 }
 
 /// Whether the answer to a command goes on until the client says something: `show events <ring> -w`.

@@ -35,6 +35,8 @@ impl Running for Still {
         Ok(())
     }
 
+    fn catch_up(&self, _: mpsc::Sender<()>) {}
+
     fn threads(&self) -> Vec<u32> {
         vec![2, 0]
     }
