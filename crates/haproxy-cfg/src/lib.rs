@@ -176,7 +176,11 @@ impl Loaded {
     pub fn verdict(&self) -> Verdict {
         let Some(config) = &self.config else { return Verdict::Wrong };
         let strict = self.zero_warning || config.global.zero_warning;
-        if strict && self.findings.iter().any(|it| it.class == HaproxyLevel::Warning) {
+        // HAProxy 2.6 has no doubt about its version, and starts.
+        let counts = |it: &Finding| {
+            it.class == HaproxyLevel::Warning && it.code != diagnostics::Syntax::Version.into()
+        };
+        if strict && self.findings.iter().any(counts) {
             Verdict::Wrong
         } else if !config.listens() {
             Verdict::NoListener

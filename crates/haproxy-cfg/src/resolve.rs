@@ -12,7 +12,6 @@ use findings::source::Span;
 use sample::Makes;
 
 use crate::bandwidth;
-use crate::conditional;
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::fcgi;
@@ -82,6 +81,7 @@ pub(crate) fn all(drafts: Vec<Draft>, context: &mut Context<'_>, config: &mut Co
         }
         config.proxies.push(Arc::new(proxy));
     }
+    config.global.shows_keys = context.is_written_for("3.1");
     names::check(context, config);
     logs::backends(context, config);
     bandwidth::check(context, config);
@@ -123,7 +123,7 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
         quic(&mut draft.proxy, config.global.tune.quic.off, context);
     }
     let http = draft.proxy.mode == Mode::Http;
-    if http && conditional::is_at_least("2.8", &|name| context.environment.variable(name)) {
+    if http && context.is_written_for("2.8") {
         offer_http2(&mut draft.proxy);
     }
     context.state_files.extend(draft.state_file.take().map(|file| (Arc::clone(&name), file)));

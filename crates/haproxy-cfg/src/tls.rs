@@ -317,7 +317,7 @@ pub(crate) fn certificate(
         pem: pem.into(),
         settings: None,
         names: names.to_vec(),
-        is_default: false,
+        is_default: names.iter().any(|name| name == "*") && context.is_written_for("3.0"),
         place: word.place,
         response: None,
         listed: None,

@@ -30,6 +30,15 @@ fn a_condition_that_a_later_version_decides_otherwise_is_told_until_the_version_
 }
 
 #[test]
+fn a_file_of_version_2_6_means_what_it_meant() {
+    let text =
+        format!("global\n zero-warning\n{PROXY} bind :80\n.if version_atleast(2.8)\n.endif\n");
+    let loaded = read(&text, &Options::default());
+    assert_eq!(loaded.verdict(), Verdict::Good);
+    assert!(!loaded.config.unwrap().global.shows_keys);
+}
+
+#[test]
 fn multipath_addresses_are_served_by_tcp() {
     let text = format!("{PROXY} bind mptcp@:80,mptcp6@:81\n server a mptcp4@198.51.100.1:80\n");
     let loaded = read(&text, &Options::default());

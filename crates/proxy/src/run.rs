@@ -308,7 +308,7 @@ impl Proxy {
         let process = &self.0.process;
         process.accepting.load(Ordering::Relaxed) == 0
             && process.connections.load(Ordering::Relaxed) == 0
-            && process.forwarding.load(Ordering::Relaxed) == 0
+            && forward::is_idle(process)
             && !process.handing_over.load(Ordering::Relaxed)
     }
 

@@ -248,7 +248,7 @@ pub struct Certificate {
     pub settings: Option<Arc<OwnTls>>,
     /// Filters of `crt-list`; empty: the names in the certificate. `!` excludes.
     pub names: Vec<String>,
-    /// `default-crt`: it is one of those for clients that ask for no known name, as with the filter `*`.
+    /// It is one of those for clients that ask for no known name: `default-crt`, or since HAProxy 3.0 the filter `*`.
     pub is_default: bool,
     /// Where it is named.
     pub place: Span,

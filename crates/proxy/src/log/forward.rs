@@ -1,8 +1,8 @@
 //! `log-forward`: takes the log lines of others, from datagrams and streams, and sends them on.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
@@ -17,7 +17,7 @@ use crate::api::Running;
 use crate::buffer::Buffer;
 use crate::listen::Listener;
 use crate::proxy_protocol;
-use crate::state::Process;
+use crate::state::{Process, lock};
 use crate::stream::{Socket, Stream};
 use crate::tls::{self, Acceptor};
 
@@ -56,12 +56,12 @@ pub(crate) async fn serve(
     let room = Arc::new(Semaphore::new(section.connections as usize));
     loop {
         let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return Ok(()) };
-        let Ok((client, _)) = socket.accept().await else {
+        let Ok((client, from)) = socket.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
-        let held = (permit, alive.clone(), Forwarding::begin(&process));
+        let held = (permit, alive.clone(), Forwarding::begin(&process, from));
         tokio::task::spawn_local(async move {
             // Who has gone has said everything.
             let _ = stream(client, &*running, &section, proxied, tls.as_deref()).await;
@@ -70,20 +70,28 @@ pub(crate) async fn serve(
     }
 }
 
-/// Counts a connection, for which a soft stop waits.
-struct Forwarding(Arc<Process>);
+/// Lists a client as long as its connection stands.
+struct Forwarding(Arc<Process>, SocketAddr);
 
 impl Forwarding {
-    fn begin(process: &Arc<Process>) -> Self {
-        process.forwarding.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(process))
+    fn begin(process: &Arc<Process>, client: SocketAddr) -> Self {
+        lock(&process.forwarding).push(client);
+        Self(Arc::clone(process), client)
     }
 }
 
 impl Drop for Forwarding {
     fn drop(&mut self) {
-        self.0.forwarding.fetch_sub(1, Ordering::Relaxed);
+        let mut all = lock(&self.0.forwarding);
+        if let Some(at) = all.iter().position(|it| *it == self.1) {
+            all.swap_remove(at);
+        }
     }
+}
+
+/// No other process has a connection that brings lines. A soft stop waits for that; its own last until it ends.
+pub(crate) fn is_idle(process: &Process) -> bool {
+    lock(&process.forwarding).iter().all(|client| super::stream::is_own(*client))
 }
 
 async fn stream(

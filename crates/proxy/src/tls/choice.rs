@@ -210,7 +210,7 @@ impl Acceptor {
         if self.default.is_empty() || bundle.is_some() && bundle == self.bundle {
             self.default.push(choice);
             self.bundle = bundle;
-        } else if certificate.is_default || certificate.names.iter().any(|name| name == "*") {
+        } else if certificate.is_default {
             self.default.push(choice);
         }
         Ok(())
