@@ -79,9 +79,11 @@ exec /run/lab/keepalived \"$@\"
     assert!(stage.lab.holds(1, VIP) && !stage.lab.holds(1, other));
     assert_eq!(stage.removals(), 0, "the address blinked");
 
+    let since = stage.lab.now();
     let told = stage.run("client", &["reload"]);
     assert!(text(&told.stdout).contains("+        198.51.100.101/24"), "{}", text(&told.stdout));
-    assert!(stage.lab.holds(1, other) && !stage.lab.holds(1, VIP));
+    assert!(stage.lab.wait_address(1, other, true, since, LIMIT).is_some());
+    stage.wait_no_vip();
     assert_eq!(stage.stop(), 0);
 }
 
