@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use netlink::ReceiveBuffer;
-use netlink::ipvs::{Ipvs, IpvsKernel as _, Request, SyncRole};
+use netlink::ipvs::{Ipvs, IpvsKernel as _, Request};
 
 use crate::decode::{Configuration, read};
 use crate::marking::{remove_rules, within};
@@ -35,10 +35,11 @@ pub fn take_away(configuration: &File, store: &File, keep_services: bool) -> Res
         services.for_each(|(key, _)| held.hold(*key));
         requests.extend(held.services().map(|(key, _)| Request::DelService(*key)));
     }
+    let mut results = ipvs.apply(&requests);
     if global.vrrp.lvs_sync_daemon.as_ref().is_some_and(|it| it.instance.is_none()) {
-        requests.extend([SyncRole::Master, SyncRole::Backup].map(Request::StopDaemon));
+        results.push(ipvs.stop_daemons());
     }
-    let mut errors = ipvs.apply(&requests).into_iter().filter_map(Result::err);
+    let mut errors = results.into_iter().filter_map(Result::err);
     if !keep_services && global.firewall.ipvs_table.is_some() {
         remove_rules(&global).map_err(|error| error.to_string())?;
     }

@@ -2,8 +2,8 @@
 
 use std::fs::File;
 
-use netlink::Netlink;
-use netlink::ipvs::{Ipvs, IpvsKernel as _, Request, SyncRole};
+use netlink::ipvs::{Ipvs, IpvsKernel as _, OpenError};
+use netlink::{Netlink, ReceiveBuffer};
 use vrrp::{RouterId, Time};
 
 use crate::kernel::{KernelState, Owner};
@@ -36,10 +36,15 @@ pub fn take_away(configuration: &File, store: &File) -> Result<(), String> {
         kernel.flush(Time::ZERO);
     }
     if model.global.vrrp.lvs_sync_daemon.as_ref().is_some_and(|it| it.instance.is_some())
-        && let Ok(mut ipvs) = Ipvs::open()
+        && let Err(error) = stop_sync_daemon()
+        && !error.is_missing()
     {
-        // Only one of them runs.
-        ipvs.apply(&[SyncRole::Master, SyncRole::Backup].map(Request::StopDaemon));
+        log::error!("lvs_sync_daemon is not stopped: {error}");
     }
     Ok(())
+}
+
+/// The module is not loaded for this: without it no daemon runs.
+fn stop_sync_daemon() -> Result<(), OpenError> {
+    Ok(Ipvs::with(ReceiveBuffer::default(), false)?.stop_daemons()?)
 }

@@ -75,6 +75,16 @@ pub trait IpvsKernel {
     /// The kernel's error, or a timeout.
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError>;
 
+    /// Stops the synchronisation daemons of both roles. One that does not run is no error.
+    ///
+    /// # Errors
+    /// The kernel's first error, or a timeout.
+    fn stop_daemons(&mut self) -> Result<(), KernelError> {
+        let requests = [SyncRole::Master, SyncRole::Backup].map(Request::StopDaemon);
+        let mut errors = self.apply(&requests).into_iter().filter_map(Result::err);
+        errors.find(|error| !error.already_gone()).map_or(Ok(()), Err)
+    }
+
     /// Everything, with counters.
     ///
     /// # Errors

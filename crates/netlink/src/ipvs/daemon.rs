@@ -195,6 +195,18 @@ mod tests {
     }
 
     #[test]
+    fn both_are_stopped_whichever_runs() {
+        use crate::ipvs::{FakeIpvs, IpvsKernel as _};
+        let mut kernel = FakeIpvs::default();
+        for role in [SyncRole::Master, SyncRole::Backup] {
+            let start = Request::StartDaemon(SyncDaemon::new(role, "eth0", 51));
+            assert_eq!(kernel.apply(&[start]), [Ok(())]);
+            assert_eq!(kernel.stop_daemons(), Ok(()));
+            assert_eq!(kernel.daemons(), Ok(Vec::new()));
+        }
+    }
+
+    #[test]
     fn one_role_after_the_other_both_or_none() {
         let master = SyncDaemon::new(SyncRole::Master, "eth0", 51);
         let backup = SyncDaemon::new(SyncRole::Backup, "eth0", 51);
