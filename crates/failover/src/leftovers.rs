@@ -6,19 +6,21 @@ use netlink::ipvs::{Ipvs, IpvsKernel as _, OpenError};
 use netlink::{Netlink, ReceiveBuffer};
 use vrrp::{RouterId, Time};
 
+use crate::firewall::Firewall;
 use crate::kernel::{KernelState, Owner};
 use crate::load;
 use crate::plan::Holding;
 use crate::store::Store;
+use crate::vmac::Devices;
 
 /// Removes the virtual addresses, routes and rules of a configuration from the kernel, what the state store
-/// knows of them, and the synchronisation daemon of an instance. The supervisor calls this when no process of
-/// the role does it: another node has them by now.
+/// knows of them, the packet filter's rules, the VMACs, and the synchronisation daemon of an instance. The
+/// supervisor calls this when no process of the role does it: another node has them by now.
 ///
 /// # Errors
 /// Configuration or store cannot be read, or there is no netlink socket.
 pub fn take_away(configuration: &File, store: &File) -> Result<(), String> {
-    let model = load::model(configuration)?;
+    let mut model = load::model(configuration)?;
     let store = store.try_clone().and_then(Store::open);
     let (store, found) = store.map_err(|error| error.to_string())?;
     let netlink = Netlink::open().map_err(|error| error.to_string())?;
@@ -27,6 +29,9 @@ pub fn take_away(configuration: &File, store: &File) -> Result<(), String> {
     if found.earlier {
         kernel.inherit(&store.kept().unmarked);
     }
+    let mut devices = Devices::default();
+    devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
+    devices.settle(&mut model, &mut kernel);
     for (instance, id) in model.vrrp.iter().zip(0..) {
         let owner = Owner::Router(RouterId(id));
         kernel.define(owner, Holding::of(instance));
@@ -35,6 +40,11 @@ pub fn take_away(configuration: &File, store: &File) -> Result<(), String> {
     while kernel.has_work() {
         kernel.flush(Time::ZERO);
     }
+    // These log their own failures.
+    let mut firewall = Firewall::default();
+    firewall.adopt(&model, &kernel);
+    firewall.remove();
+    devices.remove(&mut kernel);
     if model.global.vrrp.lvs_sync_daemon.as_ref().is_some_and(|it| it.instance.is_some())
         && let Err(error) = stop_sync_daemon()
         && !error.is_missing()

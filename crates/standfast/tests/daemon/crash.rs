@@ -202,11 +202,32 @@ fn hanging(stage: &mut Stage) {
 }
 
 fn cleaner_dies(stage: &mut Stage) {
-    stage.start(&format!("child_wait_time 1\n{CONFIG}"));
-    let role = stage.wait_role(None);
-    send(role, Signal::SIGSTOP);
-    stage.daemon().signal(Signal::SIGTERM);
-    stage.daemon().kill_next_role(role, LIMIT);
-    assert_eq!(stage.exit_status(), 0);
+    let more = "version 3\n no_accept";
+    let config =
+        CONFIG.replace("version 3", more).replace("/24\n", "/24\n 198.51.100.101 use_vmac\n");
+    stage.start(&format!("child_wait_time 1\n{config}"));
+    let look = |stage: &Stage| {
+        let line =
+            "ip -br link | grep -o ^vrrp; nft list tables; sysctl -n net.ipv4.conf.eth0.arp_filter";
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
+    };
+    assert_eq!(look(stage), "vrrp\ntable ip keepalived\n1\n");
+    stop_without_a_cleaner(stage);
     stage.wait_no_vip();
+    assert_eq!(look(stage), "0\n");
+}
+
+/// The role hangs at the stop, and the process that is to clean up ends before its `main`: it finds one of its
+/// libraries empty.
+fn stop_without_a_cleaner(stage: &Stage) {
+    let role = stage.wait_role(None);
+    let maps = std::fs::read_to_string(format!("/proc/{role}/maps")).expect("it runs");
+    let library = maps.split_whitespace().find(|word| word.contains("/libgcc_s."));
+    let library = library.expect("it is linked with libgcc");
+    stage.write("/run/empty", "");
+    stage.lab.node(1).feed(&["mount", "--bind", "/run/empty", library], "").expect("mount");
+    send(role, Signal::SIGSTOP);
+    assert_eq!(stage.stop(), 0);
+    stage.wait_line("it is done here");
+    stage.lab.node(1).feed(&["umount", library], "").expect("umount");
 }
