@@ -16,10 +16,11 @@ use crate::vmac::Devices;
 /// Removes the virtual addresses, routes and rules of a configuration from the kernel, what the state store
 /// knows of them, the packet filter's rules, the VMACs, and the synchronisation daemon of an instance. The
 /// supervisor calls this when no process of the role does it: another node has them by now.
+/// `keep_addresses`: addresses, routes, rules and VMACs stay.
 ///
 /// # Errors
 /// Configuration or store cannot be read, or there is no netlink socket.
-pub fn take_away(configuration: &File, store: &File) -> Result<(), String> {
+pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Result<(), String> {
     let mut model = load::model(configuration)?;
     let store = store.try_clone().and_then(Store::open);
     let (store, found) = store.map_err(|error| error.to_string())?;
@@ -32,10 +33,14 @@ pub fn take_away(configuration: &File, store: &File) -> Result<(), String> {
     let mut devices = Devices::default();
     devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
     devices.settle(&mut model, &mut kernel);
-    for (instance, id) in model.vrrp.iter().zip(0..) {
-        let owner = Owner::Router(RouterId(id));
-        kernel.define(owner, Holding::of(instance));
-        kernel.sweep(owner);
+    if keep_addresses {
+        devices.abandon();
+    } else {
+        for (instance, id) in model.vrrp.iter().zip(0..) {
+            let owner = Owner::Router(RouterId(id));
+            kernel.define(owner, Holding::of(instance));
+            kernel.sweep(owner);
+        }
     }
     while kernel.has_work() {
         kernel.flush(Time::ZERO);

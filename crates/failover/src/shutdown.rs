@@ -62,22 +62,32 @@ impl Role {
     }
 
     /// The role crashed too often: removes its addresses from the kernel, so that only the next
-    /// master has them.
+    /// master has them. At a planned stop with `-V` they stay, and all else goes.
     pub(crate) fn release_everything(&mut self) {
-        log::error!("Releasing all addresses");
+        let keep = self.frame.launch.options.keep_addresses;
+        if !keep {
+            log::error!("Releasing all addresses");
+        }
         let now = self.now();
         self.engine.handle(Input::Start, now);
         self.feed_interfaces();
         self.engine.handle(Input::Release, now);
         self.begun.extend(std::iter::from_fn(|| self.engine.poll_output()));
         let untold = untold_stops(&self.begun);
+        if keep {
+            self.begun.retain(|it| !matches!(it, Output::Hold { .. } | Output::Withdraw { .. }));
+        }
         self.carry_out();
         self.remove_lingering(|_| true);
-        for &router in &self.routers.ids {
-            self.kernel.sweep(Owner::Router(router));
+        if keep {
+            self.devices.abandon();
+        } else {
+            for &router in &self.routers.ids {
+                self.kernel.sweep(Owner::Router(router));
+            }
+            // The interfaces of announced addresses end with the daemon.
+            self.kernel.sweep(Owner::Static);
         }
-        // The interfaces of announced addresses end with the daemon.
-        self.kernel.sweep(Owner::Static);
         self.firewall.adopt(&self.model, &self.kernel);
         self.clear_kernel();
         self.sync_daemons.configure(&self.model);

@@ -60,8 +60,17 @@ pub(crate) struct Descriptor {
     /// Runs the role.
     pub(crate) run: fn(Inherited) -> Result<(), String>,
     /// Takes away from the kernel what a dead process has left and other nodes need, if no other process
-    /// does it; by the configuration and the state store of that process, and whether IPVS services are to stay.
-    pub(crate) take_away: fn(&File, &File, bool) -> Result<(), String>,
+    /// does it; by the configuration and the state store of that process.
+    pub(crate) take_away: fn(&File, &File, Keep) -> Result<(), String>,
+}
+
+/// What stays in the kernel when a role ends.
+#[derive(Clone, Copy)]
+pub(crate) struct Keep {
+    /// Addresses, routes and rules (`-V`).
+    pub(crate) addresses: bool,
+    /// IPVS services (`-I`).
+    pub(crate) services: bool,
 }
 
 /// All roles, in the order of starting, messages and stopping: addresses are more urgent than IPVS
@@ -99,7 +108,9 @@ static ROLES: [Descriptor; 5] = [
             let role = failover::Role::new(inherited).map_err(|error| error.to_string())?;
             role.run().map_err(|error| error.to_string())
         },
-        take_away: |configuration, store, _| failover::take_away(configuration, store),
+        take_away: |configuration, store, keep| {
+            failover::take_away(configuration, store, keep.addresses)
+        },
     },
     Descriptor {
         word: "balancer",
@@ -124,7 +135,9 @@ static ROLES: [Descriptor; 5] = [
         listens: |_, _| Vec::new(),
         may_ask: |_| false,
         run: |inherited| balancer::run(inherited).map_err(|error| error.to_string()),
-        take_away: balancer::take_away,
+        take_away: |configuration, store, keep| {
+            balancer::take_away(configuration, store, keep.services)
+        },
     },
     Descriptor {
         word: "console",

@@ -8,7 +8,7 @@ use status::control::{Death, FromRole, Launch, Options as LaunchOptions, ToRole}
 use sys::caps::{self, Capability};
 
 use super::journals;
-use super::kind::{Kind, Sign};
+use super::kind::{Keep, Kind, Sign};
 use super::process::{Process, ProcessParameters};
 use super::respawn::Verdict;
 use super::role::Role;
@@ -142,7 +142,7 @@ impl Supervisor {
 
     /// Removes the objects of a role from the kernel in this process. Returns whether they are gone.
     fn remove_leftovers(&mut self, kind: Kind) -> bool {
-        let (role, keep) = (self.role(kind), self.keeps_services(true));
+        let (role, keep) = (self.role(kind), self.keeps(true));
         let Err(error) = (kind.take_away)(role.first_configuration(), &role.store, keep) else {
             return true;
         };
@@ -154,14 +154,19 @@ impl Supervisor {
         false
     }
 
-    /// Whether IPVS services stay when the balancer ends. `-I` is for the end of the daemon: a clean-up
-    /// (`release`) before it removes services that a reload has taken out.
-    fn keeps_services(&self, release: bool) -> bool {
-        self.options.keep_services && (self.stopping || !release)
+    /// What stays when a role ends. `-V` and `-I` are for the end of the daemon: a clean-up (`release`) before it
+    /// removes what a reload has taken out. A daemon that fails lets its addresses go, for another node.
+    fn keeps(&self, release: bool) -> Keep {
+        let is_planned = self.stopping && self.exit == exit::OK;
+        Keep {
+            addresses: self.options.keep_addresses && (is_planned || !release),
+            services: self.options.keep_services && (self.stopping || !release),
+        }
     }
 
     /// The launch message.
     fn launch(&self, kind: Kind, release: bool) -> io::Result<Vec<u8>> {
+        let keep = self.keeps(release);
         let launch = Launch {
             role: kind.word.to_owned(),
             generation: self.generation,
@@ -174,8 +179,8 @@ impl Supervisor {
             options: LaunchOptions {
                 dump_dir: dump_dir(),
                 journal: Some(journals::path(&self.options, &self.settings, kind.word)),
-                keep_addresses: self.options.keep_addresses,
-                keep_services: self.keeps_services(release),
+                keep_addresses: keep.addresses,
+                keep_services: keep.services,
                 detail: self.options.detail,
                 address_monitoring: self.options.address_monitoring,
                 no_bfd: self.options.no_bfd,

@@ -21,6 +21,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("between_two_lives_a_stop_cleans_up", between),
     ("a_role_that_hangs_is_killed_and_cleaned_up_behind", hanging),
     ("a_clean_up_that_dies_leaves_no_address", cleaner_dies),
+    ("with_dont_release_a_clean_up_leaves_the_address", dont_release),
 ];
 
 fn once(stage: &mut Stage) {
@@ -215,6 +216,33 @@ fn cleaner_dies(stage: &mut Stage) {
     stop_without_a_cleaner(stage);
     stage.wait_no_vip();
     assert_eq!(look(stage), "0\n");
+}
+
+fn dont_release(stage: &mut Stage) {
+    let config =
+        format!("child_wait_time 1\n{}", CONFIG.replace("version 3", "version 3\n use_vmac"));
+    let start = |stage: &mut Stage, options: &[&str]| {
+        let since = stage.lab.now();
+        stage.launch(&config, options);
+        assert!(stage.lab.wait_address(1, VIP, true, since, LIMIT).is_some());
+    };
+    let is_there = |stage: &Stage| {
+        let addresses = stage.lab.node(1).command("ip -br address").expect("ip");
+        addresses.contains("198.51.100.100/")
+    };
+    start(stage, &["-V"]);
+    send(stage.wait_role(None), Signal::SIGSTOP);
+    assert_eq!(stage.stop(), 0);
+    stage.wait_line("cleaning up after it");
+    assert!(is_there(stage), "the process that cleans up has removed it");
+    start(stage, &["-V"]);
+    stop_without_a_cleaner(stage);
+    assert!(is_there(stage), "the supervisor has removed it");
+    // Nobody has asked for this end.
+    start(stage, &["-V", "-R"]);
+    send(stage.wait_role(None), Signal::SIGKILL);
+    assert_eq!(stage.exit_status(), 1);
+    assert!(!is_there(stage));
 }
 
 /// The role hangs at the stop, and the process that is to clean up ends before its `main`: it finds one of its
