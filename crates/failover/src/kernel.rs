@@ -184,13 +184,16 @@ impl KernelState {
         self.links.get(&index)
     }
 
-    /// Dumps the interfaces again, after some were created.
+    /// Reads these interfaces, which we have just created. Others are left to the monitor: a change that was
+    /// known before its event would be no news, and nobody would act on it.
     ///
     /// # Errors
     /// A netlink dump failed.
-    pub(crate) fn read_links(&mut self) -> Result<(), KernelError> {
+    pub(crate) fn read_links(&mut self, names: &[&str]) -> Result<(), KernelError> {
         for link in self.kernel.links()? {
-            self.link_changed(link);
+            if names.contains(&link.name.as_str()) {
+                self.link_changed(link);
+            }
         }
         Ok(())
     }

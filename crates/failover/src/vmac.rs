@@ -83,18 +83,20 @@ impl Devices {
         self.local_igmp(model.global.disable_local_igmp);
         let before = std::mem::take(&mut self.troubles);
         kernel.set_foreign(HashSet::new());
-        let mut news = false;
+        let mut created = Vec::new();
         let devices = wanted(model);
         for device in &devices {
             match self.provide(device, &devices, kernel) {
-                Ok(created) => news |= created,
+                Ok(is_new) => created.extend(is_new.then_some(device.name)),
                 Err(error) => {
                     self.troubles.push(format!("{} on {}: {error}", device.name, device.parent));
                 }
             }
         }
         // Read the links again to get their flags.
-        if news && let Err(error) = kernel.read_links() {
+        if !created.is_empty()
+            && let Err(error) = kernel.read_links(&created)
+        {
             self.troubles.push(format!("netlink: {error}"));
         }
         let is_foreign = |device: &&Device<'_>| {
@@ -144,7 +146,7 @@ impl Devices {
         answer.unwrap_or(Ok(())).map_err(text)?;
         self.created.insert(device.name.to_owned());
         self.settings(device, kernel);
-        kernel.read_links().map_err(text)?;
+        kernel.read_links(&[device.name]).map_err(text)?;
         let Some(ifindex) = kernel.index_of(device.name) else { return Ok(true) };
         let mut requests = vec![Request::WithoutLinkLocal { ifindex }];
         requests.extend(vrf.map(|master| Request::SetMaster { ifindex, master }));

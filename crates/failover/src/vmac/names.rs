@@ -128,6 +128,19 @@ mod tests {
         }
     }
 
+    #[test]
+    fn what_changes_while_a_vmac_is_created_is_left_to_the_monitor() {
+        let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n use_vmac\n}\n";
+        let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
+        let model = lower(&loaded.tree, &BuiltinNames).model;
+        let mut kernel = KernelState::new(Box::new(FakeKernel::with_links(1))).unwrap();
+        let other =
+            Request::CreateMacvlan { parent: 1, name: "mv0".into(), mac: [2; 6], group: None };
+        assert_eq!(kernel.kernel().apply(&[other]), [Ok(())]);
+        Devices::default().create(&model, &mut kernel);
+        assert_eq!((kernel.index_of("vrrp.51"), kernel.index_of("mv0")), (Some(3), None));
+    }
+
     /// Somebody took the name after the configuration was settled.
     #[test]
     fn no_address_gets_on_a_foreign_interface() {
