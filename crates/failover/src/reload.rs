@@ -40,6 +40,7 @@ impl Role {
             self.plan.interfaces.iter().map(|(name, _)| name.clone()),
             self.plan.delays.clone(),
         );
+        self.tell_trackers_ahead();
         let now = self.now();
         let count = self.routers.ids.len();
         self.engine.handle(Input::Reload(Box::new(engine_config)), now);
@@ -90,6 +91,14 @@ impl Role {
         self.forget_the_removed();
         self.adverts.retain(|router| self.routers.place(router).is_some());
         Ok(())
+    }
+
+    /// The engine judges a new configuration at once, and forgets the objects that no router tracks. So it is told
+    /// beforehand all that is known, also of new interfaces and renamed sessions.
+    fn tell_trackers_ahead(&mut self) {
+        self.feed_links();
+        self.follow_renamed_sessions();
+        self.feed_trackers();
     }
 
     /// Drops records and trackers of removed instances.

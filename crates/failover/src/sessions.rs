@@ -23,7 +23,7 @@ use role::timestamp;
 use status::Severity;
 use status::control::FromRole;
 use status::snapshot::Session;
-use vrrp::{Input, Now, TrackKind, TrackerState};
+use vrrp::{Now, TrackKind, TrackerState};
 
 use self::sockets::Sockets;
 use self::standing::Standing;
@@ -124,12 +124,6 @@ impl Role {
                 let unheard = || format!("{} was not heard yet", instance.neighbor);
                 self.session_is(&instance, standing.works, waits.unwrap_or_else(unheard));
             } else {
-                // The engine has forgotten it if no router tracked it before.
-                let (id, state) = (
-                    self.ids.tracker(TrackKind::Bfd, &instance.name),
-                    tracker_state(standing.works),
-                );
-                self.engine.handle(Input::Tracker { id, state }, self.now());
                 self.pass_session_on(&instance, standing.works);
             }
         }
@@ -144,6 +138,19 @@ impl Role {
         self.reconsider_paths(others);
         self.open_session_sockets();
         self.carry_out_sessions();
+    }
+
+    /// At a reload: what is known of a session holds under its new name too.
+    pub(crate) fn follow_renamed_sessions(&mut self) {
+        for instance in self.plan.sessions.clone() {
+            let is_new = self.trackers.get(TrackKind::Bfd, &instance.name).is_none();
+            let session = self.sessions.bfd.iter().find(|it| *it.key() == key(&instance));
+            let old_name = session.and_then(|it| self.sessions.names.get(&it.id()));
+            let known = old_name.and_then(|name| self.trackers.get(TrackKind::Bfd, name));
+            if is_new && let Some(known) = known.cloned() {
+                self.tracker_is(TrackKind::Bfd, &instance.name, known.state, known.detail);
+            }
+        }
     }
 
     /// Opens the ports that sessions need; one that another program has is tried again.

@@ -231,11 +231,16 @@ impl Role {
 
     /// Reports every interface and source address to the engine.
     pub(crate) fn feed_interfaces(&mut self) {
+        self.feed_links();
+        self.feed_sources();
+    }
+
+    /// Updates the state of every interface.
+    pub(crate) fn feed_links(&mut self) {
         let names: Vec<_> = self.plan.interfaces.iter().map(|(name, _)| name.clone()).collect();
         for name in names {
             self.interface_news(&name);
         }
-        self.feed_sources();
     }
 
     /// Updates the state of an interface.
@@ -297,8 +302,13 @@ impl Role {
 
     /// Tracked objects keep their state from an earlier process until there is a new result.
     pub(crate) fn recall_trackers(&mut self, kept: SavedTrackers) {
-        let now = self.now();
         self.trackers = Trackers::recall(kept);
+        self.feed_trackers();
+    }
+
+    /// Reports the last state of every tracked object to the engine.
+    pub(crate) fn feed_trackers(&mut self) {
+        let now = self.now();
         for (kind, name, fact) in self.trackers.iter() {
             let id = self.ids.tracker(kind, name);
             self.engine.handle(Input::Tracker { id, state: fact.state }, now);

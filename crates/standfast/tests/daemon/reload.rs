@@ -16,6 +16,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_command_tells_what_changes_and_what_came_of_it", command),
     ("the_check_has_its_log_and_the_reload_its_file", check_log),
     ("a_file_says_when", at_a_time),
+    ("what_is_down_counts_from_the_first_moment", tracks_what_is_down),
 ];
 
 const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 101));
@@ -37,6 +38,33 @@ fn good(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
     let zeros = stage.lab.adverts(1, Duration::ZERO);
     assert!(zeros.iter().all(|(_, advert)| advert.priority == 200));
+}
+
+/// The instance tracks one thing after the other, and none of them works.
+fn tracks_what_is_down(stage: &mut Stage) {
+    stage.lab.node(1).command("ip link add down0 type veth peer name down1").expect("ip");
+    let config = |session: &str, tracker: &str, tracked: &str| {
+        let tracks = format!("version 3\n {tracker} {{\n {tracked}\n }}");
+        format!(
+            "static_routes {{\n 203.0.113.0/24 dev down0\n}}\n\
+             bfd_instance {session} {{\n neighbor_ip 198.51.100.9\n}}\n{}",
+            CONFIG.replace("version 3", &tracks)
+        )
+    };
+    stage.launch(&config("old", "track_bfd", "old"), &["-D"]);
+    stage.wait_line("Startup complete");
+    stage.wait_line("Entering FAULT STATE");
+    for config in [
+        config("new", "track_bfd", "new"),
+        // No router has tracked it at the last reload.
+        config("new", "track_interface", "down0"),
+        config("new", "track_interface", "down1"),
+        config("new", "track_bfd", "new"),
+    ] {
+        let since = stage.reload(&config);
+        stage.wait_line_since("Reload complete", since);
+        assert_eq!(stage.lines("Entering BACKUP STATE"), 0, "{config}");
+    }
 }
 
 fn bad(stage: &mut Stage) {
