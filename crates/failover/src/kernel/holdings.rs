@@ -30,6 +30,8 @@ pub(super) struct Piece {
     pub(super) stood_before: bool,
     /// Another program removed it, and it is not tracked.
     pub(super) given_up: bool,
+    /// It is an IPv6 route whose source address was gone: the kernel has kept it without one.
+    pub(super) lost_source: bool,
     /// The request that adds it is queued.
     pub(super) asked: bool,
     pub(super) repaired: u32,
@@ -404,6 +406,7 @@ fn pieces(holding: &Holding) -> Vec<Piece> {
         ours: false,
         stood_before: false,
         given_up: false,
+        lost_source: false,
         asked: false,
         repaired: 0,
         budget: Budget::default(),

@@ -174,7 +174,7 @@ impl KernelState {
 
     // ---- what the kernel drops without a word -----------------------------------------------
 
-    /// An address was removed, by anybody. The kernel then also removes routes with this source
+    /// An address was removed, by anybody. The kernel then also removes IPv4 routes with this source
     /// address, and with an interface's last IPv4 address all IPv4 routes on it.
     pub(super) fn address_left(&mut self, ifindex: u32, ip: IpAddr, prefix_len: u8) {
         self.addresses.remove(ifindex, ip, prefix_len);
@@ -194,19 +194,25 @@ impl KernelState {
             .filter_map(|it| if let Disrupted::Interface(index) = it { Some(*index) } else { None })
             .collect();
         let everything = disrupted.contains(&Disrupted::Everything);
+        let lost_source = |route: &netlink::Route| {
+            route.prefsrc.filter(|ip| disrupted.contains(&Disrupted::Source(*ip)))
+        };
         let may_be_gone = |form: &Form| match form {
             Form::Address(_) => false,
             Form::Rule(_) => everything,
             Form::Route(route) => {
                 everything
                     || interfaces.iter().any(|&index| form.uses(index))
-                    || route.prefsrc.is_some_and(|ip| disrupted.contains(&Disrupted::Source(ip)))
+                    || lost_source(route).is_some()
             }
         };
         let mut doubtful = Vec::new();
-        for (&owner, slot) in self.slots.iter().filter(|(_, slot)| slot.held) {
-            for (index, piece) in slot.pieces.iter().enumerate().skip(slot.holding.addresses.len())
-            {
+        for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
+            let addresses = slot.holding.addresses.len();
+            for (index, piece) in slot.pieces.iter_mut().enumerate().skip(addresses) {
+                if let Some(Form::Route(route)) = &piece.form {
+                    piece.lost_source |= lost_source(route).is_some_and(|ip| ip.is_ipv6());
+                }
                 if piece.set && piece.form.as_ref().is_some_and(may_be_gone) {
                     doubtful.push((owner, index));
                 }

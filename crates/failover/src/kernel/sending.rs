@@ -201,9 +201,15 @@ impl KernelState {
             }
             _ => {
                 piece.set = true;
+                let text = text.clone();
+                // The kernel checks the source before it finds the route: the address is back.
+                let is_stale = std::mem::take(&mut piece.lost_source) && exists && piece.ours;
                 if piece.complaint.take().is_some() {
-                    let told = KernelNotice::Set { owner, text: text.clone() };
-                    self.told.push(told);
+                    self.told.push(KernelNotice::Set { owner, text: text.clone() });
+                }
+                if is_stale {
+                    // It is added again when it is gone.
+                    self.remove(owner, text, form);
                 }
                 self.goals.met(goal);
                 // Do not wait for the monitor: the next request may depend on this. (For IPv6 the

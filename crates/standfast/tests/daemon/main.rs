@@ -14,6 +14,7 @@ mod machine;
 mod openapi;
 mod proxy;
 mod reload;
+mod routes;
 mod stage;
 mod upgrade;
 
@@ -50,6 +51,7 @@ fn main() -> ExitCode {
         ("lifecycle", lifecycle::TESTS),
         ("machine", machine::TESTS),
         ("reload", reload::TESTS),
+        ("routes", routes::TESTS),
         ("upgrade", upgrade::TESTS),
     ];
     let mut trials = Vec::new();

@@ -1,0 +1,30 @@
+//! Routes where the real kernel has ways of its own.
+
+use lab::journal::wait_until;
+
+use crate::Test;
+use crate::stage::{CONFIG, LIMIT, Stage};
+
+pub(crate) const TESTS: &[Test] = &[("an_ipv6_route_gets_its_source_back", source)];
+
+/// [`CONFIG`] with more lines in its instance.
+fn with(lines: &str) -> String {
+    CONFIG.replace("version 3", &format!("version 3\n{lines}"))
+}
+
+/// Waits until the routes of ours, of both families, are as `wanted` says.
+fn wait_routes(stage: &Stage, wanted: impl Fn(&str) -> bool) {
+    let line = "ip -4 route show proto 18; ip -6 route show proto 18";
+    let routes = || stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    assert!(wait_until(LIMIT, || wanted(&routes()).then_some(())).is_some(), "{}", routes());
+}
+
+fn source(stage: &mut Stage) {
+    stage.start(&with(
+        "virtual_ipaddress_excluded {\n 2001:db8::100/64\n}\n\
+         virtual_routes {\n 2001:db8:5::/64 dev eth0 src 2001:db8::100\n}",
+    ));
+    wait_routes(stage, |routes| routes.contains("src 2001:db8::100"));
+    stage.lab.node(1).command("ip address del 2001:db8::100/64 dev eth0").expect("ip");
+    wait_routes(stage, |routes| routes.contains("src 2001:db8::100"));
+}
