@@ -222,7 +222,7 @@ impl KernelState {
     }
 
     /// Requests the objects again that have this key and are believed to exist.
-    fn request_others_again(&mut self, key: Key, now: Time) {
+    pub(super) fn request_others_again(&mut self, key: Key, now: Time) {
         let mut places = self.held.get(&key).cloned().unwrap_or_default();
         places.retain(|&(owner, index)| self.piece_mut(owner, index).is_some_and(|it| it.set));
         self.request_again(places, now);

@@ -248,18 +248,9 @@ impl KernelState {
                     }
                 }
                 self.disown(&removal.form);
-                // Owners that need it in another form (with a new label) get it now.
-                let others: Vec<_> = self
-                    .places_of(&removal.form)
-                    .filter(|(_, piece)| piece.set)
-                    .map(|(place, _)| place)
-                    .collect();
-                for (owner, index) in others {
-                    if let Some(piece) = self.piece_mut(owner, index) {
-                        piece.set = false;
-                    }
-                    self.ask(owner, index);
-                }
+                // Owners that need it in another form (with a new label) get it now. And the kernel takes what
+                // a removal leaves unsaid for "any": it may have removed a route with another metric.
+                self.request_others_again(removal.form.key(), now);
             }
         }
     }

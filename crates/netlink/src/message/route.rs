@@ -35,6 +35,8 @@ const RTAX_CC_ALGO: u16 = 16;
 const RTM_F_CLONED: u32 = 0x200;
 const RTNH_F_ONLINK: u8 = 4;
 const RT_TABLE_MAIN: u32 = 254;
+/// The metric of an IPv6 route that is added without one.
+const IP6_RT_PRIO_USER: u32 = 1024;
 /// Ticks per second in `struct rta_cacheinfo`.
 const USER_HZ: u32 = 100;
 const ENCAP_MPLS: u16 = 1;
@@ -64,7 +66,9 @@ pub(crate) fn put(route: &Route, removal: bool, writer: &mut Writer) -> Result<(
     }
     writer.optional(RTA_SRC, route.source.map(|source| source.address), Writer::attr_ip);
     writer.attr_u32(RTA_TABLE, table);
-    writer.optional(RTA_PRIORITY, route.metric, Writer::attr_u32);
+    // A removal without a metric takes the route with the lowest one.
+    let default = (removal && family == Family::V6).then_some(IP6_RT_PRIO_USER);
+    writer.optional(RTA_PRIORITY, route.metric.or(default), Writer::attr_u32);
     writer.optional(RTA_PREFSRC, route.prefsrc, Writer::attr_ip);
     match single {
         Some(hop) => {

@@ -5,7 +5,8 @@ use lab::journal::wait_until;
 use crate::Test;
 use crate::stage::{CONFIG, LIMIT, Stage};
 
-pub(crate) const TESTS: &[Test] = &[("an_ipv6_route_gets_its_source_back", source)];
+pub(crate) const TESTS: &[Test] =
+    &[("an_ipv6_route_gets_its_source_back", source), ("one_with_another_metric_stays", metrics)];
 
 /// [`CONFIG`] with more lines in its instance.
 fn with(lines: &str) -> String {
@@ -27,4 +28,19 @@ fn source(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("src 2001:db8::100"));
     stage.lab.node(1).command("ip address del 2001:db8::100/64 dev eth0").expect("ip");
     wait_routes(stage, |routes| routes.contains("src 2001:db8::100"));
+}
+
+/// The start removes virtual routes that may be left over, the reload those that are there.
+fn metrics(stage: &mut Stage) {
+    let statics = "static_routes {\n 203.0.113.0/24 dev eth0 metric 50\n 2001:db8:5::/64 dev eth0 metric 50\n}\n";
+    let virtuals = with("virtual_routes {\n 203.0.113.0/24 dev eth0\n 2001:db8:5::/64 dev eth0\n}");
+    let are = |count: usize| {
+        move |routes: &str| {
+            routes.lines().count() == count && routes.matches("metric 50").count() == 2
+        }
+    };
+    stage.start(&format!("{statics}{virtuals}"));
+    wait_routes(stage, are(4));
+    stage.reload(&format!("{statics}{CONFIG}"));
+    wait_routes(stage, are(2));
 }
