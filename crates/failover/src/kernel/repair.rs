@@ -34,7 +34,7 @@ pub(super) struct Budget {
 /// Causes of implicitly removed routes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Disrupted {
-    /// An interface was down, or had no IPv4 address.
+    /// An interface was down, or has lost an IPv4 address.
     Interface(u32),
     /// The last copy of this address was removed.
     Source(IpAddr),
@@ -181,7 +181,8 @@ impl KernelState {
         if !self.addresses.has(ip) {
             self.disrupted.insert(Disrupted::Source(ip));
         }
-        if ip.is_ipv4() && !self.addresses.of(ifindex).any(|address| address.ip.is_ipv4()) {
+        // It may have been the last one although we know of others: we may have added those since.
+        if ip.is_ipv4() {
             self.disrupted.insert(Disrupted::Interface(ifindex));
         }
     }

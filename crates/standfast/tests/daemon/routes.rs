@@ -5,8 +5,11 @@ use lab::journal::wait_until;
 use crate::Test;
 use crate::stage::{CONFIG, LIMIT, Stage};
 
-pub(crate) const TESTS: &[Test] =
-    &[("an_ipv6_route_gets_its_source_back", source), ("one_with_another_metric_stays", metrics)];
+pub(crate) const TESTS: &[Test] = &[
+    ("an_ipv6_route_gets_its_source_back", source),
+    ("one_with_another_metric_stays", metrics),
+    ("they_come_back_after_the_last_address_of_their_interface", last_address),
+];
 
 /// [`CONFIG`] with more lines in its instance.
 fn with(lines: &str) -> String {
@@ -43,4 +46,19 @@ fn metrics(stage: &mut Stage) {
     wait_routes(stage, are(4));
     stage.reload(&format!("{statics}{CONFIG}"));
     wait_routes(stage, are(2));
+}
+
+/// A new label takes the first address away for a moment, and the kernel removes the second one and the route with it.
+fn last_address(stage: &mut Stage) {
+    let line = "ip link add wan up type veth peer name far && ip link set far up";
+    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    let config = with(
+        "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan label wan:1\n 203.0.113.101/24 dev wan\n}\n\
+         virtual_routes {\n default via 203.0.113.9 dev wan\n}",
+    );
+    stage.start(&config);
+    wait_routes(stage, |routes| routes.contains("default"));
+    let since = stage.reload(&config.replace("wan:1", "wan:2"));
+    stage.wait_line_since("Reload complete", since);
+    wait_routes(stage, |routes| routes.contains("default"));
 }
