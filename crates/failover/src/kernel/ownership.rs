@@ -114,7 +114,7 @@ impl KernelState {
     }
 }
 
-fn has_our_protocol(form: &Form) -> bool {
+pub(super) fn has_our_protocol(form: &Form) -> bool {
     match form {
         Form::Address(_) => false,
         Form::Route(route) => route.protocol == ROUTE_PROTO,

@@ -8,6 +8,7 @@ use vrrp::Time;
 
 use super::form::{Form, Key, same_route, same_rule};
 use super::goals::Goal;
+use super::ownership::has_our_protocol;
 use super::{KernelNotice, KernelState, Owner};
 
 /// Maximum burst of repairs per object.
@@ -140,7 +141,9 @@ impl KernelState {
                 continue;
             };
             let Some(form) = piece.form.clone().filter(|form| matches(form)) else { continue };
-            (piece.set, piece.ours) = (false, false);
+            piece.set = false;
+            // We may have added it again since. A removal by our protocol takes nothing from others.
+            piece.ours &= has_our_protocol(&form);
             if !piece.tracked {
                 piece.given_up = true;
                 continue;

@@ -44,6 +44,24 @@ fn what_is_refused_comes_when_it_can() {
 }
 
 #[test]
+fn a_route_that_is_back_before_its_removal_is_heard_of_stays_ours() {
+    let mut bench = Bench::new();
+    bench.state.define(A, holding(" virtual_routes {\n 203.0.113.0/24 dev eth0\n }"));
+    bench.state.hold(A);
+    bench.settle(at(1));
+    let route = bench.look().routes().unwrap().pop().unwrap();
+    bench.other_hand(Request::DelRoute(route));
+    let late = bench.kernel.0.borrow_mut().take_events();
+    bench.read_again(at(2));
+    bench.settle(at(2));
+    assert_eq!(bench.routes(), 1);
+    bench.hear(late, at(2));
+    bench.state.withdraw(A);
+    bench.settle(at(2));
+    assert_eq!(bench.routes(), 0);
+}
+
+#[test]
 fn an_event_shortens_the_pause() {
     let mut bench = Bench::new();
     bench.kernel.0.borrow_mut().set_ipv6(1, false);
