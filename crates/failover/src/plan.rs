@@ -342,7 +342,7 @@ fn tracks(
         .all_addresses()
         .filter(|a| !a.no_track)
         .flat_map(|a| a.dev.as_deref().into_iter().chain(a.vmac.as_deref()))
-        .chain(instance.routes.iter().filter(|r| !r.no_track).flat_map(Route::interfaces));
+        .chain(instance.routes.iter().filter(|r| !r.no_track).flat_map(needed_by));
     let others = others.filter(|name| !primary.contains(name));
     let tracked = primary.iter().copied().filter(|_| !instance.dont_track_primary);
     let mut needed: Vec<&str> = tracked.chain(others).collect();
@@ -363,7 +363,7 @@ fn tracks(
                     .static_routes
                     .iter()
                     .filter(|r| belongs(&r.track_group) && !r.no_track)
-                    .flat_map(Route::interfaces),
+                    .flat_map(needed_by),
             );
         }
     }
@@ -386,6 +386,13 @@ fn tracks(
     }
     out.extend(other_tracks(&instance.tracks, ids, usable_script));
     out
+}
+
+/// The interfaces without which a route leads nowhere. Those behind `nexthop` do not count, as in Keepalived: the
+/// kernel uses the other ways.
+fn needed_by(route: &Route) -> impl Iterator<Item = &str> {
+    let only_way = route.hops.iter().find(|hop| hop.weight == 0);
+    only_way.and_then(|hop| hop.interface.as_deref()).into_iter().chain(route.vrf.as_deref())
 }
 
 /// Scripts, files, processes, proxies and BFD sessions.

@@ -177,6 +177,13 @@ fn interfaces_that_matter_are_those_that_are_used_or_tracked() {
 }
 
 #[test]
+fn one_way_of_several_is_no_fault() {
+    let routes = " virtual_routes {\n default nexthop dev eth1 nexthop dev eth2\n }";
+    let (_, plan) = plan_of(&instance(routes));
+    assert_eq!(tracks(&plan), [(TrackKind::Interface, "eth0", None, false)]);
+}
+
+#[test]
 fn a_script_that_cannot_run_is_told_and_tracks_nothing() {
     let (_, plan) = plan_of(
         &("vrrp_script chk {\n script /nonexistent/check\n}\n".to_owned()
