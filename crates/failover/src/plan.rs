@@ -326,7 +326,7 @@ fn read_keys(auth: &mut Auth, instance: &Instance, outside: &Outside) -> Result<
     Ok(())
 }
 
-/// The objects that an instance tracks: its own interface, those of its addresses and routes, and
+/// The objects that an instance tracks: its own interface, those of its addresses, routes and rules, and
 /// the configured ones.
 fn tracks(
     model: &Model,
@@ -342,7 +342,8 @@ fn tracks(
         .all_addresses()
         .filter(|a| !a.no_track)
         .flat_map(|a| a.dev.as_deref().into_iter().chain(a.vmac.as_deref()))
-        .chain(instance.routes.iter().filter(|r| !r.no_track).flat_map(needed_by));
+        .chain(instance.routes.iter().filter(|r| !r.no_track).flat_map(needed_by))
+        .chain(instance.rules.iter().filter(|r| !r.no_track).flat_map(Rule::interfaces));
     let others = others.filter(|name| !primary.contains(name));
     let tracked = primary.iter().copied().filter(|_| !instance.dont_track_primary);
     let mut needed: Vec<&str> = tracked.chain(others).collect();
@@ -365,6 +366,9 @@ fn tracks(
                     .filter(|r| belongs(&r.track_group) && !r.no_track)
                     .flat_map(needed_by),
             );
+            let rules =
+                model.static_rules.iter().filter(|r| belongs(&r.track_group) && !r.no_track);
+            needed.extend(rules.flat_map(Rule::interfaces));
         }
     }
     let mut seen = HashSet::new();

@@ -184,6 +184,15 @@ fn one_way_of_several_is_no_fault() {
 }
 
 #[test]
+fn the_interfaces_of_rules_count() {
+    let rules =
+        " virtual_rules {\n iif eth1 table 7\n oif eth2 table 7\n iif eth3 table 7 no_track\n }";
+    let (_, plan) = plan_of(&instance(rules));
+    let names: Vec<_> = tracks(&plan).into_iter().map(|track| track.1).collect();
+    assert_eq!(names, ["eth0", "eth1", "eth2"]);
+}
+
+#[test]
 fn a_script_that_cannot_run_is_told_and_tracks_nothing() {
     let (_, plan) = plan_of(
         &("vrrp_script chk {\n script /nonexistent/check\n}\n".to_owned()

@@ -117,3 +117,10 @@ impl Route {
         hops.chain(self.entry.vrf.as_deref())
     }
 }
+
+impl Rule {
+    /// Interfaces that it names.
+    pub fn interfaces(&self) -> impl Iterator<Item = &str> {
+        self.entry.iif.as_deref().into_iter().chain(self.entry.oif.as_deref())
+    }
+}

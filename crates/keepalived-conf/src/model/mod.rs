@@ -166,6 +166,10 @@ impl Model {
         for group in &self.sync_groups {
             names.extend(group.tracks.interfaces.iter().map(|t| &*t.name));
         }
+        // A rule can be set without its interface: that counts only where an instance tracks it.
+        let grouped = self.static_rules.iter().filter(|rule| rule.track_group.is_some());
+        let rules = self.vrrp.iter().flat_map(|instance| &instance.rules).chain(grouped);
+        names.extend(rules.filter(|rule| !rule.no_track).flat_map(Rule::interfaces));
         names.sort_unstable();
         names.dedup();
         names
