@@ -341,7 +341,7 @@ fn tracks(
     let others = instance
         .all_addresses()
         .filter(|a| !a.no_track)
-        .flat_map(|a| a.dev.as_deref().into_iter().chain(a.vmac.as_deref()))
+        .filter_map(|a| a.vmac.as_deref().or(a.dev.as_deref()))
         .chain(instance.routes.iter().filter(|r| !r.no_track).flat_map(needed_by))
         .chain(instance.rules.iter().filter(|r| !r.no_track).flat_map(Rule::interfaces));
     let others = others.filter(|name| !primary.contains(name));
@@ -379,13 +379,21 @@ fn tracks(
             out.push(track(ids, TrackKind::Interface, name, None, false));
         }
     }
-    // The own interface is always tracked; a weight for it is ignored, as in Keepalived.
+    // A weight for the own interface, or for one that is needed anyway, is ignored, as in Keepalived.
     let tracked: Vec<_> =
         instance.tracks.interfaces.iter().filter(|t| Some(&*t.name) != own).collect();
     for item in tracked {
         interfaces.mention(&item.name, Some(&instance.name));
-        if item.weight.value != 0 || seen.insert(item.name.text.clone()) {
+        if seen.insert(item.name.text.clone()) {
             out.push(weighed(ids, TrackKind::Interface, item));
+        }
+    }
+    // The VMAC of an address has the carrier of the interface below it, whose weight counts all the same.
+    let on_vmacs = instance.all_addresses().filter(|a| !a.no_track && a.vmac.is_some());
+    for name in on_vmacs.filter_map(|a| a.dev.as_deref()).filter(|name| !primary.contains(name)) {
+        if !out.iter().any(|it| it.name == name && it.weight.is_none() && !it.reverse) {
+            interfaces.mention(name, Some(&instance.name));
+            out.push(track(ids, TrackKind::Interface, name, None, false));
         }
     }
     out.extend(other_tracks(&instance.tracks, ids, usable_script));

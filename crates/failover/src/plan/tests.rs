@@ -177,6 +177,14 @@ fn interfaces_that_matter_are_those_that_are_used_or_tracked() {
 }
 
 #[test]
+fn an_interface_that_is_needed_has_no_weight() {
+    let lines =
+        " virtual_routes {\n 203.0.113.0/24 dev eth1\n }\n track_interface {\n eth1 weight 20\n }";
+    let (_, plan) = plan_of(&instance(lines));
+    assert_eq!(tracks(&plan)[1..], [(TrackKind::Interface, "eth1", None, false)]);
+}
+
+#[test]
 fn one_way_of_several_is_no_fault() {
     let routes = " virtual_routes {\n default nexthop dev eth1 nexthop dev eth2\n }";
     let (_, plan) = plan_of(&instance(routes));
