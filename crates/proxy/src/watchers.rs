@@ -362,11 +362,9 @@ fn by_hand(object: &Object<'_>) -> Option<String> {
         _ => None,
     })?;
     let (check, known) = (&server.config.check, server.address()?);
-    let is_elsewhere = check.address.is_some() || check.port.is_some();
     let to =
         SocketAddr::new(check.address.unwrap_or(known.ip()), check.port.unwrap_or(known.port()));
-    let as_traffic = || !is_elsewhere && server.config.tls.as_ref().is_some_and(|it| it.traffic);
-    let scheme = if check.tls.unwrap_or_else(as_traffic) { "https" } else { "http" };
+    let scheme = if server.config.is_checked_by_tls() { "https" } else { "http" };
     Some(curl(request, &format!("{scheme}://{to}")))
 }
 

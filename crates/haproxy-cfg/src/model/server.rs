@@ -115,6 +115,14 @@ pub struct Server {
 }
 
 impl Server {
+    /// Whether checks speak TLS, unless a `connect` line says otherwise. A server that is asked at another address or
+    /// port is not asked in the way of traffic.
+    pub fn is_checked_by_tls(&self) -> bool {
+        let elsewhere = self.check.port.is_some() || self.check.address.is_some();
+        let as_traffic = || !elsewhere && self.tls.as_ref().is_some_and(|tls| tls.traffic);
+        self.check.tls.unwrap_or_else(as_traffic)
+    }
+
     /// `set server … ssl on` and `off`
     pub fn switch_tls(&mut self, on: bool) {
         self.no_tls = false;

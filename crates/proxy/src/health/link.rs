@@ -114,8 +114,6 @@ impl<'a> ConnectSpec<'a> {
     ) -> Result<Self, Verdict> {
         let server = &*subject.server.config;
         let check = &server.check;
-        // Whoever is asked at another place is not asked in the way of traffic.
-        let elsewhere = check.port.is_some() || check.address.is_some();
         let default = line.is_none_or(|line| line.default);
         let known = subject.server.address();
         let own = line.and_then(|line| line.address);
@@ -131,8 +129,7 @@ impl<'a> ConnectSpec<'a> {
                 To::Ip(SocketAddr::new(ip, port))
             }
         };
-        let as_traffic = server.tls.as_ref().is_some_and(|tls| tls.traffic) && !elsewhere;
-        let tls = line.is_some_and(|line| line.tls) || (default && check.tls.unwrap_or(as_traffic));
+        let tls = line.is_some_and(|line| line.tls) || (default && server.is_checked_by_tls());
         let version = server.send_proxy.as_ref().map_or(1, |it| it.version);
         let header = line.is_some_and(|line| line.send_proxy) || (default && check.send_proxy);
         let values = match server.send_proxy.as_ref().filter(|it| header && !it.values.is_empty()) {
