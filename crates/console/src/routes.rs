@@ -8,7 +8,7 @@ use status::api::{Reply, Request as Common, RouterRequest, ServerOrder, ServerRe
 use status::balancing::ALL;
 use status::control::Question;
 use status::daemon::{Configuration, Daemon, Done, Event, Found, History, Upgrade, Verdict};
-use status::proxy::{ProxyReply, ProxyRequest};
+use status::proxy::{Named, ProxyReply, ProxyRequest};
 use status::snapshot::Instance;
 
 use crate::access::{self, Client, Right};
@@ -197,11 +197,16 @@ async fn carry_out(
             let [name] = request.parameters(["name"])?;
             let name = name.ok_or_else(|| {
                 Problem::new(400, "the parameter `name` is missing")
-                    .hint("name a vrrp_instance, a virtual server or a real server")
+                    .hint("name a vrrp_instance, a virtual or real server, or a part of the proxy")
             })?;
             let seen = link.status().await?;
-            let found = seen.status.find(&name).map_err(|reason| Problem::new(404, reason))?;
-            Answer::json(200, &found)
+            match seen.status.find(&name) {
+                Ok(found) => Answer::json(200, &found),
+                Err(reason) => {
+                    let named = Named::among(&seen.status.proxies, &name);
+                    Answer::json(200, &named.ok_or_else(|| Problem::new(404, reason))?)
+                }
+            }
         }
         Endpoint::History => {
             let [name] = request.parameters(["name"])?;

@@ -24,6 +24,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::Ask;
+use crate::balancing::ServerPattern;
 use crate::daemon::ConfigurationFile;
 use crate::requests::{Batch, Choice};
 use crate::{Timestamp, termination};
@@ -329,7 +330,39 @@ impl Failures {
     }
 }
 
+/// The answer of `/v1/explain` about frontends, backends and servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Named {
+    /// The proxies that have the name, each with nothing but what has it. A server stands in its backend.
+    pub proxies: Vec<ProxyStatus>,
+}
+
+impl Named {
+    /// What has this name. `None`: no proxy knows it.
+    pub fn among(proxies: &[ProxyStatus], name: &str) -> Option<Self> {
+        let mut proxies = proxies.to_vec();
+        proxies.retain_mut(|proxy| {
+            proxy.frontends.retain(|it| it.name == name);
+            proxy.backends.retain_mut(|backend| {
+                backend.name == name || {
+                    backend.servers.retain(|it| it.answers_to(&backend.name, name));
+                    !backend.servers.is_empty()
+                }
+            });
+            !proxy.frontends.is_empty() || !proxy.backends.is_empty()
+        });
+        (!proxies.is_empty()).then_some(Self { proxies })
+    }
+}
+
 impl Server {
+    /// Whether `name` means this server of `backend`: `app/web1`, `web1`, or its address with or without the port.
+    pub fn answers_to(&self, backend: &str, name: &str) -> bool {
+        self.name == name
+            || name.split_once('/') == Some((backend, &self.name))
+            || self.address.parse().is_ok_and(|at| ServerPattern::of(name).means(at, ""))
+    }
+
     /// When its state last changed, to the second.
     pub fn since(&self, now: Timestamp) -> Timestamp {
         Timestamp::from_micros(now.micros.saturating_sub(u64::from(self.changed) * 1_000_000))

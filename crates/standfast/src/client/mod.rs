@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use status::daemon::{Configuration, Done, Found, Health, RoleState, Status};
 use status::overview::{Node, Problem};
+use status::proxy::Named;
 use status::timeline::{Choice, Timeline};
 use status::{Snapshot, Timestamp};
 
@@ -222,8 +223,13 @@ fn troubles_of_proxies(out: &mut String, status: &Status) {
 /// `standfast explain NAME`: a virtual router, a virtual server, real servers, or a part of a proxy.
 pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error> {
     if json {
-        let found: serde_json::Value = api.read(&format!("/v1/explain?name={}", encoded(name)))?;
-        return pretty(&found);
+        let found: Result<serde_json::Value, Error> =
+            api.read(&format!("/v1/explain?name={}", encoded(name)));
+        return match found {
+            Ok(found) => pretty(&found),
+            // A proxy may run without the daemon.
+            Err(error) => pretty(&Named::among(&proxies::running(), name).ok_or(error)?),
+        };
     }
     let status: Result<Status, Error> = api.read("/v1/status");
     let proxies = status.as_ref().map_or_else(|_| proxies::running(), |it| it.proxies.clone());

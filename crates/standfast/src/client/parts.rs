@@ -1,7 +1,6 @@
 //! `standfast explain` for a proxy's frontends, backends and servers.
 
 use status::Timestamp;
-use status::balancing::ServerPattern;
 use status::daemon::Status;
 use status::overview::{Problem, Weight};
 use status::proxy::{Backend, ProxyStatus, Server};
@@ -14,10 +13,6 @@ pub(super) fn explain(
     now: Timestamp,
     local_time: &dyn Fn(Timestamp) -> String,
 ) -> Option<String> {
-    let wanted = ServerPattern::of(name);
-    let is_meant = |server: &Server| {
-        server.name == name || server.address.parse().is_ok_and(|at| wanted.means(at, ""))
-    };
     let mut out = String::new();
     for proxy in proxies {
         let only = Status { proxies: vec![proxy.clone()], ..Status::default() };
@@ -53,7 +48,7 @@ pub(super) fn explain(
                 tell(head, &names);
             }
             for server in &backend.servers {
-                if is_meant(server) || whole(server) == name {
+                if server.answers_to(&backend.name, name) {
                     let since = local_time(server.since(now));
                     let head = match &*server.state {
                         "no check" => format!("{} is in use, and not checked", whole(server)),
@@ -64,8 +59,7 @@ pub(super) fn explain(
             }
         }
         let asked = |backend: &&Backend| {
-            let is_it =
-                |it: &Server| is_meant(it) || format!("{}/{}", backend.name, it.name) == name;
+            let is_it = |it: &Server| it.answers_to(&backend.name, name);
             backend.name == name || backend.servers.iter().any(is_it)
         };
         for backend in proxy.backends.iter().filter(asked) {

@@ -210,8 +210,26 @@ fn requests_are_told(play: &Play) {
     assert_eq!(told, ["GET", "/", "web", "web", "----"], "{batch}");
 }
 
+/// `/v1/explain` answers with those parts of the proxy that have the name.
+fn parts_are_explained(play: &Play) {
+    for (name, frontends) in [("web", 1), ("servers", 0), ("servers/web", 0), ("198.51.100.3", 0)] {
+        let target = format!("/v1/explain?name={name}");
+        let body = play.get(&target);
+        Description::read().check("GET", &target, 200, &body);
+        let found: Value = serde_json::from_str(&body).expect("JSON");
+        let proxy = &found["proxies"][0];
+        assert_eq!(proxy["frontends"].as_array().map(Vec::len), Some(frontends), "{name}: {body}");
+        assert_eq!(proxy["backends"][0]["servers"][0]["name"], "web", "{name}: {body}");
+    }
+    // On n3 a proxy runs alone.
+    let alone = play.cluster.lab().node(3).command("/run/lab/standfast explain page --json");
+    let alone: Value = serde_json::from_str(&alone.expect("an answer")).expect("JSON");
+    assert_eq!(alone["proxies"][0]["frontends"][0]["name"], "page", "{alone}");
+}
+
 pub(crate) fn the_address_follows_the_proxy() {
     let mut play = Play::start();
+    parts_are_explained(&play);
     requests_are_told(&play);
     a_refused_reload_is_told(&play);
 
