@@ -60,6 +60,15 @@ fn it_is_created_with_its_mode_and_removed_at_the_end() {
     assert!(metadata.file_type().is_fifo());
     assert_eq!(metadata.permissions().mode() & 0o777, 0o620);
     assert_eq!(metadata.uid(), own);
+    // A reload changes both. Only root can give a file away.
+    let other = if own == 0 { 65_534 } else { own };
+    let owner = Some((other, metadata.gid()));
+    let config = FifoConfig { mode: 0o640, owner, ..FifoConfig::new(&path) };
+    let access = || std::fs::metadata(&path).map(|it| (it.mode() & 0o777, it.uid())).unwrap();
+    harness.worker.reload(with_fifos(vec![config]));
+    await_true("it has the new mode and owner", || access() == (0o640, other));
+    harness.worker.reload(with_fifos(vec![FifoConfig::new(&path)]));
+    await_true("it is ours again", || access() == (0o600, own));
     assert_eq!(harness.stop(PATIENCE), CLEAN);
     assert!(!path.exists());
 }

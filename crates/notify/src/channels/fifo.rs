@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::Mode;
-use nix::unistd::{Gid, Uid};
+use nix::unistd::{getegid, geteuid};
 
 use super::sharing;
 use crate::event::FifoEvent;
@@ -74,8 +74,15 @@ impl Fifo {
         &self.config
     }
 
-    /// Applies new settings for the same path; the pipe stays open.
+    /// Applies new settings for the same path; the pipe stays open. A FIFO that we created gets the new
+    /// owner and mode, or a reader that now runs as another user could not open it.
     pub(crate) fn reconfigure(&mut self, config: FifoConfig) {
+        let changed = (config.owner, config.mode) != (self.config.owner, self.config.mode);
+        if let Some(pipe) = self.pipe.as_ref().filter(|_| changed && self.created) {
+            // Without an owner in the settings it becomes ours again.
+            let we = self.config.owner.map(|_| (geteuid().as_raw(), getegid().as_raw()));
+            set_access(&pipe.file, config.owner.or(we), &config);
+        }
         self.config = config;
     }
 
@@ -258,6 +265,20 @@ fn identity(path: &Path) -> io::Result<(u64, u64)> {
     }
 }
 
+/// Gives an open FIFO the mode of the settings and this owner, if there is one. If that fails, as in a
+/// container that may not change owners, the FIFO still serves the readers that can open it.
+fn set_access(file: &File, owner: Option<(u32, u32)>, config: &FifoConfig) {
+    let path = config.path.display();
+    if let Err(error) = file.set_permissions(std::fs::Permissions::from_mode(config.mode & 0o777)) {
+        log::warn!("cannot change the mode of {path}: {error}");
+    }
+    if let Some((uid, gid)) = owner
+        && let Err(error) = fchown(file, Some(uid), Some(gid))
+    {
+        log::warn!("cannot change the owner of {path}: {error}");
+    }
+}
+
 /// Creates the FIFO if necessary and opens it for reading and writing: opening it only for writing
 /// fails without a reader, and would give an error whenever a reader exits.
 fn open(config: &FifoConfig) -> Result<(Pipe, bool), String> {
@@ -285,15 +306,10 @@ fn open(config: &FifoConfig) -> Result<(Pipe, bool), String> {
     if created {
         // It may have been replaced since it was created: do not change the owner of another's
         // file.
-        if metadata.uid() != nix::unistd::geteuid().as_raw() {
+        if metadata.uid() != geteuid().as_raw() {
             return Err(format!("{} was replaced while it was created", path.display()));
         }
-        if let Some((uid, gid)) = config.owner {
-            nix::unistd::fchown(&file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
-                .map_err(|error| named("change the owner of", error.into()))?;
-        }
-        file.set_permissions(std::fs::Permissions::from_mode(config.mode & 0o777))
-            .map_err(|error| named("change the mode of", error))?;
+        set_access(&file, config.owner, config);
     }
     let ours = (metadata.dev(), metadata.ino());
     // Another process may have removed it since we opened it, or is about to.
