@@ -22,7 +22,7 @@ use keepalived_conf::model::{Model, Outside, Secret};
 use serde::{Deserialize, Serialize};
 
 use crate::resolve::{policy, user_name};
-use crate::security::{FileSystem, Policy, RealSystem, Resolved, UserName, resolve};
+use crate::security::{DEFAULT_USER, FileSystem, Policy, RealSystem, Resolved, UserName, resolve};
 
 /// The queries of one configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +88,10 @@ impl Queries {
             .collect();
         let global = &model.global;
         let fifos = [&global.notify_fifo, &global.vrrp_notify_fifo, &global.lvs_notify_fifo];
-        let owner = |fifo: &Fifo| fifo.user.as_ref().map(user_name);
+        let default = || UserName { user: Some(DEFAULT_USER.to_owned()), group: None };
+        let owner = |fifo: &Fifo| {
+            fifo.user.as_ref().or(global.script_user.as_ref()).map_or_else(default, user_name)
+        };
         let files = model.vrrp.iter().flat_map(|instance| &instance.key_files);
         let tokens = [&global.api.read_token, &global.api.token].into_iter().flatten();
         let tokens: Vec<PathBuf> = tokens.cloned().collect();
@@ -98,7 +101,7 @@ impl Queries {
         Self {
             policy: policy(global),
             commands,
-            owners: fifos.into_iter().flatten().filter_map(owner).chain(readers).collect(),
+            owners: fifos.into_iter().flatten().map(owner).chain(readers).collect(),
             keys: files.collect::<BTreeSet<_>>().into_iter().collect(),
             tokens,
         }

@@ -44,7 +44,8 @@ impl<'a> Resolver<'a> {
         what: &str,
         notices: &mut Vec<String>,
     ) -> Option<(u32, u32)> {
-        let user = user?;
+        // The reader runs as the user of scripts, and must be able to open the FIFO.
+        let Some(user) = user else { return security::default_ids(&self.policy, self.system) };
         let entry = match self.system.user(&user.user) {
             Ok(Some(entry)) => entry,
             Ok(None) => {

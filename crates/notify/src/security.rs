@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::settings::{Credentials, ScriptCommand};
 
 /// The user that runs scripts when the configuration names none.
-const DEFAULT_USER: &str = "keepalived_script";
+pub(crate) const DEFAULT_USER: &str = "keepalived_script";
 
 /// The kernel's limit for following links.
 const MOST_LINKS: usize = 40;
@@ -409,6 +409,13 @@ fn runner(
     let run_as = Credentials { uid, gid, groups: supplementary };
     let changes = (uid, gid) != (own_uid, own_gid);
     Runner { uid, groups: member_of, run_as: changes.then_some(run_as) }
+}
+
+/// The user and group of scripts that name none, if root would switch to them.
+pub(crate) fn default_ids(policy: &Policy, system: &dyn FileSystem) -> Option<(u32, u32)> {
+    // What is wrong with that user is told with the scripts.
+    let run_as = runner(None, policy, system, &mut Vec::new()).run_as?;
+    (system.own_ids().0 == 0).then_some((run_as.uid, run_as.gid))
 }
 
 /// Makes the program's path absolute: as configured, from the current directory, or through `PATH`.

@@ -143,3 +143,22 @@ fn this_machine_answers() {
     assert!(command.is_some(), "{settled:?}");
     assert!(settled.lacking, "/etc/key is not there");
 }
+
+#[test]
+fn a_fifo_that_names_no_owner_belongs_to_the_user_of_scripts() {
+    for (global, default_user, expected) in [
+        ("notify_fifo /run/f", None, None),
+        ("notify_fifo /run/f", Some(990), Some(990)),
+        ("script_user nobody\nnotify_fifo /run/f", Some(990), Some(NOBODY)),
+        ("script_user nobody\nnotify_fifo /run/f root", None, Some(0)),
+    ] {
+        // No script makes anybody ask for the user.
+        let model = model(global, "/bin/check\n user root");
+        let mut now = machine(&["/bin/check"]);
+        now.users.insert("keepalived_script".into(), default_user.and_then(user));
+        let (settled, _) = settle(&model, &now, &Outside::default());
+        let fifo = model.global.notify_fifo.as_ref().unwrap();
+        let config = Resolver::new(&model, &settled.outside).fifo(&model, fifo, &mut Vec::new());
+        assert_eq!(config.owner, expected.map(|id| (id, id)), "{global}");
+    }
+}
