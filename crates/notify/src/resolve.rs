@@ -79,7 +79,8 @@ impl<'a> Resolver<'a> {
         let what = format!("notify FIFO {}", fifo.path.display());
         FifoConfig {
             owner: self.owner(fifo.user.as_ref(), &what, notices),
-            mode: 0o666 & !model.global.umask,
+            // Whatever the umask, others must not write events for the reader.
+            mode: 0o644 & !model.global.umask,
             reader: fifo.script.as_ref().and_then(|script| self.resolve(&what, script, notices)),
             ..FifoConfig::new(fifo.path.clone())
         }

@@ -162,3 +162,11 @@ fn a_fifo_that_names_no_owner_belongs_to_the_user_of_scripts() {
         assert_eq!(config.owner, expected.map(|id| (id, id)), "{global}");
     }
 }
+
+#[test]
+fn only_its_owner_may_write_to_a_fifo() {
+    let model = model("umask 000\nnotify_fifo /run/f", "/bin/check");
+    let fifo = model.global.notify_fifo.as_ref().unwrap();
+    let config = Resolver::new(&model, &machine(&[])).fifo(&model, fifo, &mut Vec::new());
+    assert_eq!(config.mode, 0o644);
+}
