@@ -20,7 +20,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use fancy_regex::{BytesMode, RegexBuilder};
+use fancy_regex::{BytesMode, Expr, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
 use translate::{Options, Translated, translate};
@@ -142,13 +142,13 @@ impl Expression {
             compile(pattern, options, steps).map_err(|error| Unusable::Syntax(complaint(&error)))
         };
         let max_offset = pattern.max_offset.map(offset);
-        let Translated { pattern: translated, slow, dollar, condition } =
-            translate(&pattern.text, options)?;
+        let Translated { pattern: translated, slow, dollar } = translate(&pattern.text, options)?;
         let only_dollar = dollar && !slow;
         let regex = match only_dollar {
             true => compile(&translate(&pattern.text, options.dollar_endonly())?.pattern)?,
             false => compile(&translated)?,
         };
+        let condition = highest_condition(&translated, options);
         if condition >= regex.captures_len() {
             let group = format!("there is no group {condition}, which a condition asks for");
             return Err(Unusable::Syntax(group));
@@ -299,6 +299,24 @@ fn compile(
         .ignore_whitespace(options.extended)
         .backtrack_limit(steps)
         .build()
+}
+
+/// The highest group that a condition asks for: `(?(1)yes|no)`. fancy-regex panics in a search if there is no such
+/// group, so it is asked how it has read the pattern.
+fn highest_condition(pattern: &str, options: Options) -> usize {
+    if !pattern.contains("?(") {
+        return 0;
+    }
+    let setting = if options.extended { "(?x)" } else { "" };
+    let Ok(tree) = Expr::parse_tree(&format!("{setting}{pattern}")) else { return 0 };
+    let (mut highest, mut left) = (0, vec![&tree.expr]);
+    while let Some(part) = left.pop() {
+        if let Expr::BackrefExistsCondition { group, .. } = part {
+            highest = highest.max(*group);
+        }
+        left.extend(part.children_iter());
+    }
+    highest
 }
 
 /// What is wrong, in one line. The parser of the crate below fancy-regex draws a picture, whose last

@@ -146,6 +146,7 @@ fn what_cannot_be_honoured_is_named() {
         ),
         ("[a", "", "a class `[…` does not end"),
         ("(a)?(?(3)x|y)", "", "there is no group 3, which a condition asks for"),
+        ("(?<n'a)(?>z)?(?(5)x|y)", "", "there is no group 5"),
         ("(a)?(?(1)x|y)", "no_auto_capture", "there is no group 1"),
         (r"a\", "", "a \\ at the end"),
         (r"\y", "", "unknown escape \\y"),

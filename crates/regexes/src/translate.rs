@@ -70,8 +70,6 @@ pub(super) struct Translated {
     pub(super) slow: bool,
     /// `$` alone needs that, too.
     pub(super) dollar: bool,
-    /// The highest group that a condition asks for: `(?(1)yes|no)`.
-    pub(super) condition: usize,
 }
 
 /// `\b` and `\B` where only letters of ASCII make words, although the text is UTF-8.
@@ -89,7 +87,6 @@ pub(super) fn translate(pattern: &str, options: Options) -> Result<Translated, U
         out: String::with_capacity(pattern.len() + 16),
         slow: false,
         dollar: false,
-        condition: 0,
         settings: vec![Settings {
             extended: options.extended,
             multiline: options.multiline,
@@ -97,8 +94,8 @@ pub(super) fn translate(pattern: &str, options: Options) -> Result<Translated, U
         }],
     };
     translator.run()?;
-    let Translator { out: pattern, slow, dollar, condition, .. } = translator;
-    Ok(Translated { pattern, slow, dollar, condition })
+    let Translator { out: pattern, slow, dollar, .. } = translator;
+    Ok(Translated { pattern, slow, dollar })
 }
 
 /// How many groups capture, roughly: enough to tell a back reference from an octal number.
@@ -133,7 +130,6 @@ struct Translator<'a> {
     out: String,
     slow: bool,
     dollar: bool,
-    condition: usize,
     /// What holds in the open groups, the innermost last; never empty.
     settings: Vec<Settings>,
 }
@@ -299,8 +295,6 @@ impl<'a> Translator<'a> {
                 if matches!(rest.first(), Some('R' | 'D' | 'V')) {
                     return unsupported("this condition");
                 }
-                let asked: String = rest[..end].iter().collect();
-                self.condition = self.condition.max(asked.parse().unwrap_or(0));
                 self.slow = true;
                 self.settings.push(now);
                 self.pass(3 + end + 1);
