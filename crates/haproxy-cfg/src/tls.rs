@@ -312,12 +312,13 @@ pub(crate) fn certificate(
         longer.push(ending);
         PathBuf::from(longer)
     };
+    let is_default = names.iter().any(|name| name == "*") && context.is_written_for("3.0");
     let made = |path: PathBuf, pem: Vec<u8>| Certificate {
         path,
         pem: pem.into(),
         settings: None,
         names: names.to_vec(),
-        is_default: names.iter().any(|name| name == "*") && context.is_written_for("3.0"),
+        is_default,
         place: word.place,
         response: None,
         listed: None,
