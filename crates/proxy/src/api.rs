@@ -63,8 +63,8 @@ pub trait Running: Send + Sync + 'static {
     fn change(&self, config: Config, from: u64) -> bool;
     /// How many connections each thread serves.
     fn threads(&self) -> Vec<u32>;
-    /// Gives each thread a copy of this, which it drops when it has done what was to be done now.
-    fn catch_up(&self, token: mpsc::Sender<()>);
+    /// Gives each thread, if there are any, a copy of this, which it drops when it has done what was to be done now.
+    fn catch_up(&self, _token: mpsc::Sender<()>) {}
     /// Changes the configuration that is in force at that moment, also its listeners: a reload may have been
     /// under way when the order came.
     ///

@@ -35,8 +35,6 @@ impl Running for Still {
         Ok(())
     }
 
-    fn catch_up(&self, _: mpsc::Sender<()>) {}
-
     fn threads(&self) -> Vec<u32> {
         vec![2, 0]
     }
