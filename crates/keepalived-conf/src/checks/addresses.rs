@@ -7,7 +7,7 @@ use findings::source::{SourceMap, Span};
 use super::{Interface, Subject};
 use crate::diagnostic::{Addresses, Class, Diagnostic, IntoDiagnostic};
 use crate::model::vrrp::Transport;
-use crate::model::{Address, Family, Instance, Model, Network, Route};
+use crate::model::{Address, Family, Instance, Model, Network, Route, Rule};
 use crate::tree::{Item, Tree};
 
 pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
@@ -184,14 +184,21 @@ fn interfaces_of(instance: &Instance) -> impl Iterator<Item = (&str, Span)> {
         .filter_map(|a| a.dev.as_ref())
         .chain(instance.tracks.interfaces.iter().map(|t| &t.name))
         .map(|name| (&**name, name.span));
-    own.chain(devices).chain(instance.routes.iter().flat_map(interfaces_of_route))
+    let routes = instance.routes.iter().flat_map(interfaces_of_route);
+    own.chain(devices).chain(routes).chain(instance.rules.iter().flat_map(interfaces_of_rule))
 }
 
-/// Interfaces that static addresses and routes name.
+/// Interfaces that static addresses, routes and rules name.
 fn static_interfaces(model: &Model) -> impl Iterator<Item = (&str, Span)> {
     let devices = model.static_addresses.iter().filter_map(|address| address.dev.as_ref());
     let routes = model.static_routes.iter().flat_map(interfaces_of_route);
-    devices.map(|name| (&**name, name.span)).chain(routes)
+    let rules = model.static_rules.iter().filter(|rule| rule.track_group.is_some());
+    devices.map(|name| (&**name, name.span)).chain(routes).chain(rules.flat_map(interfaces_of_rule))
+}
+
+/// A rule can be set without its interfaces: they are needed only where it is tracked.
+fn interfaces_of_rule(rule: &Rule) -> impl Iterator<Item = (&str, Span)> {
+    rule.interfaces().filter(|_| !rule.no_track).map(|name| (name, rule.span))
 }
 
 fn interfaces_of_route(route: &Route) -> impl Iterator<Item = (&str, Span)> {
