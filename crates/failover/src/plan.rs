@@ -400,11 +400,12 @@ fn tracks(
     out
 }
 
-/// The interfaces without which a route leads nowhere. Those behind `nexthop` do not count, as in Keepalived: the
-/// kernel uses the other ways.
+/// The interfaces without which a route leads nowhere. If its hops have different ones, those do not count, as in
+/// Keepalived: the kernel uses the other ways.
 fn needed_by(route: &Route) -> impl Iterator<Item = &str> {
-    let only_way = route.hops.iter().find(|hop| hop.weight == 0);
-    only_way.and_then(|hop| hop.interface.as_deref()).into_iter().chain(route.vrf.as_deref())
+    let first = route.hops.first().and_then(|hop| hop.interface.as_deref());
+    let of_all = first.filter(|_| route.hops.iter().all(|hop| hop.interface.as_deref() == first));
+    of_all.into_iter().chain(route.vrf.as_deref())
 }
 
 /// Scripts, files, processes, proxies and BFD sessions.

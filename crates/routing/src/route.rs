@@ -90,7 +90,7 @@ impl Route {
     }
 
     /// The route as the kernel takes it: with the indexes of its interfaces, the table of its VRF, and without
-    /// host bits. `None` while an interface or the VRF does not exist.
+    /// host bits. Hops whose interface does not exist are left out. `None` while none is left, or the VRF does not exist.
     #[must_use]
     pub fn resolve(
         &self,
@@ -105,12 +105,12 @@ impl Route {
         if let Some(vrf) = resolved.vrf.take() {
             resolved.table = table_of(&vrf)?;
         }
-        for hop in &mut resolved.hops {
-            if let Some(name) = &hop.interface {
-                hop.ifindex = Some(index_of(name)?);
-            }
-        }
-        Some(resolved)
+        resolved.hops.retain_mut(|hop| {
+            let Some(name) = &hop.interface else { return true };
+            hop.ifindex = index_of(name);
+            hop.ifindex.is_some()
+        });
+        (self.hops.is_empty() || !resolved.hops.is_empty()).then_some(resolved)
     }
 }
 

@@ -83,11 +83,14 @@ impl Form {
         }
     }
 
-    /// The interface that it requires.
+    /// The interface that it requires. A route over several requires none of them.
     pub(super) fn interface(&self) -> Option<u32> {
         match self {
             Self::Address(address) => Some(address.ifindex),
-            Self::Route(route) => route.hops.first().and_then(|hop| hop.ifindex),
+            Self::Route(route) => {
+                let first = route.hops.first()?.ifindex;
+                first.filter(|_| route.hops.iter().all(|hop| hop.ifindex == first))
+            }
             Self::Rule(_) => None,
         }
     }

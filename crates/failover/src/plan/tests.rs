@@ -189,6 +189,9 @@ fn one_way_of_several_is_no_fault() {
     let routes = " virtual_routes {\n default nexthop dev eth1 nexthop dev eth2\n }";
     let (_, plan) = plan_of(&instance(routes));
     assert_eq!(tracks(&plan), [(TrackKind::Interface, "eth0", None, false)]);
+    let routes = " virtual_routes {\n default via 192.0.2.8 or 192.0.2.9 dev eth1\n }";
+    let (_, plan) = plan_of(&instance(routes));
+    assert_eq!(tracks(&plan)[1..], [(TrackKind::Interface, "eth1", None, false)], "all go there");
 }
 
 #[test]

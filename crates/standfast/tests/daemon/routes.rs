@@ -9,6 +9,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
     ("one_with_another_metric_stays", metrics),
     ("they_come_back_after_the_last_address_of_their_interface", last_address),
+    ("one_over_two_uplinks_goes_on_when_one_is_deleted", uplinks),
 ];
 
 /// [`CONFIG`] with more lines in its instance.
@@ -61,4 +62,28 @@ fn last_address(stage: &mut Stage) {
     let since = stage.reload(&config.replace("wan:1", "wan:2"));
     stage.wait_line_since("Reload complete", since);
     wait_routes(stage, |routes| routes.contains("default"));
+}
+
+fn uplinks(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    };
+    shell(
+        stage,
+        "for n in 1 2 3; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done",
+    );
+    let hops =
+        |via: &str| format!("nexthop {via} dev wan1 nexthop {via} dev wan2 nexthop {via} dev wan3");
+    let routes = format!("203.0.113.0/24 {}\n2001:db8:5::/64 {}", hops(""), hops("via fe80::9"));
+    stage.start(&with(&format!("virtual_routes {{\n{routes}\n}}")));
+    let lead_over = |names: [usize; 3]| {
+        move |routes: &str| ["wan1", "wan2", "wan3"].map(|it| routes.matches(it).count()) == names
+    };
+    wait_routes(stage, lead_over([2, 2, 2]));
+    shell(stage, "ip link del wan3");
+    wait_routes(stage, lead_over([2, 2, 0]));
+    shell(stage, "ip link del wan1");
+    wait_routes(stage, lead_over([0, 2, 0]));
+    stage.reload(CONFIG);
+    wait_routes(stage, str::is_empty);
 }
