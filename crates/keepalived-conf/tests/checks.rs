@@ -224,6 +224,9 @@ fn interfaces_that_do_not_exist() {
     let route = |dev| instance(&format!("virtual_routes {{\n 198.51.100.0/24 dev {dev}\n }}"));
     let missing = ["no-such-interface: 198.51.100.0/24 dev eth9"];
     assert_eq!(found_with(&route("eth9"), &Machine::new()), missing);
+    let rule = |more| instance(&format!("virtual_rules {{\n iif eth9 table 7{more}\n }}"));
+    assert_eq!(found_with(&rule(""), &Machine::new()), ["no-such-interface: iif eth9 table 7"]);
+    assert_eq!(found_with(&rule(" no_track"), &Machine::new()), Vec::<String>::new());
     // The virtual router makes it.
     let own = route("vrrp.7").replace("interface eth0", "interface eth0\n use_vmac vrrp.7");
     assert_eq!(found_with(&own, &Machine::new()), Vec::<String>::new());
