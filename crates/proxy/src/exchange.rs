@@ -31,6 +31,10 @@ fn is_for_the_connection(response: &Head) -> bool {
     })
 }
 
+fn is_grpc(response: &Head) -> bool {
+    response.get(b"content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
+}
+
 impl Session {
     /// Writes a head as the other side wants to see it (`h1-case-adjust`).
     pub(crate) fn write(&self, adjust: bool, head: &Head, out: &mut Vec<u8>) {
@@ -204,6 +208,12 @@ impl Session {
         if let Err(halt) = ended {
             self.halted(halt, b'D');
             rest.keep_alive = false;
+            // Clients of gRPC take the usual CANCEL for their own wish, and do not call again.
+            if let Stream::Http2(stream) = &self.client.stream
+                && is_grpc(&self.txn.response)
+            {
+                stream.fail();
+            }
         }
         rest.keep_alive &= up.is_whole();
         rest.unread = up.is_cut() || !upgraded && !up.is_whole();

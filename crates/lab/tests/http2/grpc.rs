@@ -179,10 +179,18 @@ fn grpc_who_gives_up_is_heard() {
 
 #[test]
 fn grpc_a_server_that_gives_up_is_heard() {
-    let mut call = Call::begin("broken");
-    call.accept();
-    call.answers(b"the first of many");
-    call.server.say(number(RST_STREAM, call.id(), 2));
-    let reset = call.client.until(deadline(), |frame| frame.kind == RST_STREAM);
-    assert!(reset.is_some_and(|reset| reset.number(0) != 0));
+    for dies in [false, true] {
+        let mut call = Call::begin("broken");
+        call.accept();
+        call.answers(b"the first of many");
+        match dies {
+            true => drop(call.server),
+            false => call.server.say(number(RST_STREAM, call.request.stream, 2)),
+        }
+        // Clients call again after INTERNAL_ERROR and after an end without a status, but not after CANCEL.
+        let is_end =
+            |it: &Frame| it.stream == 1 && (it.kind == RST_STREAM || it.flags & END_STREAM != 0);
+        let end = call.client.until(deadline(), is_end).expect("an end");
+        assert!(end.kind == DATA || end.kind == RST_STREAM && end.number(0) == 2, "{end:?}");
+    }
 }

@@ -403,6 +403,15 @@ impl Stream {
         shared.wake_carrier();
     }
 
+    /// Breaks it off because of a failure, and not because somebody has lost interest.
+    pub(crate) fn fail(&self) {
+        let mut shared = lock(&self.shared);
+        if !self.sends.is_done() {
+            shared.connection.reset(self.id, Reason::Internal);
+            shared.wake_carrier();
+        }
+    }
+
     /// Ends what we send: whole or, if something is missing, broken off.
     pub(crate) fn close(&mut self) {
         let mut shared = lock(&self.shared);
