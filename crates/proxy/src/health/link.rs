@@ -157,44 +157,30 @@ impl<'a> ConnectSpec<'a> {
             Some("h2") => Protocol::Http2(Settings::default()),
             Some(_) => Protocol::Plain,
         };
-        let (source, namespace) = (subject.source(), subject.namespace());
-        let as_client = subject.world.config.global.checks_as_clients;
-        Ok(Self {
-            to,
-            source,
-            namespace,
-            via,
-            header,
-            values,
-            as_client,
-            tls,
-            protocol,
-            application,
-        })
+        Ok(Self { via, header, values, tls, protocol, application, ..Self::plain(subject, to) })
     }
-}
 
-impl<'a> ConnectSpec<'a> {
-    /// To the server's agent: without TLS and headers.
+    /// To the server's agent.
     pub(super) fn to_agent(subject: &'a Subject, agent: &Agent) -> Result<Self, Verdict> {
         let ip =
             agent.address.or(subject.server.address().map(|it| it.ip())).ok_or_else(no_address)?;
-        let (source, namespace) = (subject.source(), subject.namespace());
-        let to = To::Ip((ip, agent.port).into());
-        let (via, header, as_client, tls) = (None, None, false, None);
-        let (values, protocol, application) = (Vec::new(), Protocol::Plain, None);
-        Ok(Self {
+        Ok(Self::plain(subject, To::Ip((ip, agent.port).into())))
+    }
+
+    /// From where the server's connections come, without TLS and headers.
+    fn plain(subject: &'a Subject, to: To<'a>) -> Self {
+        Self {
             to,
-            source,
-            namespace,
-            via,
-            header,
-            values,
-            as_client,
-            tls,
-            protocol,
-            application,
-        })
+            source: subject.source(),
+            namespace: subject.namespace(),
+            via: None,
+            header: None,
+            values: Vec::new(),
+            as_client: subject.world.config.global.checks_as_clients,
+            tls: None,
+            protocol: Protocol::Plain,
+            application: None,
+        }
     }
 }
 
