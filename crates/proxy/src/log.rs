@@ -4,6 +4,7 @@
 //! dropped and counted (`DroppedLogs` of `show info`).
 
 mod backend;
+mod ends;
 pub(crate) mod forward;
 pub(crate) mod line;
 mod outlet;
@@ -65,6 +66,8 @@ struct Inner {
     /// How many lines each target with `sample` has seen, by the target's place in memory: a reload
     /// begins anew.
     seen: Mutex<HashMap<usize, u32>>,
+    /// The clients of `log-forward`.
+    forwarding: ends::Ends,
 }
 
 thread_local! {

@@ -105,8 +105,6 @@ pub struct Process {
     pub connections: AtomicU32,
     /// Sockets on which clients are accepted.
     pub(crate) accepting: AtomicU32,
-    /// Clients whose connections bring lines to `log-forward`.
-    pub(crate) forwarding: Mutex<Vec<SocketAddr>>,
     pub(crate) connections_total: AtomicU64,
     pub(crate) maxconn: AtomicU32,
     /// The most that may ever be allowed: descriptors and memory are there for so many.

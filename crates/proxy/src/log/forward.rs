@@ -1,7 +1,6 @@
 //! `log-forward`: takes the log lines of others, from datagrams and streams, and sends them on.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -17,7 +16,7 @@ use crate::api::Running;
 use crate::buffer::Buffer;
 use crate::listen::Listener;
 use crate::proxy_protocol;
-use crate::state::{Process, lock};
+use crate::state::Process;
 use crate::stream::{Socket, Stream};
 use crate::tls::{self, Acceptor};
 
@@ -61,7 +60,7 @@ pub(crate) async fn serve(
             continue;
         };
         let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
-        let held = (permit, alive.clone(), Forwarding::begin(&process, from));
+        let held = (permit, alive.clone(), process.logger.0.forwarding.enter(from));
         tokio::task::spawn_local(async move {
             // Who has gone has said everything.
             let _ = stream(client, &*running, &section, proxied, tls.as_deref()).await;
@@ -70,28 +69,9 @@ pub(crate) async fn serve(
     }
 }
 
-/// Lists a client as long as its connection stands.
-struct Forwarding(Arc<Process>, SocketAddr);
-
-impl Forwarding {
-    fn begin(process: &Arc<Process>, client: SocketAddr) -> Self {
-        lock(&process.forwarding).push(client);
-        Self(Arc::clone(process), client)
-    }
-}
-
-impl Drop for Forwarding {
-    fn drop(&mut self) {
-        let mut all = lock(&self.0.forwarding);
-        if let Some(at) = all.iter().position(|it| *it == self.1) {
-            all.swap_remove(at);
-        }
-    }
-}
-
 /// No other process has a connection that brings lines. A soft stop waits for that; its own last until it ends.
 pub(crate) fn is_idle(process: &Process) -> bool {
-    lock(&process.forwarding).iter().all(|client| super::stream::is_own(*client))
+    process.logger.0.forwarding.are_among(&super::stream::OWN)
 }
 
 async fn stream(

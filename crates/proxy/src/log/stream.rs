@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::model::server::ClientTls;
@@ -10,7 +10,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 use sample::Expression;
 
-use crate::state::lock;
+use super::ends::{Ends, Entry};
 use crate::tls;
 
 /// So many bytes are written at once, and again if the connection breaks.
@@ -25,35 +25,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 const LAST_ATTEMPTS: u32 = 30;
 
 /// Where the connections of this process to servers come from.
-static OWN: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
-
-/// Whether a client is this very process, which may send its lines to its own `log-forward`.
-pub(crate) fn is_own(client: SocketAddr) -> bool {
-    let is_same = |own: &SocketAddr| {
-        (own.ip().to_canonical(), own.port()) == (client.ip().to_canonical(), client.port())
-    };
-    lock(&OWN).iter().any(is_same)
-}
-
-/// An address that stands in [`OWN`] until this is dropped.
-struct Own(SocketAddr);
-
-impl Own {
-    fn of(socket: &TcpStream) -> io::Result<Self> {
-        let address = socket.local_addr()?;
-        lock(&OWN).push(address);
-        Ok(Self(address))
-    }
-}
-
-impl Drop for Own {
-    fn drop(&mut self) {
-        let mut all = lock(&OWN);
-        if let Some(at) = all.iter().position(|it| *it == self.0) {
-            all.swap_remove(at);
-        }
-    }
-}
+pub(super) static OWN: LazyLock<Ends> = LazyLock::new(Ends::default);
 
 /// The way to one server.
 pub(super) struct Stream {
@@ -69,7 +41,7 @@ pub(super) struct Stream {
 struct Connection {
     socket: TcpStream,
     tls: Option<Box<ClientConnection>>,
-    _own: Own,
+    _own: Entry,
 }
 
 impl Stream {
@@ -148,7 +120,7 @@ impl Stream {
 
     fn connect(&mut self) -> io::Result<Connection> {
         let mut socket = TcpStream::connect_timeout(&self.to, PATIENCE)?;
-        let own = Own::of(&socket)?;
+        let own = OWN.enter(socket.local_addr()?);
         socket.set_write_timeout(Some(PATIENCE))?;
         socket.set_read_timeout(Some(PATIENCE))?;
         let Some((config, name)) = self.tls.clone() else {
