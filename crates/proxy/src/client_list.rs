@@ -1,11 +1,14 @@
 //! Who is being served: for `show sess` and `shutdown session`, and for sessions that end with their
 //! server.
 
-use std::collections::BTreeMap;
+use std::borrow::Borrow;
+use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Waker};
+
+use rustc_hash::FxHashSet;
 
 use crate::clock::{self, Millis};
 use crate::state::{Counters, Process, ProxyState, ServerState, lock};
@@ -14,8 +17,32 @@ use crate::state::{Counters, Process, ProxyState, ServerState, lock};
 #[derive(Debug, Default)]
 pub struct ClientList {
     next: AtomicU64,
-    parts: [Mutex<BTreeMap<u64, Arc<Served>>>; 16],
+    parts: [Mutex<FxHashSet<ByNumber>>; 16],
 }
+
+/// A connection that is found by its number. A map would keep each number twice.
+#[derive(Debug)]
+struct ByNumber(Arc<Served>);
+
+impl Borrow<u64> for ByNumber {
+    fn borrow(&self) -> &u64 {
+        &self.0.number
+    }
+}
+
+impl Hash for ByNumber {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.number.hash(state);
+    }
+}
+
+impl PartialEq for ByNumber {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.number == other.0.number
+    }
+}
+
+impl Eq for ByNumber {}
 
 /// A client's connection. There is one for every client, idle ones too: it is kept small.
 #[derive(Debug)]
@@ -52,7 +79,7 @@ const ENDED: u8 = 1;
 const PARTING: u8 = 2;
 
 impl ClientList {
-    fn part(&self, number: u64) -> &Mutex<BTreeMap<u64, Arc<Served>>> {
+    fn part(&self, number: u64) -> &Mutex<FxHashSet<ByNumber>> {
         &self.parts[number as usize % self.parts.len()]
     }
 
@@ -78,7 +105,7 @@ impl ClientList {
             cut: AtomicU8::new(0),
             waker: OnceLock::new(),
         });
-        lock(self.part(served.number)).insert(served.number, Arc::clone(&served));
+        lock(self.part(served.number)).insert(ByNumber(Arc::clone(&served)));
         served
     }
 
@@ -89,7 +116,7 @@ impl ClientList {
 
     /// One of them.
     pub fn get(&self, number: u64) -> Option<Arc<Served>> {
-        lock(self.part(number)).get(&number).cloned()
+        lock(self.part(number)).get(&number).map(|it| Arc::clone(&it.0))
     }
 
     /// All of them, the oldest first.
@@ -97,7 +124,7 @@ impl ClientList {
         let mut all: Vec<_> = self
             .parts
             .iter()
-            .flat_map(|part| lock(part).values().cloned().collect::<Vec<_>>())
+            .flat_map(|part| lock(part).iter().map(|it| Arc::clone(&it.0)).collect::<Vec<_>>())
             .collect();
         all.sort_by_key(|served| served.number);
         all
@@ -115,7 +142,7 @@ impl ClientList {
 pub(crate) struct Listed(Arc<Process>, Arc<Served>);
 
 impl Listed {
-    /// It was [entered](Roster::enter).
+    /// It was [entered](ClientList::enter).
     pub(crate) fn new(process: Arc<Process>, served: Arc<Served>) -> Self {
         Self(process, served)
     }
