@@ -16,6 +16,8 @@ use crate::script;
 /// The longest line, and the longest payload.
 const LONGEST_LINE: usize = 64 << 10;
 const LONGEST_PAYLOAD: usize = 64 << 20;
+/// Bytes that are read at once.
+const PIECE: usize = 16 << 10;
 
 /// A client's connection.
 pub(super) enum Client {
@@ -179,7 +181,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         // Without a prompt only those lines count that came with the first one.
         if session.prompt {
             write(stream, b"> ", session.timeout).await?;
-        } else if !session.interactive && input.bytes.is_empty() {
+        } else if !session.interactive && !input.has_more(stream).await {
             break;
         }
         next = input.line(stream, session.timeout).await?;
@@ -278,11 +280,32 @@ impl Input {
             if self.bytes.len() > LONGEST_LINE {
                 return Err(io::Error::from(io::ErrorKind::InvalidData));
             }
-            match tokio::time::timeout(timeout, stream.read_buf(&mut self.bytes)).await {
-                Ok(length) => self.ended = length? == 0,
+            match tokio::time::timeout(timeout, self.fill(stream)).await {
+                Ok(filled) => filled?,
                 Err(_) => return Ok(None),
             }
         }
+    }
+
+    /// Whether the client has sent more by now. What was read last may have ended just where a line does.
+    async fn has_more<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> bool {
+        if self.bytes.is_empty() {
+            // The thread looks at its sockets before it comes back here.
+            tokio::task::yield_now().await;
+            tokio::select! {
+                biased;
+                _ = self.fill(stream) => {}
+                () = std::future::ready(()) => {}
+            }
+        }
+        !self.bytes.is_empty()
+    }
+
+    /// Waits for more bytes, or for their end.
+    async fn fill<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> io::Result<()> {
+        self.bytes.reserve(PIECE);
+        self.ended = stream.read_buf(&mut self.bytes).await? == 0;
+        Ok(())
     }
 
     /// Lines until one that is `end`. What is cut off before it is no payload.
