@@ -147,7 +147,8 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 split(one.trim(), [' ', '\t']).filter(|word| !word.is_empty()).collect();
             let words: Vec<_> = words.iter().map(|word| unescape(word)).collect();
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
-            if words.first().is_some_and(|word| word == "show") {
+            let verb = words.first().map_or("", String::as_str);
+            if verb == "show" {
                 catch_up(proxy).await;
             }
             let world = proxy.world();
@@ -176,7 +177,11 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             if !std::mem::take(&mut session.bare) {
                 answer.push('\n');
             }
-            write(stream, answer.as_bytes(), session.timeout).await?;
+            match write(stream, answer.as_bytes(), session.timeout).await {
+                // Scripts send orders and close. But who leaves while it looks or waits wants nothing more.
+                Err(error) if has_left(&error) && !matches!(verb, "show" | "wait") => {}
+                written => written?,
+            }
         }
         // Without a prompt only those lines count that came with the first one.
         if session.prompt {
@@ -193,6 +198,10 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     // A client that neither reads nor closes is left alone.
     let _ = tokio::time::timeout(Duration::from_secs(1), drain).await;
     Ok(())
+}
+
+fn has_left(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
 }
 
 /// A thread counts a request after it has sent the answer. Whoever has that answer and asks here next is to find it
