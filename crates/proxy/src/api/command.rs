@@ -146,7 +146,7 @@ static COMMANDS: &[Command] = &[
     command("show acl", User, pattern::show_acl, "[@<ver>] <acl>]", "report available acls or dump an acl's contents"),
     command("show activity", User, process::activity, "", "show per-thread activity stats (for support/developers)"),
     command("show backend", User, show::backends, "", "list backends in the current running config"),
-    command("show cache", User, show::caches, "", "show cache status"),
+    command("show cache", Admin, show::caches, "", "show cache status"),
     command("show cli level", User, show::level, "", "display the level of the current CLI session"),
     command("show cli sockets", User, show::sockets, "", "dump list of cli sockets"),
     command("show env", Operator, show::environment, "[var]", "dump environment variables known to the process"),

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use balance::Time;
 use balance::stick::{Data, Key, Removed, Row, Shown, Table};
+use haproxy_cfg::model::bind::Level;
 
-use super::command::{Answer, Call};
+use super::command::{Answer, Call, DENIED};
 
 /// Which entries are meant.
 enum Filter {
@@ -137,6 +138,15 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     }
     let Some(table) = call.world.tables.get(name) else { return Err("No such table\n".to_owned()) };
     let filter = Filter::parse(table, &call.words[1..])?;
+    // Keys are addresses of clients, their cookies and their tokens.
+    if call.session.level < Level::Operator {
+        return match filter {
+            Filter::Key(_) => Err(DENIED.to_owned()),
+            Filter::All | Filter::Data(_) => {
+                Ok(head(name, table) + "# contents not dumped due to insufficient privileges\n")
+            }
+        };
+    }
     let rows = filter.rows(table, now);
     if matches!(filter, Filter::Key(_)) && rows.is_empty() {
         return Ok(String::new());
