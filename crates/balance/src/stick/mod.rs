@@ -266,15 +266,15 @@ impl Table {
         removed
     }
 
-    /// All entries, ordered by key.
-    pub fn rows(&self, now: Time) -> Vec<Row> {
+    /// The entries that are wanted, ordered by key. The others take no memory meanwhile.
+    pub fn rows(&self, now: Time, wanted: impl Fn(&Row) -> bool) -> Vec<Row> {
         let mut rows = Vec::new();
         for shard in &self.shards {
             let mut shard = lock(shard);
             self.purge(&mut shard, usize::MAX, now);
             // Those that another process told of may end before older ones.
             let entries = shard.iter().filter(|entry| !self.is_over(entry, now));
-            rows.extend(entries.map(|entry| self.row(entry, now)));
+            rows.extend(entries.map(|entry| self.row(entry, now)).filter(&wanted));
         }
         rows.sort_by(|a: &Row, b| a.key.cmp(&b.key));
         rows

@@ -91,7 +91,7 @@ fn a_full_table_forgets_the_oldest() {
     for number in [1, 2, 3, 1, 4] {
         assert!(table.add(&key(number), Data::Gpc0, 0, 1, at(u64::from(number))).is_some());
     }
-    let keys: Vec<_> = table.rows(at(9)).into_iter().map(|row| row.key).collect();
+    let keys: Vec<_> = table.rows(at(9), |_| true).into_iter().map(|row| row.key).collect();
     assert_eq!(keys, [key(1), key(3), key(4)]);
     for number in [1, 3, 4] {
         table.track(&key(number), at(10));
@@ -193,7 +193,7 @@ fn threads_share_a_table_and_never_exceed_its_size() {
             }
         });
         assert_eq!(table.len(at(0)), size);
-        assert_eq!(table.rows(at(0)).len(), size, "the count is that of the entries");
+        assert_eq!(table.rows(at(0), |_| true).len(), size, "the count is that of the entries");
         assert!(table.is_empty(at(1000)));
     }
 }

@@ -106,7 +106,7 @@ impl Filter {
 
     fn rows(&self, table: &Table, now: Time) -> Vec<Row> {
         match self {
-            Self::All => table.rows(now),
+            Self::All => table.rows(now, |_| true),
             Self::Key(key) => table.row_of(key, now).into_iter().collect(),
             Self::Data(conditions) => {
                 let holds = |row: &Row| {
@@ -116,7 +116,7 @@ impl Filter {
                         shown.is_some_and(|shown| compare.holds(shown.value, *value))
                     })
                 };
-                table.rows(now).into_iter().filter(holds).collect()
+                table.rows(now, holds)
             }
         }
     }
