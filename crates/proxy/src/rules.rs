@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use balance::stick::Data;
+use balance::stick::{Data, Table};
 use haproxy_cfg::model::When;
 use haproxy_cfg::model::action::{Action, AuthRequest, Message, Refused, Reply, Rule, Set};
 use http::Head;
@@ -17,7 +17,7 @@ use crate::brake::Brake;
 use crate::cache;
 use crate::clock::Millis;
 use crate::session::ClientProtocol;
-use crate::state::count;
+use crate::state::{ProxyState, World, count};
 use crate::stream::Disconnect;
 use crate::transaction::{Opening, Rewriting, Stage, Transaction, time};
 
@@ -196,6 +196,20 @@ pub(crate) fn would_reject(rules: &[Rule], txn: &Transaction) -> bool {
             && holds(rule.condition.as_ref(), txn, Received::default())
     };
     rules.iter().find(decides).is_some_and(|rule| !matches!(rule.action, Action::Allow))
+}
+
+/// The counters and tables by which a frontend follows connections from their beginning. One that began with others would
+/// escape limits and bans for as long as it is kept.
+pub(crate) fn counted_in<'a>(
+    front: &'a ProxyState,
+    world: &'a World,
+) -> impl Iterator<Item = (usize, *const Table)> + 'a {
+    let rules = front.config.connection_rules.iter().chain(&front.config.session_rules);
+    rules.filter_map(|rule| {
+        let Action::Track { counter, table, .. } = &rule.action else { return None };
+        let table = table.as_deref().map_or(front.table.as_ref(), |name| world.tables.get(name))?;
+        Some((*counter, Arc::as_ptr(table)))
+    })
 }
 
 /// The action keeps a part of the stream that has not come yet.

@@ -20,7 +20,7 @@ use crate::brake::Brake;
 use crate::buffer::Text;
 use crate::cache::Visit;
 use crate::clock::{self, Millis};
-use crate::rules::would_reject;
+use crate::rules::{counted_in, would_reject};
 use crate::script::filter;
 use crate::script::service::Service;
 use crate::spoe::EngineRun;
@@ -329,7 +329,7 @@ impl Transaction {
 
     /// Goes over to the configuration that is in force now, for the next request of a connection that
     /// stands. `false`: that request is the last one, as the frontend is gone, has lost our socket, would not let
-    /// this client in, or asks clients for other certificates than this one was judged by.
+    /// this client in, would count it in other tables, or asks clients for other certificates than this one was judged by.
     pub fn renew(&mut self) -> bool {
         let Some(world) = self.world.process.newer(&self.world) else { return true };
         let before = &self.front.config;
@@ -340,6 +340,7 @@ impl Transaction {
             front.config.mode == before.mode
                 && self.leads_to(front)
                 && !self.is_banned_by(&front.config)
+                && counted_in(front, &world).eq(counted_in(&self.front, &self.world))
                 && (plain || judges_as(&front.config, before))
         });
         let Some(front) = front else { return false };
