@@ -400,12 +400,14 @@ impl Session {
         if let Some(number) = number {
             body.extend((number as u32).to_be_bytes());
         }
-        if self.timed {
-            let expires = entry.expires.map_or(0, |expires| expires.as_millis());
-            body.extend(u32::try_from(expires).unwrap_or(u32::MAX).to_be_bytes());
+        // There is no number for "for ever": the other side then goes by its own `expire`.
+        let expires = entry.expires.filter(|_| self.timed);
+        if let Some(expires) = expires {
+            body.extend(u32::try_from(expires.as_millis()).unwrap_or(u32::MAX).to_be_bytes());
         }
         entry::put_entry(&mut body, entry, &mut self.told_names);
-        Message::Update { counted: number.is_none(), timed: self.timed, body: &body }.put(out);
+        Message::Update { counted: number.is_none(), timed: expires.is_some(), body: &body }
+            .put(out);
     }
 
     /// When [`Self::handle_timeout`] is to be called, if nothing comes before.

@@ -212,6 +212,16 @@ fn tables_that_differ_share_what_they_have_in_common() {
 }
 
 #[test]
+fn entries_of_a_table_without_expire_stay_as_long_as_the_other_one_says() {
+    let there = usual();
+    let here = Arc::new(Table::new(Settings { expire: None, ..there.settings().clone() }));
+    here.share(std::task::Waker::noop());
+    here.set(&key(1), Data::Gpc0, 0, 1, at(0));
+    talk(&mut session(&here), &mut session(&there), at(0), 10);
+    assert_eq!(there.row_of(&key(1), at(0)).and_then(|row| row.expires), Some(30 * SECOND));
+}
+
+#[test]
 fn silence_has_an_end() {
     let table = usual();
     let mut session = session(&table);
