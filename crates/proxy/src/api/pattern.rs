@@ -186,24 +186,23 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
         (None, [key, ..]) if !map => vec![(key.clone(), None)],
         _ => return Err(usage().to_owned()),
     };
-    match named.version {
+    let wrong: Vec<String> = match named.version {
         None => {
             let added = pairs.iter().map(|(key, value)| named.list.add(key, value.as_deref()));
-            let wrong: Vec<String> =
-                added.filter_map(Result::err).map(|why| format!("{why}.\n")).collect();
-            let wrong = wrong.concat().replace("..", ".") + &incomplete.unwrap_or_default();
-            if wrong.is_empty() { Ok(wrong) } else { Err(wrong) }
+            added.filter_map(Result::err).collect()
         }
         Some(version) => named.drafts.with(&named.list, |it| {
-            match it.drafts.iter_mut().find(|(number, _)| *number == version) {
-                Some((_, draft)) => {
-                    draft.extend(pairs);
-                    incomplete.map_or_else(|| Ok(String::new()), Err)
-                }
-                None => Err("Version number out of range.\n".to_owned()),
-            }
-        }),
-    }
+            let found = it.drafts.iter_mut().find(|(number, _)| *number == version);
+            let (_, draft) = found.ok_or("Version number out of range.\n")?;
+            // One bad pattern in it would keep the whole version from being committed.
+            let added =
+                pairs.into_iter().map(|it| named.list.check(&it.0).map(|()| draft.push(it)));
+            Ok::<_, &str>(added.filter_map(Result::err).collect())
+        })?,
+    };
+    let wrong: String = wrong.iter().map(|why| format!("{why}.\n")).collect();
+    let wrong = wrong.replace("..", ".") + &incomplete.unwrap_or_default();
+    if wrong.is_empty() { Ok(wrong) } else { Err(wrong) }
 }
 
 /// Which entries a word means: those with this key, or the one with the number that `show` gives (`#0x…`).

@@ -177,6 +177,14 @@ impl Reference {
         self.state().add(key, value)
     }
 
+    /// Whether a pattern could be added.
+    ///
+    /// # Errors
+    /// A method that uses the list cannot use it.
+    pub fn check(&self, key: &str) -> Result<(), String> {
+        self.state().check(&Arc::new(Entry { id: 0, key: key.to_owned(), value: None }))
+    }
+
     /// Sees to it that there is such an entry, with this value (`add-acl` and `set-map` in rules, which are run for each
     /// request).
     ///
@@ -251,15 +259,17 @@ pub(crate) fn path_in(name: &str) -> &str {
 impl State {
     fn add(&mut self, key: &str, value: Option<&str>) -> Result<(), String> {
         let entry = self.entry(key.to_owned(), value.map(str::to_owned));
-        for view in &self.views {
-            // Into an empty one first: nobody has half of it.
-            Index::default().add(view.method, view.fold, &entry)?;
-        }
+        // Nobody is to have half of it.
+        self.check(&entry)?;
         for view in &self.views {
             view.change(|index| index.add(view.method, view.fold, &entry))?;
         }
         self.entries.push(entry);
         Ok(())
+    }
+
+    fn check(&self, entry: &Arc<Entry>) -> Result<(), String> {
+        self.views.iter().try_for_each(|view| Index::default().add(view.method, view.fold, entry))
     }
 
     fn entry(&mut self, key: String, value: Option<String>) -> Arc<Entry> {
