@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use haproxy_cfg::{Config, Memory, Options, load};
-use proxy::api::{Running, say};
+use proxy::api::{Running, Token, say};
 use proxy::listen::Listeners;
 use proxy::restore_states;
 use proxy::state::{Process, World};
@@ -120,4 +120,6 @@ impl Running for Still {
     fn threads(&self) -> Vec<u32> {
         vec![0]
     }
+
+    fn catch_up(&self, _: Token) {}
 }

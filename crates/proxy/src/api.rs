@@ -52,6 +52,9 @@ pub use talk::{follows, split, with_payload};
 use crate::listen::{Listener, Listeners};
 use crate::state::World;
 
+/// Somebody waits until all copies of it are dropped.
+pub type Token = mpsc::Sender<()>;
+
 /// What the API needs of the running proxy.
 pub trait Running: Send + Sync + 'static {
     /// Its present configuration and state.
@@ -64,7 +67,7 @@ pub trait Running: Send + Sync + 'static {
     /// How many connections each thread serves.
     fn threads(&self) -> Vec<u32>;
     /// Gives each thread, if there are any, a copy of this, which it drops when it has done what was to be done now.
-    fn catch_up(&self, _token: mpsc::Sender<()>) {}
+    fn catch_up(&self, token: Token);
     /// Changes the configuration that is in force at that moment, also its listeners: a reload may have been
     /// under way when the order came.
     ///

@@ -549,7 +549,7 @@ impl api::Running for Handle {
         self.0.workers.iter().map(|worker| worker.connections.load(Ordering::Relaxed)).collect()
     }
 
-    fn catch_up(&self, token: mpsc::Sender<()>) {
+    fn catch_up(&self, token: api::Token) {
         for worker in self.0.workers.iter() {
             // A thread that has ended has nothing to do.
             let _ = worker.orders.send(Order::CatchUp(token.clone()));

@@ -46,7 +46,7 @@ pub(crate) enum Order {
     /// End connections that wait for a request.
     Part,
     /// Drop this when what has happened until now is dealt with.
-    CatchUp(mpsc::Sender<()>),
+    CatchUp(crate::api::Token),
 }
 
 /// A socket that listens, and what belongs to its line.

@@ -38,6 +38,8 @@ impl Running for Still {
     fn threads(&self) -> Vec<u32> {
         vec![2, 0]
     }
+
+    fn catch_up(&self, _: Token) {}
 }
 
 fn proxy(text: &str) -> Still {
