@@ -348,7 +348,7 @@ impl Session {
             |server: &Arc<ServerState>| self.own.iter().any(|link| link.spec.is_of(server));
         let place = back.servers.iter().position(is_last)?;
         let pool = lock(&back.pool);
-        let usable = pool.member(place).is_some_and(|member| member.usable == Usable::Yes);
+        let usable = pool.member(place).is_some_and(|it| it.usable == Usable::Yes && it.weight > 0);
         let free = pool.limit(place).is_none_or(|limit| pool.served(place) < limit);
         let waits = pool.queued_at(place) as u32 + 1;
         let may_wait = self.logs_in || back.config.keep_alive_queue.is_none_or(|most| waits < most);
