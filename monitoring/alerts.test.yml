@@ -69,3 +69,18 @@ tests:
             exp_annotations:
               summary: "shop on lb1 has no server left: clients get 503"
               action: "standfast status, or the statistics page"
+
+  - name: a role that is started again alarms nobody by its absence, one that stays away does
+    interval: 1s
+    input_series:
+      - series: 'standfast_role_up{job="standfast", instance="lb1", role="balancer"}'
+        values: "1x10 0x10 1x10 0x90"
+    alert_rule_test:
+      - { eval_time: 75s, alertname: RoleDown, exp_alerts: [] }
+      - eval_time: 110s
+        alertname: RoleDown
+        exp_alerts:
+          - exp_labels: { severity: critical, job: standfast, instance: lb1, role: balancer }
+            exp_annotations:
+              summary: "lb1: the balancer role does not run, or does not answer"
+              action: "standfast status; journalctl -u standfast -u keepalived -n 50"

@@ -53,6 +53,15 @@ groups:
           summary: "{{ $labels.instance }}: the last configuration was refused, the one before is in force"
           action: "standfast check"
 
+      # Its metrics are missing meanwhile, so that the other rules say nothing of it.
+      - alert: RoleDown
+        expr: standfast_role_up == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }}: the {{ $labels.role }} role does not run, or does not answer"
+          action: "standfast status; journalctl -u standfast -u keepalived -n 50"
+
       - alert: RoleCrashed
         expr: increase(standfast_role_crashes_total[10m]) > 0
         labels: { severity: warning }
