@@ -186,6 +186,7 @@ fn what_another_parser_could_read_in_another_way_is_reset() {
         authority("u@a"),
         authority("a/b"),
         with(("content-length", "x")),
+        [&[(":protocol", "h2c")], &method("CONNECT")[..]].concat(),
     ] {
         let mut server = Server::new();
         assert_eq!(server.asks(1, WHOLE, &fields), [], "{fields:?}");

@@ -76,19 +76,11 @@ impl Session {
     ///
     /// # Errors
     /// It has refused, and the client gets its answer; or there is none, and the client gets an error.
-    pub(crate) async fn authorize(
-        &mut self,
-        service: &AuthRequest,
-        rest: &mut Rest,
-    ) -> Result<(), End> {
+    pub(crate) async fn authorize(&mut self, service: &AuthRequest) -> Result<(), End> {
         // Requests within a tunnel would go on unasked.
         if self.txn.request.method() == b"CONNECT" {
             self.letters(b"PR");
             return Err(self.error(405));
-        }
-        if self.txn.request.all(b"upgrade").any(|value| list::has(value, b"h2c")) {
-            self.txn.request.remove(b"upgrade");
-            rest.upgrade = false;
         }
         let world = Arc::clone(&self.txn.world);
         // Who only tries a configuration asks nobody.

@@ -442,7 +442,7 @@ impl Session {
                     return Err(Box::pin(service::metrics(&mut self.txn)).await);
                 }
                 Verdict::Ask(service) => {
-                    if let Err(end) = Box::pin(self.authorize(service, rest)).await {
+                    if let Err(end) = Box::pin(self.authorize(service)).await {
                         // Who has gone was not refused.
                         if !matches!(end, End::Close) {
                             self.denied(proxy);

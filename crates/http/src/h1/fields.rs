@@ -150,6 +150,12 @@ fn read(head: &mut Head, at: usize) -> Result<Said, Malformed> {
                 Some(first) if head.field(first).1.eq_ignore_ascii_case(value) => Change::Remove,
                 Some(_) => return Err(Malformed::new("two different Host fields", at)),
             },
+            b"upgrade" if head.status() == 0 && names_http2(value) => {
+                let rest = list::without(value, HTTP2);
+                said.protocol |= !rest.is_empty();
+                said.websocket |= list::has(value, b"websocket");
+                if rest.is_empty() { Change::Remove } else { Change::Replace(rest) }
+            }
             b"upgrade" => {
                 said.protocol = !value.is_empty();
                 said.websocket |= list::has(value, b"websocket");
@@ -179,6 +185,15 @@ fn read(head: &mut Head, at: usize) -> Result<Said, Malformed> {
         head.remove(b"content-length");
     }
     Ok(said)
+}
+
+/// What `Upgrade` calls HTTP/2. No server is asked for it: requests in such a tunnel would pass all rules unseen. Clients
+/// that offer it (Java's does by default) go on with HTTP/1.1.
+const HTTP2: &[&[u8]] = &[b"h2c", b"h2"];
+
+/// Whether a value of `Upgrade` offers [`HTTP2`].
+pub(crate) fn names_http2(value: &[u8]) -> bool {
+    HTTP2.iter().any(|name| list::has(value, name))
 }
 
 /// Digits only. The same number may be there several times, and goes on once.

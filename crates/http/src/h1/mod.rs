@@ -10,6 +10,7 @@ mod lines;
 mod write;
 
 pub use body::{Body, LONGEST_CHUNK_LINE, Piece};
+pub(crate) use fields::names_http2;
 pub(crate) use host::without_usual_port;
 pub(crate) use lines::{LONGEST_NAME, is_token, text_end};
 pub(crate) use write::status_digits;

@@ -200,7 +200,7 @@ pub(crate) fn request(
     place(fields, head, !authority.is_empty())?;
     if let Some(protocol) = start.protocol {
         // A name, or one with its version: `SPDY/3.1`.
-        if !protocol.splitn(2, |&byte| byte == b'/').all(is_token) {
+        if !protocol.splitn(2, |&byte| byte == b'/').all(is_token) || h1::names_http2(protocol) {
             return Err(Refused);
         }
         head.add(b"connection", b"upgrade");
