@@ -7,8 +7,13 @@ use haproxy_cfg::model::bind::Versions;
 /// Ciphers and curves that the TLS library does not have.
 fn missing(versions: &Versions) -> Option<String> {
     let names = crate::tls::cipher::missing(versions);
-    let text =
-        || format!("ciphers and curves that the TLS library does not have: {}", names.join(", "));
+    let left = match crate::tls::cipher::loses_tls12(versions) {
+        true => "; no cipher is left for TLS 1.2, so that only TLS 1.3 is spoken",
+        false => "",
+    };
+    let text = || {
+        format!("ciphers and curves that the TLS library does not have: {}{left}", names.join(", "))
+    };
     (!names.is_empty()).then(text)
 }
 

@@ -9,17 +9,18 @@ use rustls::{CipherSuite, NamedGroup, SupportedCipherSuite, SupportedProtocolVer
 
 use super::PROVIDER;
 
-/// What `ciphers` may call a suite of TLS 1.2, beside its own name and what is true of all.
+/// What `ciphers` may call a suite of TLS 1.2, beside its own names and what is true of all. `RSA` is not among it: that
+/// is the exchange of keys. Nor are `SHA256` and `SHA384`, which mean the suites with CBC.
 const SUITES: &[(CipherSuite, &str, &str)] = &[
     (
         CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
         "ECDHE-ECDSA-AES256-GCM-SHA384",
-        "aECDSA ECDSA AES AES256 AESGCM SHA384 SUITEB192",
+        "aECDSA ECDSA AES AES256 AESGCM FIPS SUITEB128 SUITEB192",
     ),
     (
         CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
         "ECDHE-ECDSA-AES128-GCM-SHA256",
-        "aECDSA ECDSA AES AES128 AESGCM SHA256 SUITEB128",
+        "aECDSA ECDSA AES AES128 AESGCM FIPS SUITEB128 SUITEB128ONLY",
     ),
     (
         CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
@@ -29,27 +30,27 @@ const SUITES: &[(CipherSuite, &str, &str)] = &[
     (
         CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
         "ECDHE-RSA-AES256-GCM-SHA384",
-        "aRSA RSA AES AES256 AESGCM SHA384",
+        "aRSA AES AES256 AESGCM FIPS",
     ),
     (
         CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
         "ECDHE-RSA-AES128-GCM-SHA256",
-        "aRSA RSA AES AES128 AESGCM SHA256",
+        "aRSA AES AES128 AESGCM FIPS",
     ),
     (
         CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
         "ECDHE-RSA-CHACHA20-POLY1305",
-        "aRSA RSA CHACHA20",
+        "aRSA CHACHA20",
     ),
 ];
 
-/// True of all of them.
+/// True of all of them. `PROFILE=SYSTEM` is the policy of Fedora and Red Hat, whose packages write it into haproxy.cfg.
 const ALL: &[&str] = &[
     "ALL",
-    "COMPLEMENTOFDEFAULT",
     "DEFAULT",
     "HIGH",
-    "FIPS",
+    "PROFILE=SYSTEM",
+    "ECDH",
     "ECDHE",
     "EECDH",
     "kECDHE",
@@ -58,16 +59,24 @@ const ALL: &[&str] = &[
 ];
 
 fn is_called(suite: &(CipherSuite, &str, &str), word: &str) -> bool {
-    suite.1 == word || ALL.contains(&word) || suite.2.split(' ').any(|other| other == word)
+    suite.1 == word
+        || suite.0.as_str() == Some(word)
+        || ALL.contains(&word)
+        || suite.2.split(' ').any(|other| other == word)
+}
+
+/// The words of `ciphers`. `!` and `@` need no separator before them: `DEFAULT@SECLEVEL=1`.
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    let parts = text.split([':', ',', ';', ' ']).map(str::as_bytes);
+    let words = parts.flat_map(|part| part.chunk_by(|_, next| !b"!@".contains(next)));
+    words.filter_map(|word| std::str::from_utf8(word).ok())
 }
 
 /// `ciphers`: suites in the order of the words, and words that name none.
 fn ciphers(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
     let mut chosen: Vec<CipherSuite> = Vec::new();
     let (mut banned, mut missing) = (Vec::new(), Vec::new());
-    for word in
-        text.split([':', ',', ' ']).filter(|word| !word.is_empty() && !word.starts_with('@'))
-    {
+    for word in words(text).filter(|word| !word.starts_with('@')) {
         let name = word.trim_start_matches(['!', '-', '+']);
         let fits =
             |suite: &&(CipherSuite, &str, &str)| name.split('+').all(|part| is_called(suite, part));
@@ -132,6 +141,12 @@ pub(crate) fn missing(versions: &Versions) -> Vec<&str> {
     all.extend(suites(of(&versions.suites)).1);
     all.extend(groups(of(&versions.curves)).1);
     all
+}
+
+/// A line allows TLS 1.2, and names no cipher for it that the library has.
+pub(crate) fn loses_tls12(versions: &Versions) -> bool {
+    versions.least.is_none_or(|least| least <= 12)
+        && versions.ciphers.as_deref().is_some_and(|text| ciphers(text).0.is_empty())
 }
 
 /// The library with what a line allows, and the versions that can be spoken with it.
