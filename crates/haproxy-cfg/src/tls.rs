@@ -11,7 +11,7 @@ use crate::acme::{self, AcmeOptions};
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::crt_store;
-use crate::diagnostics::{Consistency, Finding, HaproxyLevel};
+use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option};
 use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
@@ -413,18 +413,33 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
     let text = context.file(word, &word.text)?;
     let mut list = Vec::new();
     for (number, line) in (1..).zip(String::from_utf8_lossy(&text).lines()) {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
+        let line = line.split_whitespace().take_while(|word| !word.starts_with('#'));
+        let line = line.collect::<Vec<_>>().join(" ");
+        if line.is_empty() {
             continue;
         }
-        let (path, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-        let (options, rest) = match rest.trim_start().strip_prefix('[') {
-            Some(options) => options.split_once(']').unwrap_or((options, "")),
-            None => ("", rest),
+        let told = |what: &str| format!("'crt-list' : parsing [{}:{number}]: {what}", word.text);
+        let (path, options, rest) = match line.split_once('[') {
+            Some((path, options)) => {
+                let (options, rest) = options.split_once(']').unwrap_or((options, ""));
+                (path.trim_end(), options, rest)
+            }
+            None => line.split_once(' ').map_or((&*line, "", ""), |(path, rest)| (path, "", rest)),
         };
+        // Options that were taken for names would let in clients without a certificate.
+        if path.is_empty() || rest.contains(['[', ']']) {
+            return Err(bad(
+                word,
+                told("a line has a file, options in one pair of brackets, and names"),
+            ));
+        }
+        let (path, early) = path.split_once(' ').unwrap_or((path, ""));
+        if !early.is_empty() {
+            let message = told(&format!("names between file and options do not count: {early}"));
+            context.findings.push(Finding::warning(Usage::Arguments, message).at(word.place, ""));
+        }
         let words: Vec<_> = options.split_whitespace().map(|part| word.with_text(part)).collect();
-        let names = rest.split_whitespace().take_while(|word| !word.starts_with('#'));
-        let names: Vec<String> = names.map(str::to_lowercase).collect();
+        let names: Vec<String> = rest.split_whitespace().map(str::to_lowercase).collect();
         list.extend(listed(context, (word, number), &word.with_text(path), &words, &names)?);
     }
     Ok(list)
