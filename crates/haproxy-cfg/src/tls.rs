@@ -328,14 +328,12 @@ pub(crate) fn certificate(
         Ok(pem) => pem,
         Err(error) => {
             // One name for certificates of several kinds of keys.
-            let bundle: Vec<Certificate> = [".rsa", ".ecdsa", ".dsa"]
-                .into_iter()
-                .filter(|_| context.extras.bundles)
-                .filter_map(|ending| {
-                    let path = with(ending);
-                    context.environment.read(&path).ok().map(|pem| made(path, pem))
-                })
-                .collect();
+            let mut bundle = Vec::new();
+            for path in [".rsa", ".ecdsa", ".dsa"].map(with) {
+                if context.extras.bundles && context.environment.read(&path).is_ok() {
+                    bundle.extend(certificate(context, word, (&path, None), names)?);
+                }
+            }
             if !bundle.is_empty() {
                 return Ok(bundle);
             }
