@@ -85,6 +85,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
         let word = args.need("a certificate file")?;
         let wish = acme::behind(context, args)?;
         it.tls.certificates.extend(tls::certificates(context, word, &[], &wish)?);
+        let path = tls::based(context.crt_base.as_ref(), &word.text);
+        it.tls.lists.extend(context.environment.folder(&path).map(|_| tls::list_name(&path)));
         Ok(())
     }),
     option("default-crt", "<file>", |context, it, args| {
@@ -97,6 +99,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     option("crt-list", "<file>", |context, it, args| {
         let word = args.need("a certificate list")?;
         it.tls.certificates.extend(tls::list(context, word)?);
+        it.tls.lists.push(word.text.as_str().into());
         Ok(())
     }),
     field("strict-sni", ON, |it| &mut it.tls.strict_sni),
@@ -239,7 +242,11 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         tls.certificates.extend(context.certificates.iter().cloned());
         if tls.certificates.is_empty() {
             let message = format!("no SSL certificate specified for {what} (use 'crt')");
-            return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.place, "")));
+            if !tls.strict_sni || generates.is_some() {
+                return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.place, "")));
+            }
+            // It needs no default, and the runtime API may bring the first one.
+            context.findings.push(Finding::warning(Usage::Arguments, message).at(word.place, ""));
         }
         let knows_authorities = tls.authorities.is_some() || tls.unnamed_authorities.is_some();
         if tls.verify != Verify::None && !knows_authorities {

@@ -291,13 +291,15 @@ fn all_certificates(
             list.extend(certificate(context, word, (&entry, None), names)?);
         }
     }
-    // The runtime API adds certificates to a folder as it does to a `crt-list`.
-    let name = path.to_string_lossy();
-    let listed =
-        Listed { list: name.trim_end_matches('/').into(), line: 0, options: String::new() };
+    let listed = Listed { list: list_name(&path), line: 0, options: String::new() };
     let listed = Some(Arc::new(listed));
     list.iter_mut().for_each(|it| it.listed.clone_from(&listed));
     Ok(list)
+}
+
+/// What the runtime API calls a folder, to which it adds certificates as it does to a `crt-list`.
+pub(crate) fn list_name(folder: &Path) -> Arc<str> {
+    folder.to_string_lossy().trim_end_matches('/').into()
 }
 
 /// One file, with its key in it, in `key` or beside it.

@@ -157,6 +157,8 @@ impl Choice for Level {
 pub struct ServerTls {
     /// Certificates in the order of `crt` and `crt-list`, read.
     pub certificates: Vec<Certificate>,
+    /// Each `crt-list` and folder, also one that is empty: the runtime API adds to them.
+    pub lists: Vec<Arc<str>>,
     /// `strict-sni`
     pub strict_sni: bool,
     /// `alpn`, in order.
@@ -192,6 +194,14 @@ pub struct ServerTls {
     pub no_tickets: bool,
     /// `tls-ticket-keys`, read.
     pub ticket_keys: Option<TicketKeys>,
+}
+
+impl ServerTls {
+    /// The names of its lists, some of them several times. Those of `ssl-f-use` are never empty.
+    pub fn list_names(&self) -> impl Iterator<Item = &str> {
+        let filled = self.certificates.iter().filter_map(|it| it.listed.as_ref());
+        self.lists.iter().chain(filled.map(|it| &it.list)).map(|name| &**name)
+    }
 }
 
 /// What was read of a `tls-ticket-keys` file.
@@ -288,6 +298,7 @@ impl OwnTls {
         versions.fill(&line.versions);
         ServerTls {
             certificates: Vec::new(),
+            lists: Vec::new(),
             issuer: None,
             alpn: self.alpn.clone().unwrap_or_else(|| line.alpn.clone()),
             verify: self.verify.unwrap_or(line.verify),

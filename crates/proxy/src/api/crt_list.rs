@@ -1,16 +1,23 @@
 //! Commands on lists of certificates (`crt-list`).
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use haproxy_cfg::model::bind::{Certificate, Listed};
+use haproxy_cfg::model::bind::{Certificate, Listed, ServerTls};
 use haproxy_cfg::model::{Config, Proxy};
 use haproxy_cfg::{HaproxyLevel, Options};
 
 use super::command::{Answer, Call};
 use super::pem_files::{Kind, library, used};
 use crate::state::lock;
+
+/// The names of all lists.
+fn lists(config: &Config) -> BTreeSet<&str> {
+    let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+    binds.filter_map(|bind| bind.tls.as_deref()).flat_map(ServerTls::list_names).collect()
+}
 
 /// All lines of lists, each with its certificate, in order.
 fn lines(config: &Config) -> Vec<(&Arc<Listed>, &Certificate)> {
@@ -32,12 +39,9 @@ fn lines(config: &Config) -> Vec<(&Arc<Listed>, &Certificate)> {
 pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let numbered = call.word(0) == "-n";
     let name = call.word(usize::from(numbered)).trim_end_matches('/');
-    let lines = lines(&call.world.config);
+    let (lists, lines) = (lists(&call.world.config), lines(&call.world.config));
     let mut out = String::new();
     if name.is_empty() {
-        let mut lists: Vec<_> = lines.iter().map(|(listed, _)| &*listed.list).collect();
-        lists.sort_unstable();
-        lists.dedup();
         lists.iter().for_each(|list| {
             let _ = writeln!(out, "{list}");
         });
@@ -56,9 +60,9 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
         });
         out.push('\n');
     }
-    match out.is_empty() {
-        true => Err("didn't find the specified filename\n".to_owned()),
-        false => Ok(format!("# {name}\n{out}")),
+    match lists.contains(name) {
+        true => Ok(format!("# {name}\n{out}")),
+        false => Err("didn't find the specified filename\n".to_owned()),
     }
 }
 
@@ -72,10 +76,11 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
         return Err("'add ssl crtlist' expects a filename and a certificate name\n".to_owned());
     }
     let config = &call.world.config;
-    let known = lines(config);
-    let Some(last) = known.iter().filter(|it| *it.0.list == *list).map(|it| it.0.line).max() else {
+    if !lists(config).contains(list) {
         return fails(format!("crt-list '{list}' does not exist!"));
-    };
+    }
+    let known = lines(config);
+    let last = known.iter().filter(|it| *it.0.list == *list).map(|it| it.0.line).max().unwrap_or(0);
     let path = match &config.global.certificate_folder {
         Some(folder) if !name.starts_with('/') => folder.join(name),
         _ => PathBuf::from(name),
@@ -124,17 +129,14 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
 
 /// Changes the certificates of all `bind` lines with this list.
 fn change(config: &mut Config, list: &str, mut change: impl FnMut(&mut Vec<Certificate>)) {
-    let has = |all: &[Certificate]| {
-        all.iter().any(|it| it.listed.as_ref().is_some_and(|it| *it.list == *list))
-    };
+    let has = |tls: &ServerTls| tls.list_names().any(|name| name == list);
     for proxy in &mut config.proxies {
-        let mut all = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
-        if !all.any(|tls| has(&tls.certificates)) {
+        if !proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).any(has) {
             continue;
         }
         let binds = Arc::make_mut(proxy).binds.iter_mut();
-        let lists = binds.filter_map(|bind| bind.tls.as_mut()).map(|tls| &mut tls.certificates);
-        lists.filter(|all| has(all)).for_each(&mut change);
+        let with_it = binds.filter_map(|bind| bind.tls.as_deref_mut()).filter(|tls| has(tls));
+        with_it.for_each(|tls| change(&mut tls.certificates));
     }
 }
 
@@ -149,7 +151,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
     let (path, line) = numbered.map_or((name, None), |(path, line): (_, u32)| (path, Some(line)));
     let config = &call.world.config;
     let known = lines(config);
-    if known.iter().all(|it| *it.0.list != *list) {
+    if !lists(config).contains(list) {
         return fails(format!("crt-list '{list}' does not exist!"));
     }
     let is_it = |it: &Certificate| it.path.to_string_lossy() == path;

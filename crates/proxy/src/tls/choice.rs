@@ -176,7 +176,7 @@ impl Acceptor {
             let (config, clients) = own.unwrap_or_else(|| (common.clone(), clients.clone()));
             all.add(certificate, config, clients).map_err(named)?;
         }
-        if tls.certificates.is_empty() {
+        if tls.certificates.is_empty() && !strict {
             return Err("no certificate: write 'crt'".to_owned());
         }
         Ok(all)
