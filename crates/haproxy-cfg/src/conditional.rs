@@ -72,10 +72,21 @@ pub(crate) fn is_unsure(text: &str, variable: &dyn Fn(&str) -> Option<String>) -
     variable(WRITTEN_FOR).is_none() && LATER.iter().any(|it| with(it) != holds(text, variable))
 }
 
-/// Whether the file was written for this version of HAProxy, or for a later one.
-pub(crate) fn is_at_least(wanted: &str, variable: &dyn Fn(&str) -> Option<String>) -> bool {
-    let named = variable(WRITTEN_FOR).and_then(|text| named_version(&text));
-    named.unwrap_or_else(|| version(VERSION)) >= version(wanted)
+/// The version of HAProxy for which a file was written: some text means something else since 2.6.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WrittenFor(Option<(u32, u32, i64)>);
+
+impl WrittenFor {
+    /// The one that [`WRITTEN_FOR`] names, or else ours.
+    pub(crate) fn named(variable: &dyn Fn(&str) -> Option<String>) -> Self {
+        Self(variable(WRITTEN_FOR).and_then(|text| named_version(&text)))
+    }
+
+    /// It is this version, or a later one.
+    #[must_use]
+    pub fn is_at_least(self, wanted: &str) -> bool {
+        self.0.unwrap_or_else(|| version(VERSION)) >= version(wanted)
+    }
 }
 
 /// A value of [`WRITTEN_FOR`]: `3.2.4`, or `3.2` for the last one of that branch.
@@ -191,8 +202,8 @@ impl Parser<'_> {
             "streq" => first == second,
             "strneq" => first != second,
             "strstr" => first.contains(second),
-            "version_atleast" => is_at_least(first, self.variable),
-            "version_before" => !is_at_least(first, self.variable),
+            "version_atleast" => WrittenFor::named(self.variable).is_at_least(first),
+            "version_before" => !WrittenFor::named(self.variable).is_at_least(first),
             "openssl_version_atleast" => version(OPENSSL) >= version(first),
             "openssl_version_before" => version(OPENSSL) < version(first),
             "awslc_api_atleast" => version("1.1.1") >= version(first),

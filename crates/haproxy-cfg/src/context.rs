@@ -185,11 +185,6 @@ impl<'a> Context<'a> {
         read.map_err(|fault| self.findings.push(*fault)).ok()
     }
 
-    /// Whether the file was written for this version of HAProxy, or for a later one.
-    pub(crate) fn is_written_for(&self, version: &str) -> bool {
-        crate::conditional::is_at_least(version, &|name| self.environment.variable(name))
-    }
-
     /// A known keyword has no effect.
     pub(crate) fn not_acted_on(&mut self, word: &str, place: Span) {
         self.not_acted_on.push(NotActedOn { word: word.to_owned(), place });

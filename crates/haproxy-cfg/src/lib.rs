@@ -76,7 +76,7 @@ use std::path::PathBuf;
 use findings::source::{FileId, SourceMap, Span};
 use findings::{CodeInfo, render};
 
-pub use conditional::FEATURES;
+pub use conditional::{FEATURES, WrittenFor};
 pub use diagnostics::{Code, Finding, HaProxy, HaproxyLevel};
 pub use environment::{Environment, Memory, System};
 pub use lua_files::proxies as proxies_for_scripts;
@@ -119,6 +119,8 @@ pub struct Options {
     pub own_ports: bool,
     /// `-4`: as `dns-accept-family ipv4` behind the last line.
     pub only_ipv4: bool,
+    /// For a line that is added to a configuration: the version of that. `None`: the text says it.
+    pub written_for: Option<WrittenFor>,
 }
 
 /// A keyword that is known and has no effect here.

@@ -81,7 +81,6 @@ pub(crate) fn all(drafts: Vec<Draft>, context: &mut Context<'_>, config: &mut Co
         }
         config.proxies.push(Arc::new(proxy));
     }
-    config.global.shows_keys = context.is_written_for("3.1");
     names::check(context, config);
     logs::backends(context, config);
     bandwidth::check(context, config);
@@ -123,7 +122,7 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
         quic(&mut draft.proxy, config.global.tune.quic.off, context);
     }
     let http = draft.proxy.mode == Mode::Http;
-    if http && context.is_written_for("2.8") {
+    if http && config.global.written_for.is_at_least("2.8") {
         offer_http2(&mut draft.proxy);
     }
     context.state_files.extend(draft.state_file.take().map(|file| (Arc::clone(&name), file)));

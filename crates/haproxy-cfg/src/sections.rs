@@ -19,8 +19,8 @@ use crate::overlay::Overlay;
 use crate::proxy::Draft;
 use crate::reader::{Line, Prefix, Section};
 use crate::{
-    NotActedOn, Options, acls, acme, bind, cache, crt_store, fcgi, global, lua_files, option,
-    peers, proxy, resolve, small_sections, stats, users,
+    Environment as _, NotActedOn, Options, WrittenFor, acls, acme, bind, cache, crt_store, fcgi,
+    global, lua_files, option, peers, proxy, resolve, small_sections, stats, users,
 };
 
 pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] = &[global::KEYWORDS];
@@ -48,6 +48,8 @@ pub(crate) fn configuration(
     };
     let mut config = Config::default();
     config.global.strict_limits = true;
+    let named = || WrittenFor::named(&|name| environment.variable(name));
+    config.global.written_for = options.written_for.unwrap_or_else(named);
     let kind = |section: &Section| section.head.words[0].text.clone();
     for section in sections.iter().filter(|it| kind(it) == "global") {
         enter(section);

@@ -314,13 +314,12 @@ pub(crate) fn certificate(
         longer.push(ending);
         PathBuf::from(longer)
     };
-    let is_default = names.iter().any(|name| name == "*") && context.is_written_for("3.0");
     let made = |path: PathBuf, pem: Vec<u8>| Certificate {
         path,
         pem: pem.into(),
         settings: None,
         names: names.to_vec(),
-        is_default,
+        is_default: false,
         place: word.place,
         response: None,
         listed: None,
@@ -507,6 +506,9 @@ fn listed(
     let options: Vec<_> = options.iter().map(|word| word.text.as_str()).collect();
     let listed = Listed { list: list.text.as_str().into(), line, options: options.join(" ") };
     let listed = Some(Arc::new(listed));
-    let complete = |it| Certificate { settings: settings.clone(), listed: listed.clone(), ..it };
+    let is_default =
+        names.iter().any(|name| name == "*") && context.global.written_for.is_at_least("3.0");
+    let complete =
+        |it| Certificate { settings: settings.clone(), listed: listed.clone(), is_default, ..it };
     Ok(found.into_iter().map(complete).collect())
 }

@@ -178,6 +178,10 @@ impl inputs::World for World {
         self.config.global.tune.variables
     }
 
+    fn is_written_for(&self, version: &str) -> bool {
+        self.config.global.written_for.is_at_least(version)
+    }
+
     fn process(&self) -> ProcessStatus {
         ProcessStatus {
             stopping: self.process.told_to_stop.load(Relaxed),

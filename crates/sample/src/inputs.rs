@@ -333,6 +333,10 @@ pub trait World {
     fn room(&self) -> Room {
         Room::default()
     }
+    /// Whether the configuration was written for this version of HAProxy, or for a later one.
+    fn is_written_for(&self, _version: &str) -> bool {
+        false
+    }
     /// Facts of the process itself.
     fn process(&self) -> ProcessStatus;
     /// How often the request had its turn, and how many nanoseconds that took while they are measured.

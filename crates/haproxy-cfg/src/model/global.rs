@@ -9,6 +9,7 @@ use findings::source::Span;
 
 use super::bind::Bind;
 use super::log::Target;
+use crate::WrittenFor;
 
 /// The settings of the process. `None`: not written, the program decides.
 #[derive(Clone, Debug, Default)]
@@ -92,8 +93,8 @@ pub struct Global {
     /// `http-err-codes` and `http-fail-codes`: whether a status counts for `http_err_cnt` and for `http_fail_cnt`, where
     /// that is not as usual. The last range with the status decides.
     pub counted_codes: [Vec<(RangeInclusive<u16>, bool)>; 2],
-    /// The runtime API has `dump ssl cert`: the file was written for a version of HAProxy that shows private keys there.
-    pub shows_keys: bool,
+    /// `setenv STANDFAST_HAPROXY_VERSION`
+    pub written_for: WrittenFor,
     /// `strict-limits`: a limit that cannot be had is an error.
     pub strict_limits: bool,
     /// `quiet`, `zero-warning`

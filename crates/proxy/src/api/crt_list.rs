@@ -101,7 +101,8 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     let line = line.replacen(name, &shown, 1);
     let library = library(config, &mut shelves);
     let here = library.with(&whole, text).with("runtime-API-line", line);
-    let loaded = haproxy_cfg::load(&[whole], &Options::default(), &here);
+    let options = Options { written_for: Some(config.global.written_for), ..Options::default() };
+    let loaded = haproxy_cfg::load(&[whole], &options, &here);
     let read = loaded.config.as_ref().and_then(|config| {
         config.proxies.first()?.binds.first()?.tls.as_ref()?.certificates.first()
     });

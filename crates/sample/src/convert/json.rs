@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::codes::{URL, from_base64};
 use super::digest::hmac;
+use crate::inputs::Inputs;
 use crate::users::same;
 use crate::value::Value;
 use crate::x509;
@@ -48,7 +49,12 @@ pub(super) fn escape(text: &[u8], code: i64) -> Option<Vec<u8>> {
 }
 
 /// What stands at a path of a document: `$.user.names[0]`. `\.` is a dot in a name.
-pub(super) fn query(document: &[u8], path: &[u8], as_int: bool) -> Option<Value<'static>> {
+pub(super) fn query(
+    document: &[u8],
+    path: &[u8],
+    as_int: bool,
+    inputs: &Inputs<'_>,
+) -> Option<Value<'static>> {
     let document: serde_json::Value = serde_json::from_slice(document).ok()?;
     let path = std::str::from_utf8(path).ok()?;
     let mut found = &document;
@@ -91,8 +97,8 @@ pub(super) fn query(document: &[u8], path: &[u8], as_int: bool) -> Option<Value<
         },
         serde_json::Value::String(text) if as_int => text.parse().ok().map(Value::Int),
         serde_json::Value::String(text) => Some(Value::Text(Cow::Owned(text.clone().into_bytes()))),
-        // As since HAProxy 2.9: rules look for a role or an audience in it.
-        serde_json::Value::Array(_) if !as_int => {
+        // Rules look for a role or an audience in it. Older ones may rely on finding nothing.
+        serde_json::Value::Array(_) if !as_int && inputs.world.is_written_for("2.9") => {
             Some(Value::Text(Cow::Owned(found.to_string().into_bytes())))
         }
         _ => None,

@@ -381,16 +381,16 @@ pub(super) static ROWS: &[Row] = &[
     })
     .args(1, &[Kind::Mask4, Kind::Mask6]),
     // Documents.
-    Row::new(&["json_query"], Some(Text), Some(Text), |value, args, _| {
-        json::query(&value.bytes(), args.text(0), args.int(1).is_some())
+    Row::new(&["json_query"], Some(Text), Some(Text), |value, args, inputs| {
+        json::query(&value.bytes(), args.text(0), args.int(1).is_some(), inputs)
     })
     .args(1, &[Kind::Text, Kind::Word("int")]),
-    Row::new(&["jwt_header_query"], Some(Text), Some(Text), |value, args, _| {
-        token(&value, args, 0)
+    Row::new(&["jwt_header_query"], Some(Text), Some(Text), |value, args, inputs| {
+        token(&value, args, 0, inputs)
     })
     .args(0, &[Kind::Text, Kind::Word("int")]),
-    Row::new(&["jwt_payload_query"], Some(Text), Some(Text), |value, args, _| {
-        token(&value, args, 1)
+    Row::new(&["jwt_payload_query"], Some(Text), Some(Text), |value, args, inputs| {
+        token(&value, args, 1, inputs)
     })
     .args(0, &[Kind::Text, Kind::Word("int")]),
     Row::new(&["jwt_verify"], Some(Text), Some(Int), |value, args, inputs| {
@@ -536,11 +536,16 @@ fn strftime(
     Some(Value::Text(Cow::Owned(date.format(&format, &zone).into_bytes())))
 }
 
-fn token(value: &Value<'_>, args: &[Arg], part: usize) -> Option<Value<'static>> {
+fn token(
+    value: &Value<'_>,
+    args: &[Arg],
+    part: usize,
+    inputs: &Inputs<'_>,
+) -> Option<Value<'static>> {
     let part = json::token_part(&value.bytes(), part)?;
     match args.text(0) {
         b"" => Some(Value::Text(Cow::Owned(part))),
-        path => json::query(&part, path, args.int(1).is_some()),
+        path => json::query(&part, path, args.int(1).is_some(), inputs),
     }
 }
 

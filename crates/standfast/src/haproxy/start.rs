@@ -79,6 +79,7 @@ pub(super) fn load(options: &Options, world: &dyn Environment, size: usize) -> h
         trusts_servers: options.trusts_servers,
         own_ports: options.own_ports,
         only_ipv4: options.only_ipv4,
+        written_for: None,
     };
     haproxy_cfg::load(&options.files, &reading, world)
 }
