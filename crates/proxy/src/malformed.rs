@@ -60,7 +60,9 @@ impl Session {
         let muted = config.errors.iter().any(|(of, reply)| {
             *of == status && matches!(&reply.content, Content::Raw(raw) if raw.is_empty())
         });
-        if !(gone || muted || ignored) {
+        if gone || muted || ignored {
+            self.client.stream.say_farewell();
+        } else {
             if self.speaks == ClientProtocol::Http2 {
                 let page = answer::page(&mut self.txn.response, status);
                 let framing = Framing::Length(page.len() as u64);

@@ -93,7 +93,9 @@ impl Session {
                 return;
             }
             let mut waiting = Waiting::from(self);
-            let Some(input) = poll_fn(|context| waiting.poll(context)).await else { return };
+            let Some(input) = poll_fn(|context| waiting.poll(context)).await else {
+                return waiting.end();
+            };
             self = waiting.begin(input);
         }
         if self.speaks == ClientProtocol::Http2 {

@@ -6,7 +6,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use haproxy_cfg::model::proxy::TcpProbes;
 use nix::sys::socket::{setsockopt, sockopt};
@@ -534,6 +534,14 @@ impl Stream {
     /// The other side has gone.
     pub async fn close(&mut self) -> io::Result<()> {
         poll_fn(|context| self.poll_close(context)).await
+    }
+
+    /// Before a connection that has been quiet is dropped: the farewell of TLS, if that goes at once. Without it clients
+    /// take the end for an error.
+    pub(crate) fn say_farewell(&mut self) {
+        if let Self::Tls(..) = self {
+            let _ = self.poll_close(&mut Context::from_waker(Waker::noop()));
+        }
     }
 
     /// Takes it over from the event loop of another thread.

@@ -93,6 +93,10 @@ impl Session {
         match exchange.finish(down, &mut self.timer).await {
             // Datagrams have no other end.
             Err(Halt::ClientTimeout | Halt::ServerTimeout) if back.config.mode == Mode::Udp => {}
+            Err(halt @ (Halt::ClientTimeout | Halt::ServerTimeout)) => {
+                self.halted(halt, b'D');
+                self.client.stream.say_farewell();
+            }
             Err(halt) => self.halted(halt, b'D'),
             Ok(()) => {}
         }

@@ -77,6 +77,11 @@ impl Waiting {
         !self.is_patient() && (is_parting || self.state.is_stopping())
     }
 
+    /// No request will come.
+    pub(crate) fn end(mut self) {
+        self.stream.say_farewell();
+    }
+
     /// The next request, of which these bytes have come.
     pub(crate) fn begin(self, input: Buffer) -> Box<Session> {
         let Self { state, stream, timer, ready, more, counted } = self;
