@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use balance::stick::Table;
 use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::bind::ServerTls;
 use http::Head;
 use sample::inputs::{Bytes, Connection, Inputs, Overrides, Tracked};
 use sample::record::{Record, UniqueId};
@@ -230,13 +231,10 @@ pub enum Stage {
 
 /// Whether both frontends ask clients for the same certificates.
 fn judges_as(one: &Proxy, other: &Proxy) -> bool {
-    let [one, other] = [one, other].map(|proxy| {
-        proxy.binds.iter().filter_map(|bind| bind.tls.as_ref()).map(|tls| {
-            let authorities = (&tls.authorities, &tls.unnamed_authorities);
-            (tls.verify, authorities, &tls.revoked, &tls.ignored_errors, &tls.ignored_ca_errors)
-        })
+    let [own, others] = [one, other].map(|proxy| {
+        proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands)
     });
-    one.eq(other)
+    std::ptr::eq(one, other) || own.eq(others)
 }
 
 impl Transaction {

@@ -1,5 +1,6 @@
 //! `bind` lines (and `stats socket` lines, which are made of the same words).
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -201,6 +202,24 @@ impl ServerTls {
     pub fn list_names(&self) -> impl Iterator<Item = &str> {
         let filled = self.certificates.iter().filter_map(|it| it.listed.as_ref());
         self.lists.iter().chain(filled.map(|it| &it.list)).map(|name| &**name)
+    }
+
+    /// What it and the lines of its lists ask of the certificates of clients, to be compared.
+    pub fn demands(&self) -> impl PartialEq {
+        // Thousands of lines may name the same large file.
+        let mut files = BTreeMap::new();
+        let mut lines = Vec::new();
+        for it in &self.certificates {
+            let Some(own) = &it.settings else { continue };
+            let named = [&own.authorities, &own.unnamed_authorities, &own.revoked];
+            files.extend(named.into_iter().flatten().map(|file| (&file.path, &file.pem)));
+            let paths = named.map(|file| file.as_ref().map(|file| &file.path));
+            if own.verify.is_some() || paths.iter().any(Option::is_some) {
+                lines.push((&it.path, &it.names, own.verify, paths));
+            }
+        }
+        let named = [&self.authorities, &self.unnamed_authorities, &self.revoked];
+        (self.verify, named, &self.ignored_errors, &self.ignored_ca_errors, lines, files)
     }
 }
 
