@@ -28,8 +28,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys,
-    ProtocolVersion, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, ProtocolVersion, RootCertStore,
+    SignatureScheme,
 };
 use sample::{inputs, x509};
 use sha2::{Digest as _, Sha256};
@@ -64,13 +64,12 @@ fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
     }
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| "no private key in it".to_owned())?;
     let key = PROVIDER.key_provider.load_private_key(key).map_err(|error| error.to_string())?;
-    let made = CertifiedKey::new(chain, key);
-    match made.keys_match() {
-        Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
-            Err("the private key does not belong to the certificate".to_owned())
-        }
-        _ => Ok(made),
+    // The library compares them only where it can read the certificate, which it cannot in version 1.
+    let own = chain.first().and_then(|der| x509::Certificate::parse(der));
+    if own.zip(key.public_key()).is_some_and(|(own, public)| *own.whole_key != *public) {
+        return Err("the private key does not belong to the certificate".to_owned());
     }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 /// Certificates in use, by what was read. To check a key takes so long that a listener with thousands must not do
