@@ -9,7 +9,7 @@ use crate::Environment;
 
 /// `ssl-load-extra-files` and its siblings.
 #[derive(Clone, Debug)]
-pub(crate) struct ExtraFiles {
+pub struct ExtraFiles {
     /// One name for certificates of several kinds of keys.
     pub(crate) bundles: bool,
     /// Keys in files of their own.
@@ -72,7 +72,8 @@ impl ExtraFiles {
 
     /// What a client gets of a file with a certificate: with its chain, if that is known from elsewhere, and
     /// without roots, if nobody wants them.
-    pub(crate) fn complete(&self, pem: Vec<u8>) -> Vec<u8> {
+    #[must_use]
+    pub fn complete(&self, pem: Vec<u8>) -> Vec<u8> {
         if self.chains.is_empty() && !self.skips_roots {
             return pem;
         }

@@ -76,6 +76,7 @@ use std::path::PathBuf;
 use findings::source::{FileId, SourceMap, Span};
 use findings::{CodeInfo, render};
 
+pub use certificate_chain::ExtraFiles;
 pub use conditional::{FEATURES, WrittenFor};
 pub use diagnostics::{Code, Finding, HaProxy, HaproxyLevel};
 pub use environment::{Environment, Memory, System};

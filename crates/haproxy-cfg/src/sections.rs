@@ -59,6 +59,7 @@ pub(crate) fn configuration(
     config.global.only_ipv4 = options.only_ipv4.then_some(true).or(config.global.only_ipv4);
     lua_files::load(&mut context, &mut config.global);
     let tls = &mut config.global.tls;
+    tls.extras.clone_from(&context.extras);
     let asks_others =
         config.global.scripts.is_some() || sections.iter().any(|it| kind(it) == "acme");
     if asks_others && !tls.trusting_scripts {

@@ -249,4 +249,6 @@ pub struct TlsGlobal {
     pub authorities_of_scripts: Option<super::bind::PemFile>,
     /// `tune.ssl.keylog`: expressions may tell secrets of TLS 1.3.
     pub key_log: bool,
+    /// `issuers-chain-path` and its siblings, for certificates that come at run time.
+    pub extras: crate::ExtraFiles,
 }

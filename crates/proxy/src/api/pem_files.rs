@@ -299,6 +299,8 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
             }
             _ => "Invalid payload".to_owned(),
         });
+    } else if kind == Kind::Certificate {
+        call.world.config.global.tls.extras.complete(pem.to_vec())
     } else {
         pem.to_vec()
     };
