@@ -104,7 +104,7 @@ fn of_server(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]
         Kind::Authorities => {
             file(&tls.authorities);
             file(&tls.unnamed_authorities);
-            own.for_each(|own| file(&own.authorities));
+            own.flat_map(|own| [&own.authorities, &own.unnamed_authorities]).for_each(file);
         }
         Kind::Revocations => {
             file(&tls.revoked);
@@ -203,7 +203,11 @@ fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usiz
             for own in tls.certificates.iter_mut().filter_map(|it| it.settings.as_mut()) {
                 match kind {
                     Kind::Certificate => {}
-                    Kind::Authorities => file(&mut Arc::make_mut(own).authorities),
+                    Kind::Authorities => {
+                        let own = Arc::make_mut(own);
+                        file(&mut own.authorities);
+                        file(&mut own.unnamed_authorities);
+                    }
                     Kind::Revocations => file(&mut Arc::make_mut(own).revoked),
                 }
             }
