@@ -75,6 +75,9 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     if list.is_empty() || name.is_empty() {
         return Err("'add ssl crtlist' expects a filename and a certificate name\n".to_owned());
     }
+    if line.contains('\n') {
+        return fails("only one line of payload is supported!".to_owned());
+    }
     let config = &call.world.config;
     if !lists(config).contains(list) {
         return fails(format!("crt-list '{list}' does not exist!"));
