@@ -121,8 +121,9 @@ pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
     } else if let Some(version) = word.strip_prefix("no-").and_then(number) {
         match version {
             13 => versions.most = Some(12),
-            3 => {}
-            _ => versions.least = Some(versions.least.unwrap_or(10).max(version + 1)),
+            12 => versions.least = Some(13),
+            // Nobody speaks the older ones, and the least version of `global` is to count all the same.
+            _ => {}
         }
     } else {
         return false;
