@@ -65,8 +65,8 @@ pub(super) struct Master {
     has_served: bool,
     /// The worker takes the place of one that died.
     is_replaced: bool,
-    /// That one died before it had answered a reload, and the next one gets the configuration before.
-    is_undone: bool,
+    /// Why the next worker gets the configuration before the last reload.
+    undone: Option<String>,
     /// The state for clients of the master's runtime API.
     pub(super) overview: Shared,
     /// The programs that run beside the worker.
@@ -116,11 +116,12 @@ pub(super) fn run(
     };
     let is_upgrade = predecessor.is_some();
     let mut programs = Programs::default();
-    let (mut former, mut states) = (Vec::new(), None);
+    let (mut former, mut states, mut undone) = (Vec::new(), None, None);
     if let Some(predecessor) = predecessor {
         states = predecessor.states();
         programs.adopt(predecessor.programs(), &events, PROGRAM);
         former = predecessor.workers();
+        undone = predecessor.refusal;
     }
     for worker in &former {
         if let Err(error) = events.register(&worker.child, END, Interest::Readable) {
@@ -138,7 +139,7 @@ pub(super) fn run(
         ending: None,
         has_served: false,
         is_replaced: false,
-        is_undone: false,
+        undone,
         options,
         listeners,
         events,
@@ -208,7 +209,9 @@ impl Master {
                 orders::lock(&self.overview).worker = None;
                 // The new configuration may be the cause.
                 self.is_replaced = self.before.is_none();
-                self.is_undone |= self.before.is_some();
+                if self.before.is_some() {
+                    self.undone = Some("the worker died during the last reload".to_owned());
+                }
                 self.return_to_before();
                 let _ = self.events.deregister(&worker.channel);
                 let _ = self.events.deregister(&worker.child);
@@ -380,7 +383,7 @@ impl Master {
     /// The worker serves the latest configuration.
     fn serving(&mut self) -> Result<(), String> {
         let is_reloaded = self.before.take().is_some();
-        self.is_undone &= !is_reloaded;
+        let undone = self.undone.take().filter(|_| !is_reloaded);
         self.history.serves(is_reloaded);
         if !self.has_served {
             self.has_served = true;
@@ -399,11 +402,10 @@ impl Master {
         if let Some(starting) = self.starting.take() {
             starting.ready().map_err(|error| error.to_string())?;
         }
-        if std::mem::take(&mut self.is_undone) {
+        if let Some(reason) = undone {
             orders::lock(&self.overview).reloads.1 += 1;
-            let reason = "the worker died during the last reload";
             log::error!("{reason}; the configuration before it is in force: reload again");
-            self.stays(reason.to_owned());
+            self.stays(reason);
         }
         if std::mem::take(&mut self.is_replaced) {
             self.renew_files();

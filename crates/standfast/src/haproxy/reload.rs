@@ -2,14 +2,15 @@
 //! installed program, if that or a library is another one.
 
 use haproxy_cfg::{Environment, Verdict};
-use proxy::listen;
+use proxy::listen::{self, Listeners};
 use sys::signals::Signal;
 
 use super::master::{Master, TRIED};
 use super::passing::{self, Generation};
-use super::record::{Recorder, Renewed};
+use super::record::{Record, Recorder, Renewed};
 use super::virtual_ips::VirtualIps;
 use super::{PROCESS_NAME, orders, start};
+use crate::cli::haproxy::Options;
 use crate::successor::{self, Trial};
 
 impl Master {
@@ -101,18 +102,8 @@ impl Master {
 
     /// Sends the worker the configuration of this world.
     fn go_over(&mut self, recorder: Recorder<impl Environment>) -> Result<start::Read, String> {
-        let read = start::read(&self.options, &recorder)
-            .map_err(|error| format!("Loading failure! {error}"))?;
-        if read.verdict == Verdict::NoListener {
-            return Err("Loading failure! There is nothing to listen on".to_owned());
-        }
-        let coming = VirtualIps::new(&self.options);
-        let expected = |address| coming.expect(address);
-        let listeners =
-            listen::bind_again(&read.config, &self.listeners, &expected).map_err(|errors| {
-                errors.iter().map(|it| coming.explain(it)).collect::<Vec<_>>().join("; ")
-            })?;
-        let generation = Generation::new(self.options.clone(), recorder.into_record(), &listeners);
+        let (read, record, listeners) = prepare(&self.options, recorder, &self.listeners)?;
+        let generation = Generation::new(self.options.clone(), record, &listeners);
         self.vault.add(&read.config);
         let before = self.generation.record.text(&self.options.files);
         let last = std::mem::replace(&mut self.generation, generation);
@@ -129,6 +120,28 @@ impl Master {
         self.history.reloads(&self.options, &before, &self.generation.record);
         Ok(read)
     }
+}
+
+/// Reads the configuration of this world, and binds what it needs beside the sockets that are `held`.
+///
+/// # Errors
+/// Why a reload is refused.
+pub(super) fn prepare(
+    options: &Options,
+    recorder: Recorder<impl Environment>,
+    held: &Listeners,
+) -> Result<(start::Read, Record, Listeners), String> {
+    let read =
+        start::read(options, &recorder).map_err(|error| format!("Loading failure! {error}"))?;
+    if read.verdict == Verdict::NoListener {
+        return Err("Loading failure! There is nothing to listen on".to_owned());
+    }
+    let coming = VirtualIps::new(options);
+    let expected = |address| coming.expect(address);
+    let listeners = listen::bind_again(&read.config, held, &expected).map_err(|errors| {
+        errors.iter().map(|it| coming.explain(it)).collect::<Vec<_>>().join("; ")
+    })?;
+    Ok((read, recorder.into_record(), listeners))
 }
 
 /// Informs the service manager of a reload without changes.

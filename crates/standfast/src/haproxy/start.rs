@@ -109,8 +109,20 @@ pub(super) fn run(mut options: Options) -> u8 {
     if !enter_directory(&options) {
         return 1;
     }
-    let recorder = Recorder::default();
-    let Ok(Read { config, verdict, .. }) = read(&options, &recorder) else { return 1 };
+    let (Read { config, verdict, .. }, record, bound) = match &mut predecessor {
+        Some(predecessor) => match predecessor.prepare(&options) {
+            Ok((read, record, listeners)) => (read, record, Some(listeners)),
+            Err(error) => {
+                log::error!("{error}");
+                return 1;
+            }
+        },
+        None => {
+            let recorder = Recorder::default();
+            let Ok(read) = read(&options, &recorder) else { return 1 };
+            (read, recorder.into_record(), None)
+        }
+    };
     if verdict == Verdict::NoListener {
         log::error!(
             "[haproxy.main()] No enabled listener found (check for 'bind' directives) ! Exiting."
@@ -141,14 +153,10 @@ pub(super) fn run(mut options: Options) -> u8 {
             return 1;
         }
     };
-    let inherited = match &mut predecessor {
-        Some(predecessor) => predecessor.listeners(),
-        None => options.sockets_from.as_deref().map(inherit::sockets).unwrap_or_default(),
-    };
+    let inherited = || options.sockets_from.as_deref().map(inherit::sockets).unwrap_or_default();
     // It closes those that are not needed: clients would wait there in vain.
-    let Some(listeners) = bind(&options, &config, inherited) else { return 1 };
+    let Some(listeners) = bound.or_else(|| bind(&options, &config, inherited())) else { return 1 };
     if options.master {
-        let record = recorder.into_record();
         let origin = (directory, predecessor);
         return master::run(options, record, listeners, signals, starting, config, origin);
     }

@@ -7,6 +7,9 @@
 //!        ▼
 //!  installed master  starts a worker of its own; once that serves, the old one ends its last requests
 //! ```
+//!
+//! Whether an address can be bound shows only afterwards. Then the installed master runs the configuration that was in
+//! force, and refuses the reload.
 
 use std::fs::File;
 use std::io;
@@ -17,12 +20,17 @@ use haproxy_cfg::model::bind::Network;
 use proxy::listen::{Listener, Listeners};
 use serde::{Deserialize, Serialize};
 use sys::channel::Channel;
+use sys::memfd::Mapped;
 use sys::process::{self, Child};
 use sys::signals::Signal;
 
 use super::child::Worker;
 use super::master::Master;
 use super::passing::Place;
+use super::record::{Record, Recorder};
+use super::reload;
+use super::start::Read;
+use crate::cli::haproxy::Options;
 use crate::successor;
 
 /// Maximum size of what is left to the new program: addresses of listening sockets.
@@ -42,6 +50,12 @@ pub(super) struct Predecessor {
     /// What the worker knew of its servers.
     #[serde(default)]
     states: Option<RawFd>,
+    /// The record of the configuration in force.
+    #[serde(default)]
+    record: Option<RawFd>,
+    /// Why that one stays in force, once [`Self::prepare`] has found a reason.
+    #[serde(skip)]
+    pub(super) refusal: Option<String>,
 }
 
 impl Predecessor {
@@ -54,8 +68,27 @@ impl Predecessor {
             .ok()
     }
 
+    /// The configuration to go on with, and its sockets: that of the files, or else the one in force.
+    ///
+    /// # Errors
+    /// Why neither can be run.
+    pub(super) fn prepare(
+        &mut self,
+        options: &Options,
+    ) -> Result<(Read, Record, Listeners), String> {
+        let held = self.listeners();
+        let running = self.record.and_then(|number| sys::inherited::take(number).ok());
+        reload::prepare(options, Recorder::default(), &held).or_else(|reason| {
+            let bytes = running.and_then(|file| Mapped::of(&file.into()).ok());
+            let record = bytes.and_then(|bytes| serde_json::from_slice::<Record>(&bytes).ok());
+            let Some(record) = record else { return Err(reason) };
+            self.refusal = Some(reason);
+            reload::prepare(options, Recorder::new(record), &held)
+        })
+    }
+
     /// Its listening sockets.
-    pub(super) fn listeners(&mut self) -> Listeners {
+    fn listeners(&mut self) -> Listeners {
         let mut listeners = Listeners::default();
         for (place, interface, namespace, socket) in self.sockets.drain(..) {
             match sys::inherited::take(socket) {
@@ -106,6 +139,13 @@ impl Master {
             (worker.child.id(), process, channel, files)
         };
         let workers = self.worker.iter().chain(&self.former).map(worker).collect();
+        let record = sys::memfd::sealed_by("haproxy-record", |to| {
+            serde_json::to_writer(to, &self.generation.record).map_err(io::Error::from)
+        });
+        let record = match record {
+            Ok(file) => file,
+            Err(error) => return error.to_string(),
+        };
         self.programs.retire(Signal::DumpData.number());
         let predecessor = Predecessor {
             directory: self.directory.clone(),
@@ -113,6 +153,8 @@ impl Master {
             workers,
             programs: self.programs.inheritance(),
             states: self.states.as_ref().map(AsRawFd::as_raw_fd),
+            record: Some(record.as_raw_fd()),
+            refusal: None,
         };
         let written = sys::memfd::sealed_by("haproxy-predecessor", |to| {
             serde_json::to_writer(to, &predecessor).map_err(io::Error::from)
@@ -125,6 +167,7 @@ impl Master {
         kept.extend(self.worker.iter().chain(&self.former).flat_map(Worker::descriptors));
         kept.extend(self.programs.descriptors());
         kept.extend(self.states.as_ref().map(|it| it.as_fd()));
+        kept.push(record.as_fd());
         log::info!("The program was replaced: {} takes over", program.display());
         log::logger().flush();
         self.history.pause();
