@@ -63,6 +63,8 @@ pub(super) struct Master {
     starting: Option<Starting>,
     /// Whether a worker has served.
     has_served: bool,
+    /// The worker is that of the program before: ours could not serve.
+    pub(super) is_behind: bool,
     /// The worker takes the place of one that died.
     is_replaced: bool,
     /// Why the next worker gets the configuration before the last reload.
@@ -138,6 +140,7 @@ pub(super) fn run(
         before: None,
         ending: None,
         has_served: false,
+        is_behind: false,
         is_replaced: false,
         undone,
         options,
@@ -241,7 +244,7 @@ impl Master {
         }
         orders::lock(&self.overview).worker =
             Some(Present { pid: child.id(), since: Instant::now(), channel: ours.try_clone()? });
-        self.worker = Some(worker);
+        (self.worker, self.is_behind) = (Some(worker), false);
         Ok(())
     }
 
@@ -297,7 +300,7 @@ impl Master {
             log::warn!("worker {}: {error}", former.child.id());
         }
         self.has_served = true;
-        self.worker = Some(former);
+        (self.worker, self.is_behind) = (Some(former), true);
         tell_of_failure();
         true
     }

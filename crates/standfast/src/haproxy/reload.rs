@@ -25,7 +25,8 @@ impl Master {
         }
         log::info!("Reloading HAProxy");
         crate::systemd::reloading();
-        if sys::process::is_outdated() || successor::has_old_libraries() {
+        // A worker of the program before may not understand us, and has other sockets.
+        if self.is_behind || sys::process::is_outdated() || successor::has_old_libraries() {
             match Trial::begin(PROCESS_NAME, &self.directory, &self.events, TRIED) {
                 Ok(trial) => return self.trial = Some(trial),
                 Err(reason) => stay(&reason),
