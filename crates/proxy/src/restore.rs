@@ -12,21 +12,44 @@ use haproxy_cfg::model::server::{Host, Server};
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::transaction::time;
 
-/// The column behind those of HAProxy, which only masters see: [`configured`].
+/// The columns behind those of HAProxy, which only masters see: [`configured`] and [`judges`].
 const CONFIGURED: usize = 25;
+const JUDGES: usize = 26;
+/// `srv_op_state` of a server that is up.
+const RUNNING: u8 = 2;
 
 /// The address in the file.
 pub(crate) fn configured(server: &Server) -> String {
     crate::build::first_address(server).map_or_else(|| "-".to_owned(), |at| at.to_string())
 }
 
+/// Who says whether it is up: a letter each for check, agent and tracked server, or a dash.
+pub(crate) fn judges(server: &Server) -> String {
+    let all = [
+        ('c', server.check.enabled),
+        ('a', server.check.agent.is_some()),
+        ('t', server.track.is_some()),
+    ];
+    all.map(|(letter, is_asked)| if is_asked { letter } else { '-' }).iter().collect()
+}
+
+/// Whether a master's line is from before the file got another address for this server.
+fn has_moved(server: &Server, fields: &[&str]) -> bool {
+    fields.get(CONFIGURED).is_some_and(|before| **before != *configured(server))
+}
+
 /// Gives the servers of a configuration that has just been built their old state: `states`, or what files say.
 /// Lines that do not fit are passed over.
 pub fn restore(world: &World, states: Option<&str>) {
-    let states = states.map_or_else(|| States::of(&world.config), States::parse);
+    let (told, files) = (States::parse(states.unwrap_or_default()), States::of(&world.config));
     for proxy in &world.proxies {
         for it in &proxy.servers {
-            if let Some(line) = states.line(&proxy.config.name, &it.config.name) {
+            let (backend, name) = (&*proxy.config.name, &*it.config.name);
+            // The reload that brings another program may bring another file too. A name stays the same server.
+            let is_name = matches!(it.config.address.host, Host::Name(..));
+            let told =
+                told.line(backend, name).filter(|line| is_name || !has_moved(&it.config, line));
+            if let Some(line) = told.or_else(|| files.line(backend, name)) {
                 let _ = server(proxy, it, line);
             }
         }
@@ -93,7 +116,12 @@ fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<(
 
 fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
     let number = |place| number(fields, place);
-    lock(&server.health).restore(number(5)? as u8, number(6)? as u8, number(12)?, time());
+    // As at any reload, what somebody has said who is not asked any more does not count: nobody would take it back.
+    let is_unjudged = !server.config.check.enabled
+        && server.config.track.is_none()
+        && fields.get(JUDGES).is_some_and(|before| **before != *judges(&server.config));
+    let state = if is_unjudged { RUNNING } else { number(5)? as u8 };
+    lock(&server.health).restore(state, number(6)? as u8, number(12)?, time());
     lock(&server.health).restore_switches(number(13).unwrap_or(0), number(14).unwrap_or(0));
     Some(())
 }
@@ -125,8 +153,7 @@ fn put_back(server: &ServerState, fields: &[&str]) {
     let port = fields.get(18).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
     let ip = match fields.get(CONFIGURED) {
-        // The file has another one since.
-        Some(before) if **before != *configured(&server.config) => return,
+        Some(_) if has_moved(&server.config, fields) => return,
         Some(_) => ip.or(address.map(|at| at.ip())),
         None => address.map(|at| at.ip()).or(match server.config.address.host {
             Host::Name(_, ip) => ip,

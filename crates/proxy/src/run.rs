@@ -31,8 +31,8 @@ pub struct Options {
     pub memory: Option<u64>,
     /// `-q`
     pub quiet: bool,
-    /// What the process that ended in our place had told [`Proxy::keep_states`] last. It counts, and no
-    /// `server-state-file`.
+    /// What the process that ended in our place had told [`Proxy::keep_states`] last. For the servers that it
+    /// knew this counts, and no `server-state-file`.
     pub states: Option<String>,
     /// It takes the place of another process, which brings its stick tables (`-sf`).
     pub succeeds: bool,
