@@ -28,6 +28,14 @@ const SIGKILL: i32 = 9;
 /// this directory: `role trial DIRECTORY OPTION…`. Later versions must know it too.
 pub(crate) const TRIAL_WORD: &str = "trial";
 
+/// The variable that comes with the question: what the asking program misses on this machine, a line each.
+const MISSING: &str = "STANDFAST_MISSING";
+
+/// What the program that asks misses too. Early versions do not tell.
+pub(crate) fn missing_before() -> Vec<String> {
+    std::env::var(MISSING).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
 /// Answers that question.
 pub(crate) fn answer(name: &str, directory: &str, options: &[String]) -> u8 {
     if let Err(error) = std::env::set_current_dir(directory) {
@@ -64,13 +72,14 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    /// Asks it. `token` tells of the answer.
+    /// Asks it. `missing`: what [`missing_before`] is to say there. `token` tells of the answer.
     ///
     /// # Errors
     /// It cannot be started: why.
     pub(crate) fn begin(
         name: &str,
         directory: &Path,
+        missing: &[String],
         events: &EventLoop,
         token: Token,
     ) -> Result<Self, String> {
@@ -84,6 +93,7 @@ impl Trial {
                 .args([ROLE_WORD, TRIAL_WORD])
                 .args([directory])
                 .args(std::env::args_os().skip(1))
+                .env(MISSING, missing.join("\n"))
                 .stdout(output()?)
                 .stderr(output()?)
                 .die_with_parent(SIGKILL)

@@ -27,7 +27,7 @@ impl Master {
         crate::systemd::reloading();
         // A worker of the program before may not understand us, and has other sockets.
         if self.is_behind || sys::process::is_outdated() || successor::has_old_libraries() {
-            match Trial::begin(PROCESS_NAME, &self.directory, &self.events, TRIED) {
+            match Trial::begin(PROCESS_NAME, &self.directory, &[], &self.events, TRIED) {
                 Ok(trial) => return self.trial = Some(trial),
                 Err(reason) => stay(&reason),
             }

@@ -24,9 +24,10 @@ use sys::process;
 use super::kind::Kind;
 use super::orders::Asker;
 use super::process::Process;
+use super::reload::missing;
 use super::{PROCESS_NAME, Supervisor};
 use crate::cli::keepalived::{Action, parse};
-use crate::reading::{self, Text};
+use crate::reading::{self, Read, Text};
 use crate::successor::{self, Trial};
 
 /// Maximum size of what is left to the new program.
@@ -127,9 +128,9 @@ impl Supervisor {
 
     /// Asks the installed program whether it can take over.
     pub(super) fn upgrade(&mut self, asker: Asker) {
-        let begun = self
-            .can_be_replaced()
-            .and_then(|()| Trial::begin(PROCESS_NAME, &self.directory, &self.events, TRIED));
+        let begun = self.can_be_replaced().and_then(|read| {
+            Trial::begin(PROCESS_NAME, &self.directory, &missing(&read.model), &self.events, TRIED)
+        });
         match begun {
             Ok(trial) => self.upgrading = Some(Upgrading::Asked { trial, asker }),
             Err(reason) => self.answer_upgrade(asker, Some(reason)),
@@ -152,7 +153,7 @@ impl Supervisor {
                     return;
                 };
                 // Much may have happened since it was asked.
-                let verdict = verdict.and_then(|program| self.can_be_replaced().map(|()| program));
+                let verdict = verdict.and_then(|program| self.can_be_replaced().map(|_| program));
                 self.answer_upgrade(asker, verdict.as_ref().err().cloned());
                 if let Ok(program) = verdict {
                     self.roles.iter().for_each(|role| role.tell(&ToRole::Replaced));
@@ -181,8 +182,8 @@ impl Supervisor {
         }
     }
 
-    /// Why no other program can take over now.
-    fn can_be_replaced(&self) -> Result<(), String> {
+    /// The configuration that another program would run, or why none can take over now.
+    fn can_be_replaced(&self) -> Result<Read, String> {
         let is_late = self.roles.iter().any(|role| role.applied.is_some());
         if self.stopping || self.reloading.is_some() || is_late {
             return Err("the daemon is stopping or reloading; try again".to_owned());
@@ -197,7 +198,7 @@ impl Supervisor {
                         `standfast reload` first"
                 .to_owned());
         }
-        Ok(())
+        Ok(read)
     }
 
     /// Returns only on failure.
@@ -246,7 +247,11 @@ pub(crate) fn could_run(args: &[String]) -> u8 {
     let args = args.strip_prefix(&["run".to_owned()]).unwrap_or(args);
     let refusal = match parse(args) {
         Ok(Action::Run(options)) => match reading::read(&options.config, &options) {
-            Ok(read) => read.refusal(),
+            Ok(read) => read.refusal().or_else(|| {
+                // This version may need more of the machine for the same text, and would go to FAULT.
+                let before = successor::missing_before();
+                missing(&read.model).into_iter().find(|it| !before.contains(it))
+            }),
             Err(error) => Some(error),
         },
         Ok(_) => None,

@@ -15,6 +15,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
+    ("a_program_that_misses_more_does_not_take_over", missing),
 ];
 
 fn takes_over(stage: &mut Stage) {
@@ -62,6 +63,23 @@ fn install(stage: &Stage, script: &str) {
                 mount --bind /run/lab/standfast /run/lab/client && \
                 mount --bind /run/program /run/lab/standfast";
     stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+}
+
+/// The instance is in FAULT for an interface. That hinders only if the running program does not know it.
+fn missing(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/sh
+[ -e /run/knows ] || unset STANDFAST_MISSING
+exec /run/lab/keepalived \"$@\"
+";
+    let rule = "version 3\n virtual_rules {\n iif gone0 table 7\n }";
+    stage.launch(&CONFIG.replace("version 3", rule), &[]);
+    stage.wait_line("Startup complete");
+    install(stage, PROGRAM);
+    let told = text(&stage.run("client", &["upgrade"]).stderr);
+    assert!(told.contains("could not run: there is no interface gone0"), "{told}");
+    stage.write("/run/knows", "");
+    let told = stage.run("client", &["upgrade"]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
 }
 
 /// The configuration changes at the last moment before the installed program reads it.
