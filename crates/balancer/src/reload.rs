@@ -36,6 +36,7 @@ impl Balancer {
         let had_daemons = !self.wanted_daemons().is_empty();
         let timeouts_before = self.global.lvs.clone();
         self.notices = notices;
+        sys::fsafe::set_umask(global.umask);
         self.global = global;
         self.frame.runs(generation);
         // Update FIFOs and files first: the reload's events go to those of the new configuration.

@@ -198,6 +198,7 @@ fn read_opened(opened: &Opened, options: &Options) -> Read {
         read = once(opened, &load, &names);
     }
     render::sort(&mut read.findings, &read.sources);
+    read.model.global.umask = options.umask.unwrap_or(read.model.global.umask);
     let snmp = &mut read.model.global.snmp;
     if options.snmp {
         (snmp.vrrp, snmp.checker, snmp.rfc_v2, snmp.rfc_v3) = (true, true, true, true);

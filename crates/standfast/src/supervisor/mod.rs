@@ -275,7 +275,7 @@ impl Supervisor {
             log::error!("{what}: {error}");
             exit::FATAL
         };
-        sys::fsafe::set_umask(options.umask.unwrap_or(settings.umask));
+        sys::fsafe::set_umask(settings.umask);
         if let Some(parent) = paths.pid.parent() {
             let _ = std::fs::create_dir_all(parent);
         }

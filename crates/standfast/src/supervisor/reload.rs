@@ -188,6 +188,7 @@ impl Supervisor {
         }
         self.orders.runs(read);
         self.known_errors = known_errors(read);
+        sys::fsafe::set_umask(settings.umask);
         self.settings = settings;
         self.generation += 1;
         for (role, share) in self.roles.iter_mut().zip(shares) {

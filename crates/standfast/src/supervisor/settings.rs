@@ -28,7 +28,7 @@ pub(crate) struct Settings {
     pub(crate) pid_dir: bool,
     /// `child_wait_time`.
     pub(crate) child_wait: Duration,
-    /// `umask`.
+    /// `--umask`, or else `umask`.
     pub(crate) umask: u32,
     /// `startup_script` and its timeout.
     pub(crate) startup: Option<(ScriptCommand, Duration)>,

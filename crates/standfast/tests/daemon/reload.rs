@@ -1,7 +1,10 @@
 //! SIGHUP: a good file is taken over, a bad one changes nothing, whatever is wrong with it.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
+
+use lab::journal::wait_until;
 
 use crate::Test;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, text};
@@ -17,6 +20,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_check_has_its_log_and_the_reload_its_file", check_log),
     ("a_file_says_when", at_a_time),
     ("what_is_down_counts_from_the_first_moment", tracks_what_is_down),
+    ("the_umask_follows_the_file", |stage| umask(stage, &[], [0o077, 0o027])),
+    ("the_umask_of_the_command_line_goes_first", |stage| umask(stage, &["-u", "022"], [0o022; 2])),
 ];
 
 const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 101));
@@ -38,6 +43,27 @@ fn good(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
     let zeros = stage.lab.adverts(1, Duration::ZERO);
     assert!(zeros.iter().all(|(_, advert)| advert.priority == 200));
+}
+
+/// The file has 077, and then 027. Scripts get the umask of the processes.
+fn umask(stage: &mut Stage, options: &[&str], expected: [u32; 2]) {
+    let config =
+        |mask| format!("global_defs {{\n umask {mask}\n notify_fifo /run/fifo\n}}\n{CONFIG}");
+    let holds = |stage: &Stage, mask: u32| {
+        for pid in [stage.wait_pid("/run/keepalived.pid"), stage.wait_role(None)] {
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+            assert!(status.contains(&format!("Umask:\t{mask:04o}")), "{status}");
+        }
+        let fifo = || stage.lab.node(1).outside("/run/fifo").metadata().ok();
+        let fits = || fifo().filter(|it| it.permissions().mode() & 0o777 == 0o644 & !mask);
+        assert!(wait_until(LIMIT, fits).is_some(), "{:?}", fifo());
+    };
+    stage.launch(&config("077"), options);
+    stage.wait_line("Startup complete");
+    holds(stage, expected[0]);
+    let since = stage.reload(&config("027"));
+    stage.wait_line_since("Reload complete", since);
+    holds(stage, expected[1]);
 }
 
 /// The instance tracks one thing after the other, and none of them works.
