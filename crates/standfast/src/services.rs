@@ -1,13 +1,15 @@
-//! The files that the services of this machine start with. Their options in `/etc/default` or `/etc/sysconfig` may
-//! name others than the usual ones.
+//! The files that the services of this machine start with. Their options in `/etc/default` or `/etc/sysconfig`, and
+//! their units, may name others than the usual ones.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::cli::{haproxy, keepalived};
 use crate::machine;
 
 const FOLDERS: [&str; 2] = ["/etc/default", "/etc/sysconfig"];
+const UNITS: &str = "/etc/systemd/system";
 const QUOTES: [char; 2] = ['"', '\''];
 const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
 
@@ -26,42 +28,81 @@ pub(crate) fn proxy_variable(name: &str) -> Option<String> {
     value(&settings("standfast-proxy", "haproxy"), name).map(str::to_owned)
 }
 
-/// What `systemctl edit` has added to our service, and the file that it shares with the original one: that counts more.
+/// The files that the service of an `original` program reads with what was written for these services.
+pub(crate) fn files(services: &[&str], original: &str) -> Vec<PathBuf> {
+    let settings = settings_of(services, original);
+    if original == "haproxy" { of_proxy(&settings) } else { vec![of_failover(&settings)] }
+}
+
+/// Services that start with the machine. In a container nothing does, whatever is installed.
+pub(crate) fn enabled() -> BTreeSet<String> {
+    if !Path::new("/run/systemd/system").exists() {
+        return BTreeSet::new();
+    }
+    let folders = fs::read_dir(UNITS).into_iter().flatten().flatten();
+    let is_target =
+        |folder: &PathBuf| folder.extension().is_some_and(|it| it == "wants" || it == "requires");
+    let targets: Vec<PathBuf> = folders.map(|it| it.path()).filter(is_target).collect();
+    let names = ["keepalived", "standfast", "haproxy", "standfast-proxy"];
+    let is_there = |name: &&str| {
+        let file = format!("{name}.service");
+        targets.iter().any(|folder| folder.join(&file).symlink_metadata().is_ok())
+    };
+    names.iter().filter(|name| is_there(name)).map(|it| (*it).to_owned()).collect()
+}
+
+/// What `systemctl edit` has added to a service.
+pub(crate) fn added(service: &str) -> String {
+    let folder = fs::read_dir(format!("{UNITS}/{service}.service.d"));
+    let files = folder.into_iter().flatten().flatten().map(|it| it.path());
+    let files: BTreeSet<_> =
+        files.filter(|path| path.extension().is_some_and(|it| it == "conf")).collect();
+    files.iter().flat_map(fs::read_to_string).collect::<Vec<_>>().join("\n")
+}
+
+/// The settings of that one of two services that this machine uses.
 fn settings(own: &str, original: &str) -> String {
-    // Without the original program its service may be ours.
-    let old_name = (!machine::has_original(original)).then_some(original);
-    let mut added: Vec<_> = std::iter::once(own)
-        .chain(old_name)
-        .flat_map(|service| fs::read_dir(format!("/etc/systemd/system/{service}.service.d")))
-        .flat_map(|folder| folder.flatten().map(|it| it.path()))
-        .filter(|path| path.extension().is_some_and(|it| it == "conf"))
-        .collect();
-    added.sort_unstable();
-    let files = added
-        .into_iter()
-        .chain(FOLDERS.map(|folder| PathBuf::from(format!("{folder}/{original}"))));
-    files.flat_map(fs::read_to_string).collect::<Vec<_>>().join("\n")
+    match [own, original].into_iter().find(|it| enabled().contains(*it)) {
+        Some(service) => settings_of(&[service], original),
+        None if machine::has_original(original) => settings_of(&[own], original),
+        // Without the original program its service may be ours.
+        None => settings_of(&[original, own], original),
+    }
+}
+
+/// What the administrator has written for these services, and the file that they share with the original one: that
+/// counts more.
+fn settings_of(services: &[&str], original: &str) -> String {
+    let read = |path: String| fs::read_to_string(path).unwrap_or_default();
+    let units = services.iter().flat_map(|it| [read(format!("{UNITS}/{it}.service")), added(it)]);
+    let shared = FOLDERS.map(|folder| read(format!("{folder}/{original}")));
+    units.chain(shared).collect::<Vec<_>>().join("\n").replace("\\\n", " ")
 }
 
 fn of_failover(settings: &str) -> PathBuf {
-    let words = ["KEEPALIVED_OPTIONS", "DAEMON_ARGS"].map(|name| words(settings, name)).concat();
-    match keepalived::parse(&words) {
+    match keepalived::parse(&options(settings, "$KEEPALIVED_OPTIONS $DAEMON_ARGS")) {
         Ok(keepalived::Action::Run(options)) => options.config,
         _ => keepalived::DEFAULT_CONFIG.into(),
     }
 }
 
 fn of_proxy(settings: &str) -> Vec<PathBuf> {
-    let mut config = words(settings, "CONFIG");
-    if config.is_empty() {
-        config.push(HAPROXY_CFG.to_owned());
-    }
-    let options = ["EXTRAOPTS", "OPTIONS", "MORE"].map(|name| words(settings, name)).concat();
-    let all = [vec!["-f".to_owned()], config, options].concat();
-    match haproxy::parse(&all) {
+    let settings = format!("CONFIG={HAPROXY_CFG}\nPIDFILE=/run/haproxy.pid\n{settings}");
+    match haproxy::parse(&options(&settings, "-f $CONFIG $EXTRAOPTS $OPTIONS $MORE")) {
         Ok(haproxy::Action::Run(options)) => options.files,
         _ => vec![HAPROXY_CFG.into()],
     }
+}
+
+/// The options of the administrator's `ExecStart=`, or else the `usual` ones, with the words of their variables.
+fn options(settings: &str, usual: &str) -> Vec<String> {
+    let line = value(settings, "ExecStart").unwrap_or(usual);
+    let options = line.split_whitespace().map(|it| it.trim_matches(QUOTES));
+    let expanded = |word: &str| match word.strip_prefix('$') {
+        Some(name) => words(settings, name.trim_matches(['{', '}'])),
+        None => vec![word.to_owned()],
+    };
+    options.skip_while(|it| !it.starts_with(['-', '$'])).flat_map(expanded).collect()
 }
 
 /// The words of a variable, as a unit has them for `$NAME`.
@@ -112,6 +153,10 @@ mod tests {
         assert_eq!(of_proxy("CONFIG=\"/a -f /b\""), two);
         assert_eq!(of_proxy("CONFIG=/x\nCONFIG=/a\nOPTIONS=\"-f /b\""), two);
         assert_eq!(of_proxy("[Service]\nEnvironment=\"MORE=-f /b\"\nCONFIG=/a"), two);
+        let unit =
+            "ExecStart=\nExecStart=/usr/sbin/haproxy -Ws -f ${CONFIG} -f /b -p $PIDFILE $EXTRAOPTS";
+        assert_eq!(of_proxy(&format!("{unit}\nCONFIG=/a\nMORE=-f /c")), two);
+        assert_eq!(of_failover("ExecStart=@standfast keepalived -n -f /a"), PathBuf::from("/a"));
     }
 
     #[test]

@@ -63,8 +63,10 @@ pub struct Facts {
     pub daemon_answers: bool,
     /// Services that start with the machine: `keepalived`, `standfast`, `haproxy`, `standfast-proxy`.
     pub enabled: BTreeSet<String>,
-    /// Of `keepalived` and `haproxy` those with settings by `systemctl edit` that Standfast's own service lacks.
+    /// Of these four those with settings or files by `systemctl edit` that the service in their place lacks.
     pub edited: Vec<&'static str>,
+    /// Enabled ones, each with one of the four that it needs since `systemctl edit`: the service or its program.
+    pub tied: Vec<(String, &'static str)>,
     /// HAProxy itself is installed.
     pub has_haproxy: bool,
     /// Certificates that the proxy serves.

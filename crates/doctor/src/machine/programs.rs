@@ -87,19 +87,39 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 .mend(format!("systemctl enable {service}")),
             );
         }
-        let is_used = facts.enabled.contains(own)
-            || running(true).is_some_and(|it| it.service.as_deref() == Some(own));
-        if is_used && facts.edited.contains(&original) {
-            found.push(
-                Complaint::warning(
-                    "settings-of-another-service",
-                    format!("{own}.service lacks what `systemctl edit {original}` has added"),
-                    "A password in `Environment=` is empty here, and limits are others.",
-                )
-                .mend(format!("cat /etc/systemd/system/{original}.service.d/*.conf"))
-                .mend(format!("systemctl edit {own}     # all of it but ExecStart=")),
-            );
+        let serving = running(true).and_then(|it| it.service.as_deref());
+        // The packages with the old names give us the service of the original.
+        if serving == Some(original) {
+            left_behind(facts, original, own, found);
+        } else if serving == Some(own) || facts.enabled.contains(own) {
+            left_behind(facts, own, original, found);
         }
+    }
+}
+
+/// What `systemctl edit` has done for the `former` service, in whose place another one is `used`.
+fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complaint>) {
+    if facts.edited.contains(&former) {
+        found.push(
+            Complaint::warning(
+                "settings-of-another-service",
+                format!("{used}.service lacks what `systemctl edit {former}` has added"),
+                "A password in `Environment=` is empty here, limits are others, and files behind another `-f` are not read.",
+            )
+            .mend(format!("systemctl cat {former}"))
+            .mend(format!("systemctl edit {used}     # see migrate.md, step 1")),
+        );
+    }
+    let mut tied = facts.tied.iter().filter(|(service, _)| service != former);
+    if let Some((service, _)) = tied.find(|(_, needed)| *needed == former) {
+        found.push(
+            Complaint::error(
+                "needs-another-service",
+                format!("{service}.service still needs {former}, which {used}.service has replaced"),
+                "It stops with that service, or starts it and so ends the other one; and it does not start without a program that it runs.",
+            )
+            .mend(format!("systemctl edit {service}     # see migrate.md, step 1")),
+        );
     }
 }
 

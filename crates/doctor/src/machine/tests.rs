@@ -269,6 +269,11 @@ fn a_service_that_changed_over_must_be_complete() {
     let enabled = |name: &str| [name.to_owned()].into();
     assert_eq!(said(|it| it.programs = vec![ours("standfast-proxy")]), ["not-enabled"]);
     assert!(said(|it| it.programs = vec![ours("lb")]).is_empty(), "somebody else starts it");
+    let tied = said(|it| {
+        it.enabled = enabled("standfast-proxy");
+        it.tied = vec![("standfast".to_owned(), "haproxy")];
+    });
+    assert_eq!(tied, ["needs-another-service"]);
     let said = |service, edited| {
         said(|it| {
             it.programs = vec![ours(service)];
@@ -279,6 +284,7 @@ fn a_service_that_changed_over_must_be_complete() {
     assert_eq!(said("standfast-proxy", vec!["haproxy"]), ["settings-of-another-service"]);
     assert!(said("standfast-proxy", vec![]).is_empty());
     assert!(said("haproxy", vec!["haproxy"]).is_empty());
+    assert_eq!(said("haproxy", vec!["standfast-proxy"]), ["settings-of-another-service"]);
 }
 
 #[test]

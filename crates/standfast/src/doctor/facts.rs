@@ -23,6 +23,7 @@ use sample::x509;
 use super::system;
 use crate::client;
 use crate::machine::{self, ThisMachine};
+use crate::services;
 
 /// How long other machines may take to say that they have an address.
 const PATIENCE: Duration = Duration::from_millis(700);
@@ -41,8 +42,9 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         denied: system::denied(),
         tracked_connections: number("net/netfilter/nf_conntrack_count"),
         programs: system::programs(),
-        enabled: system::enabled(),
+        enabled: services::enabled(),
         edited: system::edited(),
+        tied: system::tied(),
         has_haproxy: machine::has_original("haproxy"),
         scripts: scripts(model),
         ..Facts::default()

@@ -10,6 +10,7 @@ use std::process::Command;
 use doctor::machine::facts::{Bond, Modules, Program, Routing};
 
 use crate::machine::is_ours;
+use crate::services::{self, enabled};
 
 /// Azure writes this on every chassis.
 const AZURE: &str = "7783-7084-3265-9085-8269-3286-77";
@@ -123,50 +124,74 @@ fn ask_frr(question: &str) -> Option<serde_json::Value> {
     serde_json::from_slice(&output.stdout).ok()
 }
 
-/// Services that start with the machine. In a container nothing does, whatever is installed.
-pub(super) fn enabled() -> BTreeSet<String> {
-    if !Path::new("/run/systemd/system").exists() {
-        return BTreeSet::new();
-    }
-    let folders = fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten();
-    let is_target =
-        |folder: &PathBuf| folder.extension().is_some_and(|it| it == "wants" || it == "requires");
-    let targets: Vec<PathBuf> = folders.map(|it| it.path()).filter(is_target).collect();
-    let names = ["keepalived", "standfast", "haproxy", "standfast-proxy"];
-    let is_there = |name: &&str| {
-        let file = format!("{name}.service");
-        targets.iter().any(|folder| folder.join(&file).symlink_metadata().is_ok())
-    };
-    names.iter().filter(|name| is_there(name)).map(|it| (*it).to_owned()).collect()
+/// The services of the originals, and ours.
+const PAIRS: [(&str, &str); 2] = [("keepalived", "standfast"), ("haproxy", "standfast-proxy")];
+
+/// The assignments of a unit.
+fn assignments(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
+    lines.filter_map(|line| line.split_once('='))
 }
 
 /// What a file of `systemctl edit` sets, but for another program or its options: `LimitNOFILE`, `Environment=NAME`.
 fn settings(text: &str) -> BTreeSet<String> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
-    let assigned = lines.filter_map(|line| line.split_once('='));
-    let names = assigned.filter(|(name, _)| *name != "ExecStart").flat_map(|(name, value)| {
+    let is_program = |(name, value): &(&str, &str)| {
+        ["ExecStart", "ExecReload"].contains(name) || called(name, value).is_some()
+    };
+    let names = assignments(text).filter(|it| !is_program(it)).flat_map(|(name, value)| {
         let variables = value.split_whitespace().filter_map(|word| Some(word.split_once('=')?.0));
         let variables = variables.map(|it| format!("{name}={}", it.trim_matches(['"', '\''])));
         if name == "Environment" { variables.collect() } else { vec![name.to_owned()] }
     });
-    names.collect()
+    // The files that it names are compared.
+    names.filter(|it| it != "Environment=MORE").collect()
 }
 
-/// Services of the originals with settings that their administrator has added, and that ours lacks.
+/// The original program that a line of a unit runs.
+fn called(name: &str, value: &str) -> Option<&'static str> {
+    let is_it =
+        |program: &&str| value.split_whitespace().next() == Some(&format!("/usr/sbin/{program}"));
+    PAIRS.map(|(original, _)| original).into_iter().find(is_it).filter(|_| name.starts_with("Exec"))
+}
+
+/// Services with settings or files that their administrator has added, and that the other one of their pair lacks.
 pub(super) fn edited() -> Vec<&'static str> {
-    let set_for = |service: &str| -> BTreeSet<String> {
-        let folder = format!("/etc/systemd/system/{service}.service.d");
-        let files = fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
-        let files = files.filter(|path| path.extension().is_some_and(|it| it == "conf"));
-        files
-            .filter_map(|path| fs::read_to_string(path).ok())
-            .flat_map(|it| settings(&it))
-            .collect()
+    let mut edited = Vec::new();
+    for (original, own) in PAIRS {
+        for (service, other) in [(original, own), (own, original)] {
+            let [set, known] = [service, other].map(|it| settings(&services::added(it)));
+            let [files, read] = [service, other].map(|it| services::files(&[it], original));
+            let usual = services::files(&[], original);
+            let is_lost = |file: &PathBuf| !read.contains(file) && !usual.contains(file);
+            if !set.is_subset(&known) || files.iter().any(is_lost) {
+                edited.push(service);
+            }
+        }
+    }
+    edited
+}
+
+/// Those of our four services that a unit cannot do without: it starts or stops with them, or runs their program.
+fn needs(text: &str) -> Vec<&'static str> {
+    const TIES: [&str; 6] = ["Requires", "Requisite", "BindsTo", "PartOf", "Wants", "Upholds"];
+    let of_line = |(name, value): (&str, &str)| {
+        let is_named =
+            |service: &&str| value.split_whitespace().any(|it| it == format!("{service}.service"));
+        let all = PAIRS.into_iter().flat_map(<[&str; 2]>::from);
+        all.filter(is_named)
+            .filter(|_| TIES.contains(&name))
+            .chain(called(name, value))
+            .collect::<Vec<_>>()
     };
-    let pairs = [("keepalived", "standfast"), ("haproxy", "standfast-proxy")];
-    let edited =
-        pairs.into_iter().filter(|(theirs, ours)| !set_for(theirs).is_subset(&set_for(ours)));
-    edited.map(|(theirs, _)| theirs).collect()
+    assignments(text).flat_map(of_line).collect()
+}
+
+/// Services that start with the machine, each with one that its administrator has made it need.
+pub(super) fn tied() -> Vec<(String, &'static str)> {
+    let of = |service: String| {
+        needs(&services::added(&service)).into_iter().map(move |it| (service.clone(), it))
+    };
+    enabled().into_iter().flat_map(of).collect()
 }
 
 /// Whether Standfast's proxy serves here, or will after the next start of the machine: HAProxy may be
@@ -241,7 +266,15 @@ mod tests {
                     Environment=\"A=1 2\" B=3\nEnvironmentFile=/x\n";
         let names = ["Environment=A", "Environment=B", "EnvironmentFile", "LimitNOFILE"];
         assert_eq!(settings(text), names.map(str::to_owned).into());
-        assert_eq!(settings("[Service]\nExecStart=/x\n"), BTreeSet::new());
+        let programs = "ExecStart=/x\nExecReload=/x\nExecStartPre=/usr/sbin/haproxy -c\n";
+        assert_eq!(settings(programs), BTreeSet::new());
+    }
+
+    #[test]
+    fn a_unit_needs_what_it_is_tied_to_and_what_it_runs() {
+        let text = "After=standfast.service\n#Wants=standfast.service\nBindsTo=a.service haproxy.service\n\
+                    ExecStartPre=/usr/sbin/keepalived -t\nExecStartPre=-/usr/sbin/haproxy -c\n";
+        assert_eq!(needs(text), ["haproxy", "keepalived"]);
     }
 
     #[test]
