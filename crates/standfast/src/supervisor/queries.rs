@@ -117,6 +117,13 @@ fn try_to_answer() -> io::Result<()> {
     written
 }
 
+/// The checks that cannot be run and the keys that cannot be read now, each with the reason. It may hang.
+pub(super) fn unusable(model: &Model) -> Vec<(String, String)> {
+    let (questions, mut now) = (Queries::of(model), Outside::default());
+    questions.answers(|found| now.clone_from(found));
+    questions.settle(&now, &Outside::default()).unusable
+}
+
 /// What is known of the machine.
 #[derive(Default)]
 pub(super) struct Known {
@@ -124,7 +131,7 @@ pub(super) struct Known {
     outside: Outside,
     questions: Queries,
     /// Checks that could not be run and keys that could not be read at the start, which was accepted.
-    unusable: Vec<(String, String)>,
+    pub(super) unusable: Vec<(String, String)>,
     queries: Option<Query>,
     /// When missing answers are queried again, and the current backoff.
     again: Option<(u64, Duration)>,

@@ -14,6 +14,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use keepalived_conf::model::Model;
 use serde::{Deserialize, Serialize};
 use status::control::ToRole;
 use status::daemon::Upgrade;
@@ -25,7 +26,7 @@ use super::kind::Kind;
 use super::orders::Asker;
 use super::process::Process;
 use super::reload::missing;
-use super::{PROCESS_NAME, Supervisor};
+use super::{PROCESS_NAME, Supervisor, queries};
 use crate::cli::keepalived::{Action, parse};
 use crate::reading::{self, Read, Text};
 use crate::successor::{self, Trial};
@@ -129,7 +130,9 @@ impl Supervisor {
     /// Asks the installed program whether it can take over.
     pub(super) fn upgrade(&mut self, asker: Asker) {
         let begun = self.can_be_replaced().and_then(|read| {
-            Trial::begin(PROCESS_NAME, &self.directory, &missing(&read.model), &self.events, TRIED)
+            let mut missing = missing(&read.model);
+            missing.extend(self.known.unusable.iter().map(|(what, _)| what.clone()));
+            Trial::begin(PROCESS_NAME, &self.directory, &missing, &self.events, TRIED)
         });
         match begun {
             Ok(trial) => self.upgrading = Some(Upgrading::Asked { trial, asker }),
@@ -247,11 +250,7 @@ pub(crate) fn could_run(args: &[String]) -> u8 {
     let args = args.strip_prefix(&["run".to_owned()]).unwrap_or(args);
     let refusal = match parse(args) {
         Ok(Action::Run(options)) => match reading::read(&options.config, &options) {
-            Ok(read) => read.refusal().or_else(|| {
-                // This version may need more of the machine for the same text, and would go to FAULT.
-                let before = successor::missing_before();
-                missing(&read.model).into_iter().find(|it| !before.contains(it))
-            }),
+            Ok(read) => read.refusal().or_else(|| misses_more(&read.model)),
             Err(error) => Some(error),
         },
         Ok(_) => None,
@@ -260,4 +259,15 @@ pub(crate) fn could_run(args: &[String]) -> u8 {
     let Some(reason) = refusal else { return 0 };
     let _ = writeln!(io::stdout(), "{reason}");
     1
+}
+
+/// What this program would miss on the machine, and the running one does not: that one tracks less of the same text, or
+/// has the last good value of a key or check.
+fn misses_more(model: &Model) -> Option<String> {
+    let before = successor::missing_before();
+    missing(model).into_iter().find(|it| !before.contains(it)).or_else(|| {
+        let (what, why) =
+            queries::unusable(model).into_iter().find(|(what, _)| !before.contains(what))?;
+        Some(format!("{what}: {why}"))
+    })
 }

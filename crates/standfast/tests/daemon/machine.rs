@@ -5,7 +5,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, send};
+use crate::stage::{CONFIG, LIMIT, Stage, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
@@ -59,6 +59,9 @@ fn key(stage: &mut Stage) {
     stage.wait_line_since("Reload complete", since);
     stage.wait_line_since("the last one stays", since);
     assert!(state(stage).contains("master"), "{}", state(stage));
+    // Another program would not have it.
+    let told = text(&stage.run("standfast", &["upgrade"]).stderr);
+    assert!(told.contains("could not run: key /run/key"), "{told}");
     // Also for the next life.
     let role = stage.wait_role(None);
     send(role, Signal::SIGKILL);
@@ -70,6 +73,9 @@ fn key(stage: &mut Stage) {
 fn late_key(stage: &mut Stage) {
     stage.launch(&with_key("/run/key"), &["-D"]);
     stage.wait_line("key 1 in /run/key");
+    // What this program misses too hinders no other one.
+    let told = stage.run("standfast", &["upgrade"]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
     stage.write("/run/key", KEY);
     stage.wait_vip();
 }
