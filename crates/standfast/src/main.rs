@@ -201,7 +201,7 @@ fn modern() -> u8 {
             Err(error) => read(Err(error)),
         },
         Command::Reload { dry_run, which } => told(client::reload(which.target(), dry_run)),
-        Command::Upgrade { daemon } => told(client::upgrade(&daemon.api())),
+        Command::Upgrade { which } => told(client::upgrade(which.target())),
         Command::Server { action } => told(server(action)),
         Command::Genhash { options } => genhash(&options),
         Command::Demo => laboratory::demo(),

@@ -112,7 +112,7 @@ pub(crate) enum Command {
     /// the configuration, the running one goes on, and the command fails.
     Upgrade {
         #[command(flatten)]
-        daemon: Daemon,
+        which: Reloaded,
     },
     /// Hand an instance (and its sync group) over to another node without interruption
     ///
@@ -421,7 +421,7 @@ impl Daemon {
     }
 }
 
-/// The daemon to reload.
+/// The daemon to reload or upgrade.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Reloaded {
     /// The daemon's process

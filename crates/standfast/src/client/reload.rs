@@ -27,7 +27,7 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    fn api(self) -> Result<Api, Error> {
+    pub(super) fn api(self) -> Result<Api, Error> {
         let pid = match self {
             Self::Api(api) => return Ok(api),
             Self::Process(pid) => pid,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use status::daemon::{Daemon, RoleState, Status, Upgrade};
 
-use super::{Api, Error};
+use super::{Error, Target};
 
 /// The installed program reads the configuration twice: to try it, and to run.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -14,7 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Upgrades, and waits until all roles of the new program work.
-pub(crate) fn upgrade(api: &Api) -> Result<String, Error> {
+pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
+    let api = target.api()?;
     let state = || api.read::<Status>("/v1/status").map(|status| status.daemon);
     let before = state()?;
     match api.ask("POST", "/v1/upgrade", Some(&json!({})), TIMEOUT) {

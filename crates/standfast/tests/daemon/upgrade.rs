@@ -23,7 +23,8 @@ fn takes_over(stage: &mut Stage) {
     let (daemon, role) = (stage.wait_pid("/run/keepalived.pid"), stage.wait_role(None));
     let since = stage.lab.now();
 
-    let told = stage.run("standfast", &["upgrade"]);
+    // As the packages do: the socket may be anywhere.
+    let told = stage.run("standfast", &["upgrade", "--pid", &daemon.to_string()]);
     assert!(told.status.success(), "{}", text(&told.stderr));
     stage.wait_line_since("Takes over from version", since);
     assert_eq!(stage.wait_pid("/run/keepalived.pid"), daemon);
