@@ -87,6 +87,10 @@ impl Role {
                             || old.mtu != link.mtu
                             || (old.kind, old.master) != (link.kind, link.master)
                     });
+                    // It may be back, with the same index, from a moment in another namespace.
+                    if before.is_none_or(|old| !old.fits_ipv6() && link.fits_ipv6()) {
+                        self.adverts.sockets.groups_lost(index);
+                    }
                     if let Some(old) = self.kernel.link_changed(link) {
                         links_changed.push(old);
                     }

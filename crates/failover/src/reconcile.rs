@@ -1,4 +1,4 @@
-//! Retries of the role itself: interfaces, firewall, and netlink dumps after lost events.
+//! Retries of the role itself: interfaces, firewall, sockets, and netlink dumps after lost events.
 //! Addresses, routes and rules are retried in `kernel`.
 
 use std::time::Duration;
@@ -27,6 +27,7 @@ impl Role {
                     self.sync_firewall();
                 }
                 Goal::Firewall => self.sync_firewall(),
+                Goal::Sockets => self.open_sockets(),
                 // The kernel state handles these itself.
                 Goal::Present(..) | Goal::Absent(_) => {}
             }

@@ -79,6 +79,8 @@ struct Open {
     receiver: Receiver,
     ifindex: Option<u32>,
     wanted: ReceiverSettings,
+    /// Its interface has forgotten the groups, which the socket believes to have joined.
+    is_deaf: bool,
 }
 
 impl Open {
@@ -154,6 +156,7 @@ impl Sockets {
             .filter(|(_, open)| {
                 let index = open.place.listens_on().map(index_of);
                 wanted.get(&open.place).is_none_or(|wanted| !open.serves(wanted))
+                    || open.is_deaf
                     || index.is_some_and(|index| index != open.ifindex)
             })
             .map(|(token, _)| *token)
@@ -164,6 +167,7 @@ impl Sockets {
                 let _ = events.deregister(&open.receiver);
             }
         }
+        let earlier = std::mem::take(&mut self.failed);
         let mut complaints = Vec::new();
         for (place, wanted) in wanted {
             if let Some(open) = self.open.values_mut().find(|open| open.place == *place) {
@@ -178,19 +182,15 @@ impl Sockets {
                     index => index,
                 },
             };
-            match self.add(place, wanted, ifindex, events) {
-                Ok(()) => {
-                    self.failed.remove(place);
+            if let Err(error) = self.add(place, wanted, ifindex, events) {
+                let text = format!(
+                    "cannot listen for VRRP on {}: {error}",
+                    place.listens_on().unwrap_or("any interface")
+                );
+                if earlier.get(place) != Some(&text) {
+                    complaints.push(text.clone());
                 }
-                Err(error) => {
-                    let text = format!(
-                        "cannot listen for VRRP on {}: {error}",
-                        place.listens_on().unwrap_or("any interface")
-                    );
-                    if self.failed.insert(place.clone(), text.clone()).as_ref() != Some(&text) {
-                        complaints.push(text);
-                    }
-                }
+                self.failed.insert(place.clone(), text);
             }
         }
         self.served = self
@@ -200,6 +200,18 @@ impl Sockets {
             .filter_map(|open| Some((open.ifindex?, open.place.family, open.place.protocol)))
             .collect();
         complaints
+    }
+
+    /// Whether all receivers are open whose interfaces exist.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.failed.is_empty()
+    }
+
+    /// The kernel has dropped the multicast groups of an interface: the next [`Self::sync`] joins them anew.
+    pub(crate) fn groups_lost(&mut self, ifindex: u32) {
+        for open in self.open.values_mut().filter(|open| open.ifindex == Some(ifindex)) {
+            open.is_deaf = true;
+        }
     }
 
     fn add(
@@ -221,7 +233,13 @@ impl Sockets {
         let token = self.next_token;
         self.next_token += 1;
         events.register(&receiver, Token(token), Interest::Readable)?;
-        let open = Open { place: place.clone(), receiver, ifindex, wanted: wanted.clone() };
+        let open = Open {
+            place: place.clone(),
+            receiver,
+            ifindex,
+            wanted: wanted.clone(),
+            is_deaf: false,
+        };
         self.open.insert(token, open);
         Ok(())
     }

@@ -9,7 +9,7 @@ use role::timestamp;
 use status::Severity;
 use vrrp::{Input, Output, State, TrackKind, TrackerState};
 
-use crate::kernel::{KernelState, Owner};
+use crate::kernel::{Goal, KernelState, Owner};
 use crate::plan::{self, Machine};
 use crate::role::Role;
 use crate::sockets;
@@ -227,6 +227,8 @@ impl Role {
         for text in self.adverts.sockets.sync(&wanted, &index_of, &self.events) {
             log::error!("{text}");
         }
+        let now = self.now().mono;
+        self.kernel.was_done(Goal::Sockets, self.adverts.sockets.is_complete(), now);
     }
 
     /// Reports every interface and source address to the engine.

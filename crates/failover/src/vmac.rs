@@ -349,8 +349,7 @@ pub(crate) fn gone(old: &Model, new: &Model) -> usize {
 /// An interface follows its parent's MTU down, but not up. Below 1280 the kernel removes IPv6 and its settings; a
 /// new interface has them.
 fn has_lost_ipv6(link: &Link, parent: &Link) -> bool {
-    const IPV6_MIN_MTU: u32 = 1280;
-    link.mtu < IPV6_MIN_MTU && parent.mtu >= IPV6_MIN_MTU
+    !link.fits_ipv6() && parent.fits_ipv6()
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 27] = [
+    let tests: [(&str, fn()); 28] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -68,6 +68,7 @@ fn main() -> ExitCode {
         ("routes_return_with_the_only_address", kernel::routes_return_with_the_only_address),
         ("a_flushed_packet_filter_is_put_back", kernel::a_flushed_packet_filter_is_put_back),
         ("no_accept_holds_for_a_master_alone", kernel::no_accept_holds_for_a_master_alone),
+        ("adverts_are_heard_after_a_small_mtu", kernel::adverts_are_heard_after_a_small_mtu),
         ("scripts_find_all_addresses", kernel::scripts_find_all_addresses),
         ("scripts_that_wait_outlive_the_role", kernel::scripts_that_wait_outlive_the_role),
         (

@@ -32,6 +32,12 @@ impl Link {
         self.flags.contains(LinkFlags::UP | LinkFlags::RUNNING)
     }
 
+    /// Whether its MTU is enough for IPv6. If not, the kernel drops its IPv6 addresses, settings and multicast groups.
+    #[must_use]
+    pub fn fits_ipv6(&self) -> bool {
+        self.mtu >= 1280
+    }
+
     /// The routing table of a VRF.
     #[must_use]
     pub fn vrf_table(&self) -> Option<u32> {

@@ -26,6 +26,8 @@ pub(crate) enum Goal {
     Devices,
     /// The firewall rules are as configured.
     Firewall,
+    /// The sockets that receive adverts are open.
+    Sockets,
 }
 
 #[derive(Debug)]

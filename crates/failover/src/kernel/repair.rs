@@ -279,7 +279,7 @@ impl KernelState {
                     }
                 }
                 Goal::Absent(id) => self.remove_again(id),
-                Goal::Known | Goal::Devices | Goal::Firewall => others.push(goal),
+                Goal::Known | Goal::Devices | Goal::Firewall | Goal::Sockets => others.push(goal),
             }
         }
         others

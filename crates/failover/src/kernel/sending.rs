@@ -154,7 +154,7 @@ impl KernelState {
             match goal {
                 Goal::Present(owner, index) => self.put((owner, index), request, answer, now),
                 Goal::Absent(id) => self.taken_away(id, answer, now),
-                Goal::Known | Goal::Devices | Goal::Firewall => {}
+                Goal::Known | Goal::Devices | Goal::Firewall | Goal::Sockets => {}
             }
         }
     }

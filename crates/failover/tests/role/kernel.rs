@@ -276,3 +276,19 @@ pub(crate) fn a_session_that_is_down_counts_once_it_is_tracked() {
     }
     node.await_address("198.51.100.100", false);
 }
+
+/// Below an MTU of 1280 the kernel drops the IPv6 groups of an interface. Who hears nobody becomes a second MASTER.
+pub(crate) fn adverts_are_heard_after_a_small_mtu() {
+    let is_member = || {
+        let groups = std::fs::read_to_string("/proc/thread-self/net/igmp6").unwrap();
+        groups.contains("ff020000000000000000000000000012")
+    };
+    let mut node = Node::start(&instance("A", 51, "2001:db8::7/64"));
+    node.await_address("2001:db8::7", true);
+    assert!(is_member());
+    ip("link set near mtu 1200");
+    assert!(!is_member());
+    ip("link set near mtu 1500");
+    // The link-local address is confirmed a second later: that is an event.
+    node.await_that(|_| is_member());
+}
