@@ -95,6 +95,8 @@ pub(crate) struct KernelState {
     overtaken: BTreeSet<u32>,
     /// The machine's own addresses that are the first of their subnets, or were so before they went.
     first: HashMap<Subnet, IpAddr>,
+    /// Addresses that we are about to remove, and that are the first of their subnets.
+    first_leaving: HashMap<Subnet, IpAddr>,
     /// A change that may allow failed requests to succeed.
     retry_now: bool,
     /// Our own removals whose netlink notification is still expected: number and time.
@@ -135,6 +137,7 @@ impl KernelState {
             disrupted: BTreeSet::new(),
             overtaken: BTreeSet::new(),
             first: HashMap::new(),
+            first_leaving: HashMap::new(),
             retry_now: false,
             own_removals: HashMap::new(),
             told: Vec::new(),

@@ -212,6 +212,7 @@ impl Role {
         // Addresses with `no_accept` are closed before they come, and opened when they are gone.
         self.follow_addresses();
         if self.kernel.has_work() {
+            self.let_the_machine_first();
             let now = self.now().mono;
             self.kernel.flush(now);
             self.follow_addresses();

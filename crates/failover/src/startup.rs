@@ -170,6 +170,7 @@ impl Role {
     }
 
     /// The machine's own addresses have come after ours, as when its network was restarted: ours go behind them.
+    /// Addresses that stand behind one of ours stay when that goes.
     pub(crate) fn let_the_machine_first(&mut self) {
         for index in self.kernel.overtaken() {
             let name = self.kernel.link_at(index).map(|link| link.name.clone());

@@ -575,14 +575,22 @@ fn released_things_are_gone() {
 fn a_static_address_is_a_source() {
     ip("address flush dev near");
     let text = "static_ipaddress {\n 203.0.113.1/24 dev near\n}\n".to_owned()
-        + &instance("A", 51, "198.51.100.100/24");
+        + &instance("A", 51, "203.0.113.100/24");
     let mut ear = Ear::new();
     let mut node = Node::start(&text);
-    node.await_address("198.51.100.100", true);
+    node.await_address("203.0.113.100", true);
     ear.await_advert(1);
+    let file = sys::memfd::sealed("next", &passed(&text.replace("113.1/", "113.2/"))).unwrap();
+    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+    node.await_word(&FromRole::Reloaded { generation: 2 });
+    assert!(!node.was_removed("203.0.113.2"), "it went with the first of its subnet");
+    node.await_that(|node| {
+        let ours = node.kernel.addresses().unwrap().into_iter().filter(netlink::Address::is_ours);
+        ours.map(|it| it.ip.to_string()).eq(["203.0.113.2", "203.0.113.100"])
+    });
     node.order(&ToRole::Stop, &[]);
     node.await_end();
-    assert!(!node.has("203.0.113.1"));
+    assert!(!node.has("203.0.113.1") && !node.has("203.0.113.2"));
 }
 
 /// A mail server that takes everything; gives back each message that it was sent.

@@ -130,6 +130,9 @@ impl KernelState {
                 removals.push((piece.text, form));
             }
         }
+        for (_, form) in removals.iter().filter(|_| owner == Owner::Static) {
+            self.let_a_static_first(form);
+        }
         let leaving: HashSet<Key> = removals.iter().map(|(_, form)| form.key()).collect();
         let (late, early) =
             first.into_iter().partition::<Vec<_>, _>(|(_, form)| leaving.contains(&form.key()));

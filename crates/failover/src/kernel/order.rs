@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::form::Key;
+use super::form::{Form, Key};
 use super::{KernelState, Owner};
 
 /// Maximum number of subnets whose first address is remembered.
@@ -27,9 +27,42 @@ impl KernelState {
         }
     }
 
-    /// Interfaces on which an address of the machine came after ours: its network was restarted, DHCP was late, or
-    /// it is a new one.
+    /// Something of ours is to be removed. Notes it if it is the first address of a subnet.
+    pub(super) fn note_leaving(&mut self, form: &Form) {
+        self.first_leaving.extend(self.begun_by(form));
+    }
+
+    /// A reload removes something static. If another static address is to begin the subnet, the virtual ones go behind
+    /// that: the machine would speak from one that took the place.
+    pub(super) fn let_a_static_first(&mut self, form: &Form) {
+        let Some((begun, _)) = self.begun_by(form) else { return };
+        let is_near = |it: &&netlink::Address| subnet(it) == Some(begun);
+        if self.held_addresses(Owner::Static).any(|it| is_near(&it)) {
+            let near = self.addresses.of(begun.0).filter(is_near);
+            let places = near.filter_map(|it| self.place_of_ours(it));
+            self.add_anew(places.filter(|(owner, _)| *owner != Owner::Static).collect());
+        }
+    }
+
+    /// The subnet whose first address this is, and the address.
+    fn begun_by(&self, form: &Form) -> Option<(Subnet, IpAddr)> {
+        let Form::Address(address) = form else { return None };
+        let subnet = subnet(address)?;
+        self.before(address).next().is_none().then_some((subnet, address.ip))
+    }
+
+    /// Interfaces that need `promote_secondaries`. An address of the machine came after ours: its network was
+    /// restarted, DHCP was late, or it is a new one. Or the first address of a subnet goes, and others are to stay.
     pub(crate) fn overtaken(&mut self) -> BTreeSet<u32> {
+        let leaving = std::mem::take(&mut self.first_leaving);
+        if !leaving.is_empty() {
+            let stays = |key: &Key| {
+                let &Key::Address(ifindex, ip, prefix_len) = key else { return None };
+                let subnet = subnet(&netlink::Address::new(ifindex, ip, prefix_len))?;
+                (*leaving.get(&subnet)? != ip).then_some(ifindex)
+            };
+            self.overtaken.extend(self.held.keys().filter_map(stays));
+        }
         std::mem::take(&mut self.overtaken)
     }
 
@@ -45,8 +78,11 @@ impl KernelState {
             subnet(address).is_some_and(|it| self.first.get(&it) == Some(&address.ip))
         };
         let own = self.addresses.of(ifindex).filter(was_first).filter(|it| self.is_foreign(it));
-        let places: BTreeSet<(Owner, usize)> =
-            own.flat_map(|address| self.ours_before(address)).collect();
+        self.add_anew(own.flat_map(|address| self.ours_before(address)).collect());
+    }
+
+    /// Removes addresses, which are added again when they are gone: behind the others.
+    fn add_anew(&mut self, places: BTreeSet<(Owner, usize)>) {
         for (owner, index) in places {
             let piece = self.piece_mut(owner, index);
             let known = piece.and_then(|it| it.form.clone().map(|form| (it.text.clone(), form)));
@@ -77,12 +113,15 @@ impl KernelState {
         &'a self,
         address: &'a netlink::Address,
     ) -> impl Iterator<Item = (Owner, usize)> + 'a {
-        self.before(address).map_while(|it| {
-            let mut places = self.held.get(&Key::of_address(it))?.iter().copied();
-            places.find(|&(owner, index)| {
-                let piece = self.slots.get(&owner).and_then(|slot| slot.pieces.get(index));
-                piece.is_some_and(|piece| piece.set && piece.ours)
-            })
+        self.before(address).map_while(|it| self.place_of_ours(it))
+    }
+
+    /// The line for which we have added an address.
+    fn place_of_ours(&self, address: &netlink::Address) -> Option<(Owner, usize)> {
+        let mut places = self.held.get(&Key::of_address(address))?.iter().copied();
+        places.find(|&(owner, index)| {
+            let piece = self.slots.get(&owner).and_then(|slot| slot.pieces.get(index));
+            piece.is_some_and(|piece| piece.set && piece.ours)
         })
     }
 }

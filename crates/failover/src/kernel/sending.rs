@@ -81,6 +81,7 @@ impl KernelState {
 
     /// Queues a removal.
     pub(super) fn remove(&mut self, owner: Owner, text: String, form: Form) {
+        self.note_leaving(&form);
         self.last_removal += 1;
         let goal = Goal::Absent(self.last_removal);
         self.queue.push_back(Job { request: form.delete(), goal });
@@ -149,6 +150,8 @@ impl KernelState {
         }
         let (requests, goals): (Vec<Request>, Vec<Goal>) =
             self.queue.drain(..count).map(|job| (job.request, job.goal)).unzip();
+        // `overtaken` comes before the batch.
+        self.first_leaving.clear();
         let answers = self.kernel.apply(&requests);
         for ((answer, request), goal) in answers.into_iter().zip(&requests).zip(goals) {
             match goal {

@@ -262,6 +262,12 @@ fn the_machines_address_stands_before_ours() {
     bench.add_others("198.51.100.2", 24, at(5));
     assert!(bench.state.overtaken().is_empty(), "the first one is the machine's");
     assert_eq!(bench.state.told(), []);
+    // The first of a subnet goes, and another instance has the second.
+    bench.state.define(B, vips(&["203.0.113.2/24"]));
+    bench.state.hold(B);
+    bench.settle(at(6));
+    bench.state.withdraw(A);
+    assert_eq!(bench.state.overtaken(), [1].into());
 }
 
 #[test]

@@ -9,6 +9,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
     ("one_with_another_metric_stays", metrics),
     ("they_come_back_after_the_last_address_of_their_interface", last_address),
+    ("they_stay_when_a_reload_replaces_the_address_of_their_subnet", replaced_address),
     ("one_over_two_uplinks_goes_on_when_one_is_deleted", uplinks),
 ];
 
@@ -49,17 +50,32 @@ fn metrics(stage: &mut Stage) {
     wait_routes(stage, are(2));
 }
 
-/// A new label takes the first address away for a moment, and the kernel removes the second one and the route with it.
+/// A new label takes the only address away for a moment, and the kernel removes the route with it.
 fn last_address(stage: &mut Stage) {
     let line = "ip link add wan up type veth peer name far && ip link set far up";
     stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
     let config = with(
-        "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan label wan:1\n 203.0.113.101/24 dev wan\n}\n\
+        "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan label wan:1\n}\n\
          virtual_routes {\n default via 203.0.113.9 dev wan\n}",
     );
     stage.start(&config);
     wait_routes(stage, |routes| routes.contains("default"));
     let since = stage.reload(&config.replace("wan:1", "wan:2"));
+    stage.wait_line_since("Reload complete", since);
+    wait_routes(stage, |routes| routes.contains("default"));
+}
+
+/// The new address is added first, as a secondary one, which the kernel would remove with the old one.
+fn replaced_address(stage: &mut Stage) {
+    let line = "ip link add wan up type veth peer name far && ip link set far up";
+    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    let config = with(
+        "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan no_track\n}\n\
+         virtual_routes {\n default via 203.0.113.9 dev wan\n}",
+    );
+    stage.start(&config);
+    wait_routes(stage, |routes| routes.contains("default"));
+    let since = stage.reload(&config.replace("113.100", "113.101"));
     stage.wait_line_since("Reload complete", since);
     wait_routes(stage, |routes| routes.contains("default"));
 }
