@@ -16,6 +16,8 @@ use crate::{plan, vmac};
 impl Role {
     pub(crate) fn take_over(&mut self, generation: u64, file: &File) -> Result<(), String> {
         let mut model = crate::load::model(file)?;
+        // We were started with the configuration before it: a process has died that may have applied a part of it.
+        let catches_up = generation == self.frame.launch.generation;
         // Interfaces that others replace must go at once, and we send nothing while the kernel removes them.
         if vmac::gone(&self.model, &model) > 1 {
             self.dismiss_watchers();
@@ -77,6 +79,10 @@ impl Role {
         self.feed_interfaces();
         self.follow_anycast();
         self.carry_out();
+        if catches_up {
+            self.sweep_routers();
+            self.flush_kernel();
+        }
         for router in self.routers.ids.clone() {
             if self.engine.holds(router) {
                 self.begin_extra(router);

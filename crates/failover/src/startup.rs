@@ -70,18 +70,10 @@ impl Role {
         self.tell_missing_interfaces();
         self.sync_devices();
         self.kernel.hold(Owner::Static);
-        for (place, &router) in self.routers.ids.iter().enumerate() {
-            let owner = Owner::Router(router);
-            if self.engine.holds(router) {
-                self.kernel.hold(owner);
-            } else if !self.plan.routers[place].model.is_owner()
-                || self.engine.state(router) != Some(State::Init)
-            {
-                // An earlier process may have left addresses; a backup that has them would answer
-                // for the master. An owner that starts needs them at once, unless it finds a fault.
-                self.kernel.sweep(owner);
-            }
+        for &router in self.routers.ids.iter().filter(|&&router| self.engine.holds(router)) {
+            self.kernel.hold(Owner::Router(router));
         }
+        self.sweep_routers();
         // Now that it is known what is held: the rules of an earlier process are replaced.
         self.sync_firewall();
         self.begin_anycast();
@@ -102,6 +94,16 @@ impl Role {
         }
         self.frame.ready();
         sys::memory::give_back();
+    }
+
+    /// Removes what an earlier process has left of routers that do not hold: a backup that has the addresses would
+    /// answer for the master. An owner that starts needs them at once, unless it finds a fault.
+    pub(crate) fn sweep_routers(&mut self) {
+        for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
+            if !plan.model.is_owner() || self.engine.state(router) != Some(State::Init) {
+                self.kernel.sweep(Owner::Router(router));
+            }
+        }
     }
 
     /// Starts the journal, and the recording of what decides.

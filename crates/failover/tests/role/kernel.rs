@@ -292,3 +292,20 @@ pub(crate) fn adverts_are_heard_after_a_small_mtu() {
     // The link-local address is confirmed a second later: that is an event.
     node.await_that(|_| is_member());
 }
+
+/// The role dies before the supervisor hears that it has applied a reload. The next one starts with the configuration
+/// before, and is no MASTER when it gets the new one.
+pub(crate) fn a_half_applied_reload_leaves_nothing() {
+    let vips = "198.51.100.100/24\n }\n track_interface {\n far";
+    let more = "\n }\n virtual_ipaddress_excluded {\n 198.51.100.101/24\n }\n virtual_routes {\n 203.0.113.0/24 dev near";
+    let (old, new) = (instance("A", 51, vips), instance("A", 51, &format!("{vips}{more}")));
+    let mut node = Node::start(&new);
+    node.await_that(|node| node.has_route("203.0.113.0/24"));
+    node.role.kill().unwrap();
+    ip("link set far down");
+    node.crash(&old);
+    let file = sys::memfd::sealed("configuration", &passed(&new)).unwrap();
+    node.order(&ToRole::Reload { generation: 1 }, &[file.as_fd()]);
+    node.await_word(&FromRole::Reloaded { generation: 1 });
+    assert!(!node.has("198.51.100.101") && !node.has_route("203.0.113.0/24"));
+}
