@@ -403,8 +403,7 @@ fn tracks(
 /// The interfaces without which a route leads nowhere. If its hops have different ones, those do not count, as in
 /// Keepalived: the kernel uses the other ways.
 fn needed_by(route: &Route) -> impl Iterator<Item = &str> {
-    let first = route.hops.first().and_then(|hop| hop.interface.as_deref());
-    let of_all = first.filter(|_| route.hops.iter().all(|hop| hop.interface.as_deref() == first));
+    let of_all = route.common_way().and_then(|hop| hop.interface.as_deref());
     of_all.into_iter().chain(route.vrf.as_deref())
 }
 

@@ -89,6 +89,15 @@ impl Route {
         }
     }
 
+    /// The first hop, if all name the same interface, or none. A route over several interfaces needs none of them.
+    #[must_use]
+    pub fn common_way(&self) -> Option<&NextHop> {
+        let first = self.hops.first()?;
+        let is_alike =
+            |hop: &NextHop| (&hop.interface, hop.ifindex) == (&first.interface, first.ifindex);
+        self.hops.iter().all(is_alike).then_some(first)
+    }
+
     /// The route as the kernel takes it: with the indexes of its interfaces, the table of its VRF, and without
     /// host bits. Hops whose interface does not exist are left out. `None` while none is left, or the VRF does not exist.
     #[must_use]

@@ -87,10 +87,7 @@ impl Form {
     pub(super) fn interface(&self) -> Option<u32> {
         match self {
             Self::Address(address) => Some(address.ifindex),
-            Self::Route(route) => {
-                let first = route.hops.first()?.ifindex;
-                first.filter(|_| route.hops.iter().all(|hop| hop.ifindex == first))
-            }
+            Self::Route(route) => route.common_way()?.ifindex,
             Self::Rule(_) => None,
         }
     }
