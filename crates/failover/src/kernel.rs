@@ -10,12 +10,14 @@
 //! | what others take away, and what the kernel drops | `repair` |
 //! | whose something is | `ownership` |
 //! | which address of a subnet is the first | `order` |
+//! | which hops of a route can be used | `hops` |
 //! | when two things are the same | `form` |
 
 mod addresses;
 mod form;
 mod goals;
 mod holdings;
+mod hops;
 mod order;
 mod ownership;
 mod repair;
@@ -89,6 +91,8 @@ pub(crate) struct KernelState {
     left: bool,
     /// Interfaces were added, removed or renamed.
     renamed: bool,
+    /// An address was added: another hop of a route may be usable.
+    readdressed: bool,
     /// Changes that may have removed routes implicitly.
     disrupted: BTreeSet<Disrupted>,
     /// Interfaces on which an address of the machine stands behind one of ours.
@@ -134,6 +138,7 @@ impl KernelState {
             moved: false,
             left: false,
             renamed: false,
+            readdressed: false,
             disrupted: BTreeSet::new(),
             overtaken: BTreeSet::new(),
             first: HashMap::new(),
@@ -152,7 +157,7 @@ impl KernelState {
             out.address_added(address, Time::ZERO);
         }
         // No owner holds anything yet.
-        out.renamed = false;
+        (out.renamed, out.readdressed) = (false, false);
         Ok(out)
     }
 
@@ -274,6 +279,7 @@ impl KernelState {
         if self.expects_removal(Key::of_address(&address), now) {
             return;
         }
+        self.readdressed = true;
         self.mark_seen(&address);
         self.addresses.insert(address.clone());
         self.note_order(&address);

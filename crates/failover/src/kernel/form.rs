@@ -61,6 +61,14 @@ impl Form {
         }
     }
 
+    /// How many notifications its removal causes: each hop of an IPv6 route is a route to the kernel.
+    pub(super) fn notifications(&self) -> usize {
+        match self {
+            Self::Route(route) if route.family() == Family::V6 => route.hops.len().max(1),
+            _ => 1,
+        }
+    }
+
     /// Whether the kernel treats both as the same object.
     pub(super) fn same(&self, other: &Self) -> bool {
         match (self, other) {

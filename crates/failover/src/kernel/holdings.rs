@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::form::{Form, Key};
 use super::goals::Goal;
 use super::repair::Budget;
-use super::{KernelState, Owner};
+use super::{KernelState, Owner, hops};
 use crate::plan::Holding;
 use crate::report::What;
 use crate::text;
@@ -222,9 +222,9 @@ impl KernelState {
         }
     }
 
-    /// Interfaces were added, removed or renamed: adds objects that were missing.
-    pub(super) fn look_up_interfaces(&mut self) {
-        let held = self.slots.iter().filter(|(_, slot)| slot.held);
+    /// Interfaces have changed: adds objects that were missing, or have another form now, where this `concerns` them.
+    pub(super) fn look_up_interfaces(&mut self, concerns: impl Fn(&Holding) -> bool) {
+        let held = self.slots.iter().filter(|(_, slot)| slot.held && concerns(&slot.holding));
         let held: Vec<_> = held.map(|(owner, slot)| (*owner, slot.pieces.len())).collect();
         for (owner, count) in held {
             self.unlist(owner);
@@ -319,13 +319,13 @@ impl KernelState {
                 }),
                 What::Route => {
                     let route = routes.next().and_then(|it| it.resolve(&index_of, &table_of));
-                    route.map(Form::Route)
+                    route.map(|it| Form::Route(hops::usable(it, links, &self.addresses)))
                 }
                 What::Rule => rules.next().map(|rule| Form::Rule(rule.masked())),
             };
             if form != piece.form {
                 let old = std::mem::replace(&mut piece.form, form);
-                piece.set = false;
+                (piece.set, piece.given_up) = (false, false);
                 if std::mem::take(&mut piece.asked)
                     || self.goals.is_unmet(Goal::Present(owner, index))
                 {

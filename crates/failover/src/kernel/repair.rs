@@ -251,8 +251,11 @@ impl KernelState {
 
     /// Applies the consequences of monitored events.
     pub(super) fn catch_up(&mut self, now: Time) {
+        let hops_may_differ = std::mem::take(&mut self.readdressed) || !self.disrupted.is_empty();
         if std::mem::take(&mut self.renamed) {
-            self.look_up_interfaces();
+            self.look_up_interfaces(|_| true);
+        } else if hops_may_differ {
+            self.look_up_interfaces(|it| it.routes.iter().any(|route| route.hops.len() > 1));
         }
         if !self.disrupted.is_empty() {
             self.restore_dropped_routes(now);

@@ -122,6 +122,7 @@ impl KernelState {
     pub(crate) fn has_work(&self) -> bool {
         !self.queue.is_empty()
             || self.renamed
+            || self.readdressed
             || !self.disrupted.is_empty()
             || (self.retry_now && !self.goals.is_empty())
     }
@@ -245,7 +246,9 @@ impl KernelState {
                 self.left |= matches!(removal.form, Form::Address(_));
                 if answer.is_ok() {
                     let key = removal.form.key();
-                    self.expect_removal(key, now);
+                    for _ in 0..removal.form.notifications() {
+                        self.expect_removal(key, now);
+                    }
                     if let Key::Address(ifindex, ip, prefix_len) = key {
                         self.address_left(ifindex, ip, prefix_len);
                     }

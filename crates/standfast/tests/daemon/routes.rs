@@ -11,6 +11,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("they_come_back_after_the_last_address_of_their_interface", last_address),
     ("they_stay_when_a_reload_replaces_the_address_of_their_subnet", replaced_address),
     ("one_over_two_uplinks_goes_on_when_one_is_deleted", uplinks),
+    ("one_over_two_uplinks_has_those_that_can_be_used", usable_uplinks),
 ];
 
 /// [`CONFIG`] with more lines in its instance.
@@ -100,6 +101,41 @@ fn uplinks(stage: &mut Stage) {
     wait_routes(stage, lead_over([2, 2, 0]));
     shell(stage, "ip link del wan1");
     wait_routes(stage, lead_over([0, 2, 0]));
+    stage.reload(CONFIG);
+    wait_routes(stage, str::is_empty);
+}
+
+/// The kernel refuses the whole route for one hop that it cannot use.
+fn usable_uplinks(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    };
+    let add =
+        |n: u8| format!("ip link add wan{n} type veth peer name far{n}; ip link set far{n} up");
+    let address = |n: u8| format!("ip address add 203.0.113.{n}1/29 dev wan{n}");
+    let lead_over = |names: [usize; 2]| {
+        move |routes: &str| ["wan1", "wan2"].map(|it| routes.matches(it).count()) == names
+    };
+    shell(
+        stage,
+        &[add(1), add(2), address(1), address(2), "ip link set wan2 up".to_owned()].join(";"),
+    );
+    stage.start(&with(
+        "virtual_routes {\n default nexthop via 203.0.113.12 dev wan1 nexthop via 203.0.113.22 dev wan2\n\
+         default metric 9 nexthop via 203.0.113.12 nexthop via 203.0.113.22\n\
+         2001:db8:5::/64 nexthop via fe80::9 dev wan1 nexthop via fe80::9 dev wan2 no_track\n}",
+    ));
+    wait_routes(stage, lead_over([0, 3]));
+    for (line, hops) in [
+        ("ip link set wan1 up", [3, 3]),
+        ("ip link del wan1", [0, 3]),
+        (&format!("{}; ip link set wan1 up", add(1)), [1, 3]),
+        (&address(1), [3, 3]),
+        ("ip link set wan2 down", [3, 0]),
+    ] {
+        shell(stage, line);
+        wait_routes(stage, lead_over(hops));
+    }
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
 }
