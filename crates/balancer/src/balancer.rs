@@ -312,7 +312,7 @@ fn drop_capabilities(global: &Global) {
 /// Opens the kernel's IPVS as configured.
 fn opener(global: &Global) -> Opener {
     let buffer = role::receive_buffer(&global.buffers.lvs_command);
-    ipvs::real(buffer, global.net_namespace_ipvs.as_ref().map(|name| name.text.clone()))
+    ipvs::real(buffer, global.ipvs_namespace().map(str::to_owned))
 }
 
 /// The time of the next attempt. The pause before it doubles each time, up to a maximum.

@@ -35,14 +35,13 @@ pub struct Unavailable {
 /// thread.
 pub type Opener = Arc<dyn Fn(bool) -> Result<BoxedIpvs, Unavailable> + Send + Sync>;
 
-/// Opens the kernel's IPVS in the network namespace `namespace` (`net_namespace_ipvs`; empty: that
-/// of process 1), or in the calling thread's.
+/// Opens the kernel's IPVS in the network namespace `namespace` (`net_namespace_ipvs`), or in the
+/// calling thread's.
 pub(crate) fn real(buffer: ReceiveBuffer, namespace: Option<String>) -> Opener {
     Arc::new(move |load| {
         if let Some(name) = &namespace {
-            let place = if name.is_empty() { "/proc/1/ns/net" } else { name.as_str() };
             // This affects only the current thread, which ends afterwards.
-            sys::netns::enter(place).map_err(|error| Unavailable {
+            sys::netns::enter(name).map_err(|error| Unavailable {
                 problem: format!("net_namespace_ipvs {name}: {error}"),
                 remedy: format!("create it: ip netns add {name}"),
             })?;

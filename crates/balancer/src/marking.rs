@@ -138,9 +138,5 @@ pub(crate) fn within<T>(
     global: &Global,
     open: impl FnOnce() -> Result<T, KernelError>,
 ) -> io::Result<T> {
-    let name = global.net_namespace_ipvs.as_ref().map(|name| match name.text.as_str() {
-        "" => "/proc/1/ns/net",
-        name => name,
-    });
-    sys::netns::within(name, || open().map_err(io::Error::other))
+    sys::netns::within(global.ipvs_namespace(), || open().map_err(io::Error::other))
 }

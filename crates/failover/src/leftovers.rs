@@ -2,8 +2,8 @@
 
 use std::fs::File;
 
-use netlink::ipvs::{Ipvs, IpvsKernel as _, OpenError};
-use netlink::{Netlink, ReceiveBuffer};
+use netlink::Netlink;
+use netlink::ipvs::{IpvsKernel as _, OpenError};
 use vrrp::{RouterId, Time};
 
 use crate::firewall::Firewall;
@@ -11,6 +11,7 @@ use crate::kernel::{KernelState, Owner};
 use crate::load;
 use crate::plan::Holding;
 use crate::store::Store;
+use crate::sync_daemon::open_ipvs;
 use crate::vmac::Devices;
 
 /// Removes the virtual addresses, routes and rules of a configuration from the kernel, what the state store
@@ -51,7 +52,7 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
     firewall.remove();
     devices.remove(&mut kernel);
     if model.global.vrrp.lvs_sync_daemon.as_ref().is_some_and(|it| it.instance.is_some())
-        && let Err(error) = stop_sync_daemon()
+        && let Err(error) = stop_sync_daemon(model.global.ipvs_namespace())
         && !error.is_missing()
     {
         log::error!("lvs_sync_daemon is not stopped: {error}");
@@ -60,6 +61,6 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
 }
 
 /// The module is not loaded for this: without it no daemon runs.
-fn stop_sync_daemon() -> Result<(), OpenError> {
-    Ok(Ipvs::with(ReceiveBuffer::default(), false)?.stop_daemons()?)
+fn stop_sync_daemon(namespace: Option<&str>) -> Result<(), OpenError> {
+    Ok(open_ipvs(namespace, false)?.stop_daemons()?)
 }

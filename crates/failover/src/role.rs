@@ -124,7 +124,10 @@ impl Role {
     pub fn new(inherited: Inherited) -> Result<Self, StartError> {
         let Inherited { launch, configuration, channel, store } = inherited;
         let mut model = crate::load::model(&configuration).map_err(StartError::Configuration)?;
-        role::drop_capabilities(&[Capability::SysPtrace], REQUIRED);
+        let mut more = vec![Capability::SysPtrace];
+        // `lvs_sync_daemon`, which a reload may bring, runs in that namespace.
+        more.extend(model.global.ipvs_namespace().map(|_| Capability::SysAdmin));
+        role::drop_capabilities(&more, REQUIRED);
         let (store, found) = Store::open(store).map_err(failed("state store"))?;
         let events = EventLoop::new(Clock::Boottime).map_err(failed("event loop"))?;
         let waker = events.waker();

@@ -11,6 +11,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use keepalived_conf::model::Model;
+use netlink::ReceiveBuffer;
 use netlink::ipvs::{Ipvs, IpvsKernel, OpenError, Request, SyncDaemon, SyncRole, plan_daemons};
 
 use crate::role::Role;
@@ -63,7 +64,9 @@ impl SyncDaemons {
     pub(crate) fn configure(&mut self, model: &Model) {
         self.settings = settings(model);
         match &self.settings {
-            Some(_) if self.thread.is_none() => self.thread = start_thread(),
+            Some(_) if self.thread.is_none() => {
+                self.thread = start_thread(model.global.ipvs_namespace().map(str::to_owned))
+            }
             Some(_) => {}
             None if belongs_to_the_balancer(model) => self.detach(),
             None => self.tell(None),
@@ -152,13 +155,21 @@ fn belongs_to_the_balancer(model: &Model) -> bool {
     model.global.vrrp.lvs_sync_daemon.as_ref().is_some_and(|it| it.instance.is_none())
 }
 
-fn start_thread() -> Option<Thread> {
+/// Opens IPVS where the balancer has it (`net_namespace_ipvs`).
+pub(crate) fn open_ipvs(namespace: Option<&str>, loads_module: bool) -> Result<Ipvs, OpenError> {
+    let open = || Ok(Ipvs::with(ReceiveBuffer::default(), loads_module));
+    sys::netns::within(namespace, open).map_err(|error| {
+        OpenError::Namespace(format!("{}: {error}", namespace.unwrap_or_default()))
+    })?
+}
+
+fn start_thread(namespace: Option<String>) -> Option<Thread> {
     let (orders, inbox) = mpsc::channel();
     let (end, ended) = mpsc::channel();
     let body = move || {
         // Dropped when the thread ends for any reason.
         let _end: Sender<()> = end;
-        Keeper::new(Ipvs::open).run(&inbox);
+        Keeper::new(|| open_ipvs(namespace.as_deref(), true)).run(&inbox);
     };
     let thread = std::thread::Builder::new().name("sync-daemon".into()).stack_size(STACK);
     match thread.spawn(body) {

@@ -121,6 +121,12 @@ pub struct Global {
 }
 
 impl Global {
+    /// Where IPVS is, if not in the daemon's network namespace: a name of `ip netns`, or a path.
+    pub fn ipvs_namespace(&self) -> Option<&str> {
+        let name = self.net_namespace_ipvs.as_deref()?;
+        Some(if name.is_empty() { "/proc/1/ns/net" } else { name })
+    }
+
     /// What the keyword for a part of the program says about mail, or else `smtp_alert`, and where.
     pub(crate) fn smtp_alert(&self, part: (&str, Option<bool>)) -> Option<(bool, Span)> {
         let all = ("smtp_alert", self.mail.alert);

@@ -9,6 +9,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         Scenario::new("alone", alone),
         Scenario::new("with_every_setting", settings),
         Scenario::new("following_an_instance", following),
+        Scenario::new("in_the_namespace_of_ipvs", elsewhere),
     ]
 }
 
@@ -71,4 +72,18 @@ fn following(play: &mut Play) {
     play.farm().daemon().stop(crate::play::LIMIT).expect("ends");
     let none = daemons(play);
     play.note_all("daemons after the end", none);
+}
+
+fn elsewhere(play: &mut Play) {
+    play.build(1);
+    play.run("ip netns add blue");
+    play.run("ip -n blue link add sync up type veth peer name far");
+    play.run("ip -n blue address add 203.0.113.99/24 dev sync");
+    let instance = "vrrp_instance V {\n  interface front\n  virtual_router_id 51\n  priority 255\n  \
+                    virtual_ipaddress {\n    198.51.100.111/32\n  }\n}\n";
+    play.start_with(&format!("net_namespace_ipvs blue\n{}{instance}", text("sync V")), &["-D"]);
+    let there = || play.run("nsenter --net=/run/netns/blue ipvsadm -Ln --daemon");
+    play.until("the master daemon", || there().contains("master").then_some(()));
+    play.stop();
+    assert!(!there().contains("daemon"));
 }

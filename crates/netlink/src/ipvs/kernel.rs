@@ -29,6 +29,9 @@ pub enum OpenError {
     /// The kernel has no IPVS, and loading it failed.
     #[error("the kernel has no IPVS{}", because(.0.as_ref()))]
     Missing(Option<ModuleError>),
+    /// The network namespace that has IPVS cannot be entered: which, and why.
+    #[error("net_namespace_ipvs {0}")]
+    Namespace(String),
     /// Netlink failed.
     #[error(transparent)]
     Kernel(#[from] KernelError),
@@ -55,6 +58,7 @@ impl OpenError {
             | Self::Kernel(KernelError::Socket(Errno::EPERM | Errno::EACCES)) => {
                 "run as root, or with CAP_NET_ADMIN (in a container: --cap-add NET_ADMIN)"
             }
+            Self::Namespace(_) => "create it with `ip netns add`; entering it needs CAP_SYS_ADMIN",
             Self::Kernel(_) => "look into the kernel's log (dmesg)",
         }
     }
