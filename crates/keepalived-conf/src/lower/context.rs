@@ -434,7 +434,8 @@ impl<'a> Context<'a> {
 
     /// A number, or a name that stands for one.
     pub(crate) fn named_number(&mut self, token: &Token, kind: NameKind, max: u32) -> Option<u32> {
-        if let Some(number) = unsigned(token) {
+        let read = if kind == NameKind::IpProtocol { unsigned } else { literal::unsigned_or_octal };
+        if let Some(number) = read(token) {
             if number <= u64::from(max) {
                 return u32::try_from(number).ok();
             }

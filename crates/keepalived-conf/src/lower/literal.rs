@@ -48,6 +48,14 @@ pub(crate) fn unsigned(text: &str) -> Option<u64> {
     }
 }
 
+/// As [`unsigned`], but octal after a `0`: so Keepalived and `ip` read tables, marks and priorities of rules.
+pub(crate) fn unsigned_or_octal(text: &str) -> Option<u64> {
+    match text.as_bytes() {
+        [b'0', b'0'..=b'9', ..] => u64::from_str_radix(text, 8).ok(),
+        _ => unsigned(text),
+    }
+}
+
 pub(crate) struct Micros {
     pub(crate) micros: u64,
     /// There were more than six decimals.

@@ -6,6 +6,7 @@ use findings::source::Span;
 use routing::RuleAction;
 
 use super::context::{Context, Words, parse_network, unsigned};
+use super::literal::unsigned_or_octal;
 use super::names::NameKind;
 use super::slot::Slot;
 use crate::diagnostic::{IntoDiagnostic, Language};
@@ -135,7 +136,10 @@ impl Context<'_> {
             }
             "fwmark" => rule.fwmark = Some(self.mark(value)?),
             "priority" | "preference" | "order" => {
-                rule.priority = Some(self.integer_token(value, name, 0, U32)?.0 as u32);
+                rule.priority = unsigned_or_octal(value).and_then(|n| u32::try_from(n).ok());
+                if rule.priority.is_none() {
+                    rule.priority = Some(self.integer_token(value, name, 0, U32)?.0 as u32);
+                }
             }
             "table" | "lookup" => {
                 let table = self.named_number(value, NameKind::Table, u32::MAX)?;
@@ -194,10 +198,10 @@ impl Context<'_> {
         }
     }
 
-    /// `N[/MASK]`, decimal or hexadecimal.
+    /// `N[/MASK]`, decimal, hexadecimal or octal.
     fn mark(&mut self, token: &Token) -> Option<(u32, u32)> {
         let (mark, mask) = token.split_once('/').unwrap_or((token, "0xffffffff"));
-        let number = |text| unsigned(text).and_then(|n| u32::try_from(n).ok());
+        let number = |text| unsigned_or_octal(text).and_then(|n| u32::try_from(n).ok());
         let found = number(mark).zip(number(mask));
         if found.is_none() {
             self.bad_number(token, "fwmark");

@@ -207,6 +207,10 @@ fn rules() {
     assert_eq!((r[2].fwmark, r[2].iif.as_deref()), (Some((5, 255)), Some("eth0")));
     assert_eq!(r[3].sport, Some(80..=80), "a single port is a range of one");
     assert_eq!(r[4].action, RuleAction::Blackhole);
+    let octal = read("static_rules {\n fwmark 010/077 table 010 priority 0100 ipproto 017\n}\n");
+    let r = &octal.model.static_rules[0];
+    assert_eq!((r.fwmark, r.action, r.priority), (Some((8, 63)), RuleAction::Lookup(8), Some(64)));
+    assert_eq!(r.ip_proto, Some(17), "this one is decimal");
 }
 
 #[test]
