@@ -86,11 +86,10 @@ fn instance(
         .map_or(now, |secs| Timestamp::from_micros(now.micros + (secs.max(0.0) * 1e6) as u64));
     put!(out, "   Read timeout = {} ({})", epoch(read_timeout), local_time(read_timeout));
     put!(out, "   Master down timer = {} usecs", (i.master_down * 1e6).round() as u64);
-    if let Some(interface) = &i.interface {
-        put!(out, "   Interface = {interface}");
-    }
-    if !s.vmac_interface.is_empty() {
-        put!(out, "   VMAC interface = {}", s.vmac_interface);
+    match (&i.interface, s.vmac_interface.as_str()) {
+        (None, _) => {}
+        (Some(interface), "") => put!(out, "   Interface = {interface}"),
+        (Some(interface), vmac) => put!(out, "   Interface = {vmac}, vmac on {interface}"),
     }
     if s.dont_track_primary {
         put!(out, "   Tracking disabled on own interface");
@@ -266,7 +265,7 @@ mod tests {
 
     #[test]
     fn the_labels_that_exporters_read_are_there() {
-        let instance = Instance {
+        let mut instance = Instance {
             name: "V4".into(),
             version: 2,
             ip_version: 4,
@@ -279,6 +278,7 @@ mod tests {
             master_down: 3.414_062,
             ..Instance::default()
         };
+        instance.settings.vmac_interface = "vrrp.51".into();
         let script = |state: &str| Tracker {
             kind: "script".into(),
             name: state.into(),
@@ -294,6 +294,7 @@ mod tests {
             "\n   State = MASTER\n",
             "\n   Last transition = 1795263474.242479 (then)\n",
             "\n   Master down timer = 3414062 usecs\n",
+            "\n   Interface = vrrp.51, vmac on k0\n",
             "\n   Virtual Router ID = 51\n",
             "\n   Advert interval = 500 milli-sec\n",
             "\n   Virtual IP (0):\n",

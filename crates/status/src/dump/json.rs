@@ -103,7 +103,8 @@ fn instance_json(instance: &Instance, out: &mut String) {
     data.put("skip_check_adv_addr", u8::from(s.skip_check_adv_addr));
     data.put("strict_mode", u8::from(s.strict));
     data.put("vmac_ifname", s.vmac_interface.as_str());
-    data.put("ifp_ifname", instance.interface.as_deref().unwrap_or(""));
+    let vmac = Some(s.vmac_interface.as_str()).filter(|name| !name.is_empty());
+    data.put("ifp_ifname", vmac.or(instance.interface.as_deref()).unwrap_or(""));
     data.put("master_priority", instance.master.as_ref().and_then(|m| m.priority).unwrap_or(0));
     data.put("last_transition", instance.since.micros as f64 / 1e6);
     data.put("garp_delay", number(s.garp_delay));
@@ -219,6 +220,7 @@ mod tests {
             Instance { name: "V \"4\"".into(), vrid: 51, version: 2, ..Instance::default() };
         instance.advert_interval = 0.5;
         instance.settings.auth_type = 1;
+        instance.settings.vmac_interface = "vrrp.51".into();
         instance.addresses.push(Item {
             text: "198.51.100.100/24 dev k0 scope global".into(),
             set: true,
@@ -234,6 +236,7 @@ mod tests {
         assert_eq!(value[0]["data"]["iname"], "V \"4\"");
         assert_eq!(value[0]["data"]["adver_int"], 0.5);
         assert_eq!(value[0]["data"]["garp_delay"], 0);
+        assert_eq!(value[0]["data"]["ifp_ifname"], "vrrp.51");
         assert_eq!(value[0]["data"]["vips"][0], "198.51.100.100/24 dev k0 scope global set");
         assert_eq!(value[0]["data"]["auth_data"], "********");
         assert!(
