@@ -91,8 +91,8 @@ pub(crate) struct KernelState {
     left: bool,
     /// Interfaces were added, removed or renamed.
     renamed: bool,
-    /// An address was added: another hop of a route may be usable.
-    readdressed: bool,
+    /// A route may get other hops: an address was added, or the kernel has refused some.
+    hops_changed: bool,
     /// Changes that may have removed routes implicitly.
     disrupted: BTreeSet<Disrupted>,
     /// Interfaces on which an address of the machine stands behind one of ours.
@@ -138,7 +138,7 @@ impl KernelState {
             moved: false,
             left: false,
             renamed: false,
-            readdressed: false,
+            hops_changed: false,
             disrupted: BTreeSet::new(),
             overtaken: BTreeSet::new(),
             first: HashMap::new(),
@@ -157,7 +157,7 @@ impl KernelState {
             out.address_added(address, Time::ZERO);
         }
         // No owner holds anything yet.
-        (out.renamed, out.readdressed) = (false, false);
+        (out.renamed, out.hops_changed) = (false, false);
         Ok(out)
     }
 
@@ -279,7 +279,7 @@ impl KernelState {
         if self.expects_removal(Key::of_address(&address), now) {
             return;
         }
-        self.readdressed = true;
+        self.hops_changed = true;
         self.mark_seen(&address);
         self.addresses.insert(address.clone());
         self.note_order(&address);

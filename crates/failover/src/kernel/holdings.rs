@@ -5,8 +5,9 @@ use std::net::IpAddr;
 
 use super::form::{Form, Key};
 use super::goals::Goal;
+use super::hops::Hops;
 use super::repair::Budget;
-use super::{KernelState, Owner, hops};
+use super::{KernelState, Owner};
 use crate::plan::Holding;
 use crate::report::What;
 use crate::text;
@@ -53,12 +54,14 @@ pub(super) struct Slot {
     pub(super) holding: Holding,
     pub(super) pieces: Vec<Piece>,
     pub(super) held: bool,
+    /// Which hops its routes get.
+    pub(super) hops: Hops,
 }
 
 impl Slot {
     fn new(holding: Holding) -> Self {
         let pieces = pieces(&holding);
-        Self { holding, pieces, held: false }
+        Self { holding, pieces, held: false, hops: Hops::default() }
     }
 
     /// The kernel has removed everything on that interface.
@@ -81,7 +84,8 @@ impl KernelState {
         // Queued requests belong to the old list; objects that they would have added are added
         // below.
         self.stop_asking(owner);
-        let old = self.slots.insert(owner, Slot::new(holding));
+        let hops = self.slots.get(&owner).map(|slot| slot.hops).unwrap_or_default();
+        let old = self.slots.insert(owner, Slot { hops, ..Slot::new(holding) });
         let Some(mut old) = old.filter(|old| old.held) else { return };
         self.redefined = true;
         self.moved = true;
@@ -184,6 +188,7 @@ impl KernelState {
         self.stop_asking(owner);
         let Some(slot) = self.slots.get_mut(&owner) else { return };
         self.moved |= std::mem::take(&mut slot.held);
+        slot.hops = Hops::default();
         let mut gone = Vec::new();
         // Rules and routes first, because they depend on the addresses.
         for piece in slot.pieces.iter_mut().rev() {
@@ -319,7 +324,7 @@ impl KernelState {
                 }),
                 What::Route => {
                     let route = routes.next().and_then(|it| it.resolve(&index_of, &table_of));
-                    route.map(|it| Form::Route(hops::usable(it, links, &self.addresses)))
+                    route.map(|it| Form::Route(slot.hops.of(it, links, &self.addresses)))
                 }
                 What::Rule => rules.next().map(|rule| Form::Rule(rule.masked())),
             };

@@ -8,26 +8,47 @@ use netlink::{Link, LinkFlags, Network, NextHop, Route};
 
 use super::addresses::Addresses;
 
-/// Leaves out the hops that lead nowhere now. If that seems true of all, the kernel decides.
-pub(super) fn usable(mut route: Route, links: &HashMap<u32, Link>, addresses: &Addresses) -> Route {
-    let leads_on = |hop: &NextHop| leads_on(hop, links, addresses);
-    if route.hops.len() > 1 && route.hops.iter().any(leads_on) {
-        route.hops.retain(leads_on);
-    }
-    route
+/// Which hops the kernel is asked for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Hops {
+    /// All whose interface is switched on. A gateway needs no address of ours near it: a route may lead there.
+    #[default]
+    SwitchedOn,
+    /// The kernel has refused those: only the ones that an address leads to.
+    Addressed,
 }
 
-/// Whether its interface is switched on, and has an address from which the gateway can be reached.
-fn leads_on(hop: &NextHop, links: &HashMap<u32, Link>, addresses: &Addresses) -> bool {
-    let is_up = |index| links.get(&index).is_some_and(|link| link.flags.contains(LinkFlags::UP));
+impl Hops {
+    /// Leaves out the other hops of a route. If that would be all, the kernel decides.
+    pub(super) fn of(
+        self,
+        mut route: Route,
+        links: &HashMap<u32, Link>,
+        addresses: &Addresses,
+    ) -> Route {
+        let is_up =
+            |index| links.get(&index).is_some_and(|link| link.flags.contains(LinkFlags::UP));
+        let is_wanted = |hop: &NextHop| {
+            hop.ifindex.is_none_or(is_up)
+                && (self == Self::SwitchedOn || is_addressed(hop, addresses, is_up))
+        };
+        if route.hops.len() > 1 && route.hops.iter().any(is_wanted) {
+            route.hops.retain(is_wanted);
+        }
+        route
+    }
+}
+
+/// Whether the machine has an address from which the gateway can be reached.
+fn is_addressed(hop: &NextHop, addresses: &Addresses, is_up: impl Fn(u32) -> bool) -> bool {
     let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
     let gateway = hop.gateway.filter(|ip| !hop.onlink && !is_link_local(ip));
     match (hop.ifindex, gateway) {
-        (index, None) => index.is_none_or(is_up),
+        (_, None) => true,
         // The gateway need not be in its subnet: a route may lead there.
         (Some(index), Some(gateway)) => {
             let fits = |ip: IpAddr| ip.is_ipv4() == gateway.is_ipv4() && !is_link_local(&ip);
-            is_up(index) && addresses.of(index).any(|it| fits(it.ip))
+            addresses.of(index).any(|it| fits(it.ip))
         }
         (None, Some(gateway)) => addresses.all().any(|it| {
             let subnet = Network::new(it.peer.unwrap_or(it.ip), it.prefix_len);

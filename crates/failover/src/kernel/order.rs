@@ -38,9 +38,13 @@ impl KernelState {
         let Some((begun, _)) = self.begun_by(form) else { return };
         let is_near = |it: &&netlink::Address| subnet(it) == Some(begun);
         if self.held_addresses(Owner::Static).any(|it| is_near(&it)) {
-            let near = self.addresses.of(begun.0).filter(is_near);
-            let places = near.filter_map(|it| self.place_of_ours(it));
-            self.add_anew(places.filter(|(owner, _)| *owner != Owner::Static).collect());
+            let is_of_machine = |it: &netlink::Address| {
+                self.is_foreign(it) || matches!(self.place_of_ours(it), Some((Owner::Static, _)))
+            };
+            // Those behind another address of the machine stay: routes of others would go with them.
+            let near = self.addresses.of(begun.0).filter(is_near).skip(1);
+            let near = near.take_while(|it| !is_of_machine(it));
+            self.add_anew(near.filter_map(|it| self.place_of_ours(it)).collect());
         }
     }
 

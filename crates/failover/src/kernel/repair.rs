@@ -251,7 +251,7 @@ impl KernelState {
 
     /// Applies the consequences of monitored events.
     pub(super) fn catch_up(&mut self, now: Time) {
-        let hops_may_differ = std::mem::take(&mut self.readdressed) || !self.disrupted.is_empty();
+        let hops_may_differ = std::mem::take(&mut self.hops_changed) || !self.disrupted.is_empty();
         if std::mem::take(&mut self.renamed) {
             self.look_up_interfaces(|_| true);
         } else if hops_may_differ {

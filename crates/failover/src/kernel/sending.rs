@@ -7,6 +7,7 @@ use vrrp::Time;
 
 use super::form::{Form, Key};
 use super::goals::Goal;
+use super::hops::Hops;
 use super::{KernelNotice, KernelState, Owner};
 
 /// Requests per batch: small enough that timers are checked in between.
@@ -122,7 +123,7 @@ impl KernelState {
     pub(crate) fn has_work(&self) -> bool {
         !self.queue.is_empty()
             || self.renamed
-            || self.readdressed
+            || self.hops_changed
             || !self.disrupted.is_empty()
             || (self.retry_now && !self.goals.is_empty())
     }
@@ -174,6 +175,14 @@ impl KernelState {
         let form = self.piece_mut(owner, index).and_then(|piece| piece.form.clone());
         let Some(form) = form else { return self.goals.met(goal) };
         let exists = matches!(&answer, Err(error) if error.already_exists());
+        let is_multipath = matches!(&form, Form::Route(route) if route.hops.len() > 1);
+        // It may take the route with fewer hops.
+        let narrows = is_multipath
+            && matches!(&answer, Err(KernelError::Refused { .. }) if !exists)
+            && self.slots.get_mut(&owner).is_some_and(|slot| {
+                std::mem::replace(&mut slot.hops, Hops::Addressed) != Hops::Addressed
+            });
+        self.hops_changed |= narrows;
         let Some(slot) = self.slots.get(&owner) else { return };
         let of_the_machine = slot.holding.of_the_machine;
         let ours = match &answer {
@@ -195,7 +204,7 @@ impl KernelState {
                 piece.set = false;
                 let error = error.to_string();
                 // Missing or inactive interfaces are reported elsewhere.
-                if works && piece.complaint.as_ref() != Some(&error) {
+                if works && !narrows && piece.complaint.as_ref() != Some(&error) {
                     let told =
                         KernelNotice::Refused { owner, text: text.clone(), error: error.clone() };
                     piece.complaint = Some(error);

@@ -12,6 +12,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("they_stay_when_a_reload_replaces_the_address_of_their_subnet", replaced_address),
     ("one_over_two_uplinks_goes_on_when_one_is_deleted", uplinks),
     ("one_over_two_uplinks_has_those_that_can_be_used", usable_uplinks),
+    ("a_gateway_behind_a_route_counts_as_an_uplink", routed_gateway),
+    ("those_of_others_stay_when_a_reload_removes_a_static_address", static_address),
 ];
 
 /// [`CONFIG`] with more lines in its instance.
@@ -138,4 +140,36 @@ fn usable_uplinks(stage: &mut Stage) {
     }
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
+}
+
+/// Hosters give a machine an address without a subnet, and a route to its gateway.
+fn routed_gateway(stage: &mut Stage) {
+    let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done
+        ip address add 203.0.113.11/29 dev wan1 && ip route add 203.0.113.22 dev wan2";
+    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.start(&with(
+        "virtual_routes {\n default nexthop via 203.0.113.12 nexthop via 203.0.113.22\n}",
+    ));
+    wait_routes(stage, |routes| routes.contains("wan1") && routes.contains("wan2"));
+}
+
+/// The second static address becomes the first, and the virtual one behind it need not move.
+fn static_address(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
+    };
+    shell(stage, "ip link add wan up type veth peer name far && ip link set far up");
+    let first = "203.0.113.1/24 dev wan\n";
+    let config = with(
+        "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan\n}\n\
+         virtual_routes {\n default via 203.0.113.9 dev wan\n}",
+    ) + &format!("static_ipaddress {{\n{first}203.0.113.2/24 dev wan\n}}\n");
+    stage.start(&config);
+    wait_routes(stage, |routes| routes.contains("default"));
+    shell(stage, "ip route add 203.0.113.128/25 via 203.0.113.9 src 203.0.113.100");
+    stage.reload(&config.replace(first, ""));
+    let is_gone = || !shell(stage, "ip address show wan").contains("113.1/24");
+    assert!(wait_until(LIMIT, || is_gone().then_some(())).is_some());
+    let routes = shell(stage, "ip route");
+    assert!(routes.contains("203.0.113.128/25"), "{routes}");
 }
