@@ -72,14 +72,23 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     words.filter_map(|word| std::str::from_utf8(word).ok())
 }
 
-/// `ciphers`: suites in the order of the words, and words that name none.
+/// `ciphers`: suites in the order of the words, and words that name none. Where that leaves none, `RSA`, `SHA256` and
+/// `SHA384` add the suites with these words in their names: they are no weaker, and clients of TLS 1.2 are served.
 fn ciphers(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
+    let (chosen, missing) = choose(text, &[]);
+    (if chosen.is_empty() { choose(text, &["RSA", "SHA256", "SHA384"]).0 } else { chosen }, missing)
+}
+
+/// `loose`: words that add each suite that has them in its name.
+fn choose<'a>(text: &'a str, loose: &[&str]) -> (Vec<CipherSuite>, Vec<&'a str>) {
     let mut chosen: Vec<CipherSuite> = Vec::new();
     let (mut banned, mut missing) = (Vec::new(), Vec::new());
     for word in words(text).filter(|word| !word.starts_with('@')) {
         let name = word.trim_start_matches(['!', '-', '+']);
-        let fits =
-            |suite: &&(CipherSuite, &str, &str)| name.split('+').all(|part| is_called(suite, part));
+        let fits = |suite: &&(CipherSuite, &str, &str)| {
+            let is_near = |part| name == word && loose.contains(&part) && suite.1.contains(part);
+            name.split('+').all(|part| is_called(suite, part) || is_near(part))
+        };
         let found: Vec<_> = SUITES.iter().filter(fits).map(|(suite, ..)| *suite).collect();
         match word.as_bytes().first() {
             Some(b'!') => banned.extend(found),
