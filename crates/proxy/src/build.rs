@@ -9,6 +9,7 @@ use std::time::Duration;
 use balance::health::{self, Health};
 use balance::select::{self, Member, Pool};
 use balance::stick::{Data, Store, Table};
+use haproxy_cfg::model::bind::ServerTls;
 use haproxy_cfg::model::proxy::{BackendChoice, ServerState as StateFile};
 use haproxy_cfg::model::server::{Host, Port, Server};
 use haproxy_cfg::model::stick::StickTable;
@@ -216,6 +217,9 @@ fn state(
         front: front.map_or_else(new_counters, |old| Arc::clone(&old.front)),
         back: old.map_or_else(new_counters, |old| Arc::clone(&old.back)),
         listening: listening(proxy, front),
+        demands: front
+            .filter(|old| judges_as(&old.config, proxy))
+            .map_or_else(Arc::default, |old| Arc::clone(&old.demands)),
         // What an operator set counts until the file says something else.
         maxconn: match front.filter(|old| old.config.maxconn == proxy.maxconn) {
             Some(old) => Arc::clone(&old.maxconn),
@@ -236,6 +240,14 @@ fn state(
         servers,
         config: Arc::clone(proxy),
     })
+}
+
+/// Whether both frontends ask clients for the same certificates.
+fn judges_as(one: &Proxy, other: &Proxy) -> bool {
+    let [own, others] = [one, other].map(|proxy| {
+        proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands)
+    });
+    std::ptr::eq(one, other) || own.eq(others)
 }
 
 /// A pool in which nobody is served or waits yet.

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use balance::stick::Table;
 use haproxy_cfg::model::Proxy;
-use haproxy_cfg::model::bind::ServerTls;
 use http::Head;
 use sample::inputs::{Bytes, Connection, Inputs, Overrides, Tracked};
 use sample::record::{Record, UniqueId};
@@ -229,14 +228,6 @@ pub enum Stage {
     Request,
 }
 
-/// Whether both frontends ask clients for the same certificates.
-fn judges_as(one: &Proxy, other: &Proxy) -> bool {
-    let [own, others] = [one, other].map(|proxy| {
-        proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands)
-    });
-    std::ptr::eq(one, other) || own.eq(others)
-}
-
 impl Transaction {
     /// The frontend counts something, and so does the socket with `option socket-stats`.
     pub(crate) fn count_front(&self, of: fn(&Counters) -> &AtomicU64) {
@@ -339,7 +330,7 @@ impl Transaction {
                 && self.leads_to(front)
                 && !self.is_banned_by(&front.config)
                 && counted_in(front, &world).eq(counted_in(&self.front, &self.world))
-                && (plain || judges_as(&front.config, before))
+                && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
         });
         let Some(front) = front else { return false };
         self.client.listener.0 = self.socket_in(&front).unwrap_or(self.client.listener.0);
