@@ -1,5 +1,6 @@
 //! `load-server-state-from-file`: servers begin as the process before left them. The file is the answer to
-//! `show servers state`. A worker that takes the place of one that died gets the same from its master.
+//! `show servers state`. A worker that takes the place of another one gets the same from its master: after a death, or
+//! after an upgrade, with which the configuration may have changed.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::PoisonError;
@@ -7,35 +8,19 @@ use std::sync::atomic::Ordering;
 
 use balance::health::Event;
 use haproxy_cfg::States;
+use haproxy_cfg::model::proxy::ServerState as StateFile;
 use haproxy_cfg::model::server::{Host, Server};
 
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::transaction::time;
 
-/// The columns behind those of HAProxy, which only masters see: [`configured`] and [`judges`].
+/// The columns behind those of HAProxy, which only masters see: [`configured`], and `Health::own_bits`.
 const CONFIGURED: usize = 25;
-const JUDGES: usize = 26;
-/// `srv_op_state` of a server that is up.
-const RUNNING: u8 = 2;
+const OWN: usize = 26;
 
 /// The address in the file.
 pub(crate) fn configured(server: &Server) -> String {
     crate::build::first_address(server).map_or_else(|| "-".to_owned(), |at| at.to_string())
-}
-
-/// Who says whether it is up: a letter each for check, agent and tracked server, or a dash.
-pub(crate) fn judges(server: &Server) -> String {
-    let all = [
-        ('c', server.check.enabled),
-        ('a', server.check.agent.is_some()),
-        ('t', server.track.is_some()),
-    ];
-    all.map(|(letter, is_asked)| if is_asked { letter } else { '-' }).iter().collect()
-}
-
-/// Whether a master's line is from before the file got another address for this server.
-fn has_moved(server: &Server, fields: &[&str]) -> bool {
-    fields.get(CONFIGURED).is_some_and(|before| **before != *configured(server))
 }
 
 /// Gives the servers of a configuration that has just been built their old state: `states`, or what files say.
@@ -43,17 +28,28 @@ fn has_moved(server: &Server, fields: &[&str]) -> bool {
 pub fn restore(world: &World, states: Option<&str>) {
     let (told, files) = (States::parse(states.unwrap_or_default()), States::of(&world.config));
     for proxy in &world.proxies {
+        // Who has a state file wants states to last, whatever a line says.
+        let lasts = !matches!(proxy.config.server_state, StateFile::None);
         for it in &proxy.servers {
             let (backend, name) = (&*proxy.config.name, &*it.config.name);
-            // The reload that brings another program may bring another file too. A name stays the same server.
-            let is_name = matches!(it.config.address.host, Host::Name(..));
             let told =
-                told.line(backend, name).filter(|line| is_name || !has_moved(&it.config, line));
+                told.line(backend, name).filter(|line| lasts || !is_of_another(&it.config, line));
             if let Some(line) = told.or_else(|| files.line(backend, name)) {
                 let _ = server(proxy, it, line);
             }
         }
     }
+}
+
+/// Whether a master's line is about another machine than the file means by that name now.
+fn is_of_another(server: &Server, fields: &[&str]) -> bool {
+    let Some(&before) = fields.get(CONFIGURED) else { return false };
+    let now = configured(server);
+    let has_same_name = matches!(&server.address.host, Host::Name(name, _) if *name == fields[17]);
+    let was_at = fields[4].parse::<IpAddr>().ok().zip(fields[18].parse::<u16>().ok());
+    before != now
+        && !has_same_name
+        && was_at.is_none_or(|at| SocketAddr::from(at).to_string() != now)
 }
 
 /// The same at a reload, for servers that are new. Of those that were `running` ([`crate::api::states`] before the reload)
@@ -116,13 +112,9 @@ fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<(
 
 fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
     let number = |place| number(fields, place);
-    // As at any reload, what somebody has said who is not asked any more does not count: nobody would take it back.
-    let is_unjudged = !server.config.check.enabled
-        && server.config.track.is_none()
-        && fields.get(JUDGES).is_some_and(|before| **before != *judges(&server.config));
-    let state = if is_unjudged { RUNNING } else { number(5)? as u8 };
-    lock(&server.health).restore(state, number(6)? as u8, number(12)?, time());
-    lock(&server.health).restore_switches(number(13).unwrap_or(0), number(14).unwrap_or(0));
+    lock(&server.health).restore(number(5)? as u8, number(6)? as u8, number(12)?, time());
+    let sources = [13, 14, OWN].map(|place| number(place).unwrap_or(0));
+    lock(&server.health).restore_sources(sources, time());
     Some(())
 }
 
@@ -136,9 +128,11 @@ fn follow_health(proxy: &ProxyState, server: &ServerState) -> Option<()> {
     Some(())
 }
 
-/// A weight that an operator had set counts until the file has another.
+/// A weight that an operator had set counts until the file has another. What an agent set goes with it.
 fn set_weight(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
-    if number(fields, 8)? == server.config.weight {
+    let had_agent = number(fields, 14).is_some_and(|bits| bits & 2 != 0);
+    let is_unasked = had_agent && server.config.check.agent.is_none();
+    if number(fields, 8)? == server.config.weight && !is_unasked {
         let mut pool = lock(&proxy.pool);
         let place = proxy.place(&pool, server)?;
         pool.set_weight(place, number(fields, 7)?);
@@ -153,7 +147,8 @@ fn put_back(server: &ServerState, fields: &[&str]) {
     let port = fields.get(18).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
     let ip = match fields.get(CONFIGURED) {
-        Some(_) if has_moved(&server.config, fields) => return,
+        // The file has another one since.
+        Some(before) if **before != *configured(&server.config) => return,
         Some(_) => ip.or(address.map(|at| at.ip())),
         None => address.map(|at| at.ip()).or(match server.config.address.host {
             Host::Name(_, ip) => ip,

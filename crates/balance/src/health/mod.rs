@@ -105,7 +105,10 @@ impl Health {
             self.admin &= !(admin::MAINTAINED_WITH | admin::DRAINED_WITH);
         }
         let before = std::mem::replace(&mut self.settings, settings);
-        self.forget_who_is_gone(&before, now);
+        self.forget_who_is_gone(
+            [before.check, before.agent.is_some(), before.track.is_some()],
+            now,
+        );
         let disabled = before.disabled;
         if self.settings.disabled && !disabled {
             self.admin |= admin::MAINTAINED | admin::DISABLED;
@@ -133,11 +136,11 @@ impl Health {
 
     /// What checks, an agent or a tracked server have said counts no longer when they are not asked any more: nobody
     /// would ever say that the server is up again.
-    fn forget_who_is_gone(&mut self, before: &Settings, now: Time) {
+    fn forget_who_is_gone(&mut self, [checked, asked, tracked]: [bool; 3], now: Time) {
         let Settings { check, agent, track, .. } = &self.settings;
-        let untracked = before.track.is_some() && track.is_none();
-        let unchecked = before.check && !check;
-        let unasked = before.agent.is_some() && agent.is_none();
+        let untracked = tracked && track.is_none();
+        let unchecked = checked && !check;
+        let unasked = asked && agent.is_none();
         if unchecked {
             self.check.doubt();
         }
@@ -392,12 +395,19 @@ impl Health {
         self.changed = changed;
     }
 
-    /// Likewise `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]): what an operator has switched off stays
-    /// off.
-    pub fn restore_switches(&mut self, check: u32, agent: u32) {
+    /// What HAProxy's columns do not tell: 1 it tracks another server, 2 the last order came from its agent.
+    pub fn own_bits(&self) -> u32 {
+        u32::from(self.settings.track.is_some()) | u32::from(self.by_agent) << 1
+    }
+
+    /// After [`Self::restore`]: `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and [`Self::own_bits`]. What
+    /// an operator has switched off stays off, and what somebody has said who is not asked any more is forgotten.
+    pub fn restore_sources(&mut self, [check, agent, own]: [u32; 3], now: Time) {
         let is_off = |bits: u32| bits & 6 == 2;
         self.check.enabled &= !is_off(check);
         self.agent.enabled &= !is_off(agent);
+        self.by_agent = own & 2 != 0;
+        self.forget_who_is_gone([check & 2 != 0, agent & 2 != 0, own & 1 != 0], now);
     }
 }
 

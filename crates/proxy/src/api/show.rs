@@ -17,7 +17,7 @@ use super::talk::write;
 use crate::build::is_service;
 use crate::listen::address;
 use crate::log::Logger;
-use crate::restore::{configured, judges};
+use crate::restore::configured;
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::stats::object::{Selection, objects};
 use crate::stats::output::{self, Form};
@@ -245,14 +245,16 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
 
 /// What a process knows of its servers, for the next one: see [`crate::restore`].
 pub(crate) fn states(world: &World) -> String {
-    let mut out = format!("1\n{STATE_HEADER} configured judges\n");
+    let mut out = format!("1\n{STATE_HEADER} configured own\n");
     for proxy in &world.proxies {
         let pool = PoolView::of(proxy);
         for (server, seat) in proxy.servers.iter().zip(&pool.servers) {
             // Without the time, which changes always.
             state_line(&mut out, proxy, server, seat.user_weight, Time::default());
             out.pop();
-            let _ = writeln!(out, " {} {}", configured(&server.config), judges(&server.config));
+            let own = lock(&server.health).own_bits();
+            // Writing to a string cannot fail.
+            let _ = writeln!(out, " {} {own}", configured(&server.config));
         }
     }
     out
