@@ -77,7 +77,8 @@ impl World {
         }
         let caches = config.caches.iter().map(|settings| {
             let old = before.and_then(|before| before.caches.get(&settings.name));
-            let same = old.filter(|old| old.settings == *settings).cloned();
+            // Other rules and servers give other responses, and a reload is the only way to empty a cache.
+            let same = old.filter(|_| !is_read).cloned();
             let cache = same.unwrap_or_else(|| Arc::new(Cache::new(Arc::clone(settings))));
             (Arc::clone(&settings.name), cache)
         });
