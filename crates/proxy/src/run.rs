@@ -357,7 +357,10 @@ impl Shared {
             script::prepare(&world)?;
         }
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
-        world.configure_process();
+        // An order does not undo others.
+        if is_read {
+            world.configure_process();
+        }
         self.process.logger.configure(&world.config);
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
         self.process.put_in_force(&world);

@@ -22,8 +22,9 @@ use crate::clock;
 use crate::state::{ProxyState, World, lock};
 
 impl World {
-    /// `set-var` and `set-var-fmt` of `global`.
-    pub fn set_variables(&self, variables: &[(Name, Set)]) {
+    /// `set-var` and `set-var-fmt` of `global`. Returns those that got a value.
+    pub fn set_variables<'a>(&self, variables: &'a [(Name, Set)]) -> Vec<&'a Name> {
+        let mut done = Vec::new();
         let connection = Connection::default();
         let record = Record::new("".into(), SystemTime::now(), false);
         for (name, set) in variables {
@@ -63,7 +64,19 @@ impl World {
             };
             if let Some(value) = value {
                 lock(&self.process.variables).set(name, value);
+                done.push(name);
             }
+        }
+        done
+    }
+
+    /// Only the variables of the file are left. No request misses one of these meanwhile.
+    fn renew_variables(&self) {
+        let own = self.set_variables(&self.config.global.variables);
+        let mut all = lock(&self.process.variables);
+        let others = all.iter().map(|(name, _)| name).filter(|name| !own.contains(name));
+        for name in others.cloned().collect::<Vec<_>>() {
+            all.unset(&name);
         }
     }
 
@@ -90,7 +103,7 @@ impl World {
         crate::tls::sessions::configure(global);
         crate::script::configure(&self.config);
         crate::profile::measure(global.profile_tasks);
-        self.set_variables(&global.variables);
+        self.renew_variables();
         // The line of a chunk must not take the place of data that rules wait for.
         crate::buffer::make_room(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
     }
