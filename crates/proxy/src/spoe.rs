@@ -33,6 +33,7 @@ use crate::transaction::Transaction;
 pub use frame::frames;
 use frame::{Action, Agreed, Frame, Status};
 use line::Line;
+pub(crate) use line::end_former;
 
 /// An engine of a proxy at work.
 #[derive(Debug)]

@@ -18,7 +18,7 @@ use tokio::task::AbortHandle;
 use crate::accept::{self, Admitted, Arrival, ListenerContext, SharedContext};
 use crate::session::BindState;
 use crate::state::{Listening, ProxyState, World};
-use crate::{background, clock, datagrams, profile};
+use crate::{background, clock, datagrams, profile, spoe};
 
 /// A thread as others see it.
 #[derive(Debug)]
@@ -157,6 +157,7 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                 Some(Order::Serve(arrived)) => accept::serve(arrived),
                 Some(Order::Listen(world, sockets, workers)) => {
                     work.listen(&world, sockets, &workers);
+                    spoe::end_former(&world);
                     work.world = Some(world);
                 }
                 Some(Order::Part) => work.part(),
@@ -183,6 +184,7 @@ impl Work {
             *world = now;
         }
         world.process.watchers.turn();
+        spoe::end_former(world);
         if here() == 0 {
             world.process.activity.beat(world);
         }

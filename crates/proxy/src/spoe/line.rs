@@ -18,6 +18,7 @@ use crate::clock::{self, Millis};
 use crate::flow::Side;
 use crate::link::Held;
 use crate::slot::Slot;
+use crate::state::World;
 use crate::timer::Timer;
 
 thread_local! {
@@ -69,6 +70,16 @@ impl Drop for Asking<'_> {
             self.line.end();
         }
     }
+}
+
+/// Ends the connections of this thread whose engines the configuration in force does not have. They hold slots at their
+/// servers, which its own engines would wait for.
+pub(crate) fn end_former(world: &World) {
+    LINES.with_borrow(|lines| {
+        let engines = || world.proxies.iter().flat_map(|proxy| &proxy.engines);
+        let is_former = |line: &&Rc<Line>| !engines().any(|it| Arc::ptr_eq(it, &line.engine));
+        lines.iter().filter(is_former).for_each(|line| line.end());
+    });
 }
 
 impl Line {
