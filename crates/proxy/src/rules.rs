@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use balance::stick::{Data, Table};
+use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::When;
 use haproxy_cfg::model::action::{Action, AuthRequest, Message, Refused, Reply, Rule, Set};
 use http::Head;
@@ -210,6 +211,12 @@ pub(crate) fn counted_in<'a>(
         let table = table.as_deref().map_or(front.table.as_ref(), |name| world.tables.get(name))?;
         Some((*counter, Arc::as_ptr(table)))
     })
+}
+
+/// Whether a frontend gives connections variables at their beginning.
+pub(crate) fn sets_early(front: &Proxy) -> bool {
+    let mut rules = front.connection_rules.iter().chain(&front.session_rules);
+    rules.any(|rule| matches!(rule.action, Action::SetVariable(..)))
 }
 
 /// The action keeps a part of the stream that has not come yet.

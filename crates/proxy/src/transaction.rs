@@ -20,7 +20,7 @@ use crate::brake::Brake;
 use crate::buffer::Text;
 use crate::cache::Visit;
 use crate::clock::{self, Millis};
-use crate::rules::{counted_in, would_reject};
+use crate::rules::{counted_in, sets_early, would_reject};
 use crate::script::filter;
 use crate::script::service::Service;
 use crate::spoe::EngineRun;
@@ -328,7 +328,7 @@ impl Transaction {
         let front = front.filter(|front| {
             front.config.mode == before.mode
                 && self.leads_to(front)
-                && !self.is_banned_by(&front.config)
+                && !self.would_begin_otherwise(&front.config)
                 && counted_in(front, &world).eq(counted_in(&self.front, &self.world))
                 && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
         });
@@ -355,12 +355,15 @@ impl Transaction {
         (!has_socket || self.socket_in(front).is_some()) && !front.config.disabled
     }
 
-    /// Whether the frontend has changed, and rejects this client now: who is banned by a reload must not go on over a
-    /// connection that it keeps.
-    fn is_banned_by(&self, front: &Arc<Proxy>) -> bool {
+    /// Whether the frontend has changed, and rejects this client now or might give it other variables: who is banned by a
+    /// reload must not go on over a connection that it keeps, and rules must not miss what they count on.
+    fn would_begin_otherwise(&self, front: &Arc<Proxy>) -> bool {
         let lists = [&front.connection_rules, &front.session_rules];
-        !Arc::ptr_eq(front, &self.front.config)
-            && lists.into_iter().any(|rules| would_reject(rules, self))
+        let before = &self.front.config;
+        !Arc::ptr_eq(front, before)
+            && (lists.into_iter().any(|rules| would_reject(rules, self))
+                || sets_early(front)
+                || sets_early(before))
     }
 
     /// What an expression can look at now. `payload`: bytes under inspection, `body`: those of the
