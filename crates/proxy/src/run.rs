@@ -155,6 +155,7 @@ impl Proxy {
         unheeded::warn_anew(&before.config, &config);
         let running = (!States::of(&config).is_empty()).then(|| api::states(&before));
         self.0.reload(config, listeners)?;
+        *lock(&self.0.process.pem_files) = api::pem_files::Shelves::default();
         if let Some(running) = running {
             let world = self.world();
             restore::restore_news(&world, &before, &running);
