@@ -81,9 +81,10 @@ impl Programs {
         self.0.iter().map(|running| running.child.as_fd())
     }
 
-    /// On reload: stops the programs of the previous configuration.
+    /// On reload: tells the programs of earlier configurations to stop. One that stays hears of each reload in this way, as
+    /// the Data Plane API does.
     pub(super) fn retire(&mut self, signal: i32) {
-        for running in self.0.iter_mut().filter(|running| !running.former) {
+        for running in &mut self.0 {
             running.former = true;
             tell(running, signal);
         }
