@@ -57,6 +57,7 @@ pub fn warn_anew(before: &Config, now: &Config) {
     let (old, new) = (&before.global, &now.global);
     let changed = [
         ("nbthread", old.threads != new.threads),
+        ("cpu-map", old.processors != new.processors),
         ("user and group", (old.uid, old.gid) != (new.uid, new.gid)),
         ("chroot", old.chroot != new.chroot),
     ];

@@ -48,11 +48,7 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
     say::raw(&lines);
     let verdict = loaded.verdict();
     let has_warnings = loaded.findings.iter().any(|it| it.class == HaproxyLevel::Warning);
-    let first = || {
-        let alert =
-            |line: &str| Some(line.strip_prefix("[ALERT]")?.split_once(") : ")?.1.to_owned());
-        lines.lines().find_map(alert).unwrap_or_default()
-    };
+    let first = || first_alert(&lines);
     let config = loaded.config.filter(|_| verdict != Verdict::Wrong).ok_or_else(first);
     let usable = config.and_then(|config| match proxy::run::check(&config) {
         Ok(()) => Ok(config),
@@ -64,6 +60,12 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
     usable.map(|config| Read { config, verdict, has_warnings }).inspect_err(|_| {
         log::error!("config : Fatal errors found in configuration.");
     })
+}
+
+/// The first error among the messages on a configuration.
+pub(super) fn first_alert(lines: &str) -> String {
+    let alert = |line: &str| Some(line.strip_prefix("[ALERT]")?.split_once(") : ")?.1.to_owned());
+    lines.lines().find_map(alert).unwrap_or_default()
 }
 
 /// Reads the configuration without printing messages. `size`: its approximate size in bytes.
