@@ -22,6 +22,17 @@ use crate::state::{
 };
 use crate::transaction::time;
 
+/// Why there is another configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// An order of the runtime API has changed the last one.
+    Order,
+    /// Nobody asked for it: files that it names are read again for a worker that takes the place of one that died.
+    Renewal,
+    /// Somebody wants what the files say.
+    Reload,
+}
+
 impl World {
     /// Builds the state of a configuration, and shares with `before` what it had: counters, tables,
     /// and servers with their health and slots. Binds nothing.
@@ -34,10 +45,11 @@ impl World {
         Self::build(config, process, before, generation, false)
     }
 
-    /// The next state. `is_read`: the configuration comes from the files, not from an order that changed the last one.
-    pub(crate) fn next(&self, config: Config, is_read: bool) -> Self {
+    /// The next state.
+    pub(crate) fn next(&self, config: Config, cause: Cause) -> Self {
+        let is_reload = cause == Cause::Reload;
         let process = Arc::clone(&self.process);
-        Self::build(Arc::new(config), process, Some(self), self.generation + 1, is_read)
+        Self::build(Arc::new(config), process, Some(self), self.generation + 1, is_reload)
     }
 
     fn build(
@@ -45,7 +57,7 @@ impl World {
         process: Arc<Process>,
         before: Option<&Self>,
         generation: u64,
-        is_read: bool,
+        is_reload: bool,
     ) -> Self {
         let fullconns = fullconns(&config, process.maxconn.load(Ordering::Relaxed));
         let stuck_to = stuck_to(&config);
@@ -54,7 +66,7 @@ impl World {
             .iter()
             .zip(fullconns)
             .map(|(proxy, fullconn)| {
-                state(&stuck_to, fullconn, proxy, &Heritage::of(proxy, before), is_read)
+                state(&stuck_to, fullconn, proxy, &Heritage::of(proxy, before), is_reload)
             })
             .collect();
         let places = |wanted: fn(&Proxy) -> bool| {
@@ -78,7 +90,7 @@ impl World {
         let caches = config.caches.iter().map(|settings| {
             let old = before.and_then(|before| before.caches.get(&settings.name));
             // Other rules and servers give other responses, and a reload is the only way to empty a cache.
-            let same = old.filter(|_| !is_read).cloned();
+            let same = old.filter(|_| !is_reload).cloned();
             let cache = same.unwrap_or_else(|| Arc::new(Cache::new(Arc::clone(settings))));
             (Arc::clone(&settings.name), cache)
         });
@@ -156,7 +168,7 @@ fn state(
     fullconn: u32,
     proxy: &Arc<Proxy>,
     heritage: &Heritage<'_>,
-    is_read: bool,
+    is_reload: bool,
 ) -> Arc<ProxyState> {
     // Orders of the runtime API change one proxy: the others are as they were.
     if let Some(same) = heritage.unchanged(proxy) {
@@ -173,7 +185,7 @@ fn state(
     let known = |server: &Server| {
         let place = *places.get(&*server.name)?;
         let before = old?.servers.get(place)?;
-        (lasts || goes_on(before, server) && !(is_read && is_elsewhere(before, server)))
+        (lasts || goes_on(before, server) && !(is_reload && is_elsewhere(before, server)))
             .then_some((place, before))
     };
     let servers: Vec<_> = proxy

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::acme::{Authorities, Keeper};
+pub use crate::build::Cause;
 use crate::events::Keep;
 use crate::listen::{Listener, Listeners, address};
 use crate::log::forward;
@@ -150,11 +151,14 @@ impl Proxy {
         config: Config,
         listeners: Listeners,
         maxconn: Option<u32>,
+        cause: Cause,
     ) -> Result<(), String> {
         let before = self.world();
         unheeded::warn_anew(&before.config, &config);
         let running = (!States::of(&config).is_empty()).then(|| api::states(&before));
-        self.0.reload(config, listeners)?;
+        let alone = lock(&self.0.changing);
+        self.0.go_over(config, listeners, cause)?;
+        drop(alone);
         *lock(&self.0.process.pem_files) = api::pem_files::Shelves::default();
         if let Some(running) = running {
             let world = self.world();
@@ -324,32 +328,27 @@ impl Shared {
         Arc::clone(&self.world.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn reload(self: &Arc<Self>, config: Config, listeners: Listeners) -> Result<(), String> {
-        let _alone = lock(&self.changing);
-        self.go_over(config, listeners, true)
-    }
-
     /// Changes the configuration in force; nobody else changes it meanwhile.
     fn amend(self: &Arc<Self>, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
         let _alone = lock(&self.changing);
         let mut config = (*self.world().config).clone();
         change(&mut config);
         let listeners = lock(&self.listeners).clone();
-        self.go_over(config, listeners, false)
+        self.go_over(config, listeners, Cause::Order)
     }
 
     fn go_over(
         self: &Arc<Self>,
         config: Config,
         listeners: Listeners,
-        is_read: bool,
+        cause: Cause,
     ) -> Result<(), String> {
         // The same sockets: who accepts on them goes on.
         let listeners = listeners.as_known(&lock(&self.listeners));
         // Everything that can be refused comes before the first change.
         let openings = openings(&config, &listeners, &self.process.lines)?;
         let before = self.world();
-        let world = Arc::new(before.next(config, is_read));
+        let world = Arc::new(before.next(config, cause));
         let other = |scripts: &Arc<lua::Scripts>| {
             before.config.global.scripts.as_ref().is_none_or(|old| !Arc::ptr_eq(old, scripts))
         };
@@ -359,7 +358,7 @@ impl Shared {
         }
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
         // An order does not undo others.
-        if is_read {
+        if cause != Cause::Order {
             world.configure_process();
         }
         self.process.logger.configure(&world.config);
@@ -384,7 +383,7 @@ impl Shared {
         if before.generation != from {
             return false;
         }
-        let world = Arc::new(before.next(config, false));
+        let world = Arc::new(before.next(config, Cause::Order));
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
         self.process.put_in_force(&world);
         before.close_what_is_not_in(&world);

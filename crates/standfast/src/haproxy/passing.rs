@@ -42,6 +42,8 @@ pub(super) struct Generation {
     pub(super) options: Options,
     pub(super) record: Record,
     sockets: Vec<(Place, Option<String>, Option<String>)>,
+    /// It is no reload: only the files that the configuration names were read again.
+    pub(super) is_renewal: bool,
 }
 
 /// A serialisable [`Endpoint`].
@@ -85,7 +87,7 @@ impl Generation {
             let Network { interface, namespace } = it.network.clone();
             (Place::from(&it.endpoint), interface, namespace)
         };
-        Self { options, record, sockets: listeners.iter().map(place).collect() }
+        Self { options, record, sockets: listeners.iter().map(place).collect(), is_renewal: false }
     }
 
     /// Sends it with its sockets, except for those in `held`, which the worker has already.

@@ -80,7 +80,7 @@ impl Master {
     }
 
     fn renew(&mut self) -> Result<(), String> {
-        let read = self.go_over(Recorder::default())?;
+        let read = self.go_over(Recorder::default(), false)?;
         self.programs.retire(Signal::DumpData.number());
         self.start_programs(&read.config.programs, true);
         Ok(())
@@ -95,16 +95,21 @@ impl Master {
             return;
         }
         log::info!("files have changed since the last reload: the new worker gets them");
-        if let Err(error) = self.go_over(Recorder::new(Renewed { record: &record, given: &given }))
-        {
+        let recorder = Recorder::new(Renewed { record: &record, given: &given });
+        if let Err(error) = self.go_over(recorder, true) {
             log::error!("{error}; the worker has the files of the last reload");
         }
     }
 
     /// Sends the worker the configuration of this world.
-    fn go_over(&mut self, recorder: Recorder<impl Environment>) -> Result<start::Read, String> {
+    fn go_over(
+        &mut self,
+        recorder: Recorder<impl Environment>,
+        is_renewal: bool,
+    ) -> Result<start::Read, String> {
         let (read, record, listeners) = prepare(&self.options, recorder, &self.listeners)?;
-        let generation = Generation::new(self.options.clone(), record, &listeners);
+        let mut generation = Generation::new(self.options.clone(), record, &listeners);
+        generation.is_renewal = is_renewal;
         self.vault.add(&read.config);
         let before = self.generation.record.text(&self.options.files);
         let last = std::mem::replace(&mut self.generation, generation);

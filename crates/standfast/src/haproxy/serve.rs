@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use proxy::listen::Listeners;
-use proxy::run::{self, Proxy};
+use proxy::run::{self, Cause, Proxy};
 use status::proxy::RELEASE_WITHIN;
 use sys::caps::Capability;
 use sys::channel::Channel;
@@ -362,7 +362,8 @@ impl Server {
         };
         let listeners = generation.listeners(self.listeners.clone(), sent);
         let listeners = listeners.map_err(|error| error.to_string())?;
-        self.proxy.reload(config, listeners.clone(), maxconn)?;
+        let cause = if generation.is_renewal { Cause::Renewal } else { Cause::Reload };
+        self.proxy.reload(config, listeners.clone(), maxconn, cause)?;
         self.listeners = listeners;
         Ok(())
     }
