@@ -224,7 +224,6 @@ fn hosts() {
         ("GET http://u@a/x", "a", "GET http://u@a/x", "a"),
         ("GET http://[::1]:8/x", "[::1]:8", "GET http://[::1]:8/x", "[::1]:8"),
         ("GET http://a", "a", "GET http://a", "a"),
-        ("GET http:///x", "a", "GET http:///x", "a"),
         ("GET /", "a\r\nHost: A", "GET /", "a"),
         ("OPTIONS *", "a", "OPTIONS *", "a"),
         ("CONNECT a:443", "a:443", "CONNECT a:443", "a"),
@@ -243,6 +242,13 @@ fn hosts() {
         ("GET http://a/x", ""),
         ("GET http://a?x", "a"),
         ("GET http://a@b/x", "a"),
+        ("GET http://b?@a/x", "a"),
+        ("GET http://b\\@a/x", "a"),
+        ("GET http:///x", "a"),
+        ("GET /", "b:1,a"),
+        ("GET /", "a/x"),
+        ("GET /", "b:1@a"),
+        ("GET /", "b a"),
         ("GET 1http://a/x", "a"),
         ("GET a:80", "a"),
         ("GET ?a", "a"),
@@ -259,6 +265,7 @@ fn hosts() {
         refused(&format!("{line} HTTP/1.1\r\nHost: {host}\r\n\r\n"));
     }
     assert!(parse("GET http://b/x HTTP/1.1\r\nHost: a\r\n\r\n", true).is_ok());
+    assert!(parse("GET / HTTP/1.1\r\nHost: a,b\r\n\r\n", true).is_ok());
     assert!(parse("GET / HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n", true).is_err());
 }
 

@@ -22,6 +22,8 @@ struct Said {
     expects_continue: bool,
     /// Where the first `Host` stands, while the fields are read.
     host: Option<usize>,
+    /// It is not plainly one host.
+    ambiguous_host: bool,
 }
 
 enum Change {
@@ -51,6 +53,9 @@ pub(super) fn request(
     }
     if head.method() == b"PRI" {
         return Err(Malformed::new("HTTP/2 is not spoken here", length));
+    }
+    if said.ambiguous_host && !lenient {
+        return Err(Malformed::new(host::AMBIGUOUS, length));
     }
     let connect = head.method() == b"CONNECT";
     if !agreed && (connect || head.target().first() != Some(&b'/')) {
@@ -145,6 +150,7 @@ fn read(head: &mut Head, at: usize) -> Result<Said, Malformed> {
             b"host" if head.status() == 0 => match said.host {
                 None => {
                     said.host = Some(index);
+                    said.ambiguous_host = host::is_ambiguous(value);
                     Change::Keep
                 }
                 Some(first) if head.field(first).1.eq_ignore_ascii_case(value) => Change::Remove,

@@ -16,6 +16,13 @@ pub(super) fn check(
     }
 }
 
+/// Whether rules and servers may take different parts of this for the host: it is a list, or has something that ends a name.
+pub(super) fn is_ambiguous(host: &[u8]) -> bool {
+    host.iter()
+        .any(|byte| matches!(byte, 0..=b' ' | 0x7f | b',' | b'/' | b'?' | b'#' | b'@' | b'\\'))
+}
+
+pub(super) const AMBIGUOUS: &str = "a host that servers may read in another way than rules do";
 const DIFFERENT: &str = "the target names another host than the field Host";
 
 fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
@@ -26,6 +33,9 @@ fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
         let port = port.filter(|port| !port.is_empty()).ok_or("CONNECT without host and port")?;
         if name.is_empty() || target.contains(&b'/') {
             return Err("CONNECT without host and port");
+        }
+        if is_ambiguous(name) {
+            return Err(AMBIGUOUS);
         }
         let usual = matches!(port, b"80" | b"443");
         let Some(field) = field else { return Ok(()) };
@@ -46,8 +56,9 @@ fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
     let length = target[start..].iter().position(|&byte| byte == b'/');
     let end = length.map_or(target.len(), |length| start + length);
     let authority = &target[start..end];
-    if authority.is_empty() {
-        return Ok(());
+    // For some servers `http:///a/b` is `/b` of the host `a`, and `http://a?@b/` is for `a`.
+    if authority.is_empty() || authority.split(|&byte| byte == b'@').any(is_ambiguous) {
+        return Err(AMBIGUOUS);
     }
     let after_user = authority.iter().rposition(|&byte| byte == b'@').map_or(0, |at| at + 1);
     let authority = &authority[after_user..];
