@@ -71,7 +71,7 @@ pub(crate) fn check(
     if given < needed {
         return Err(lacking(needed, client, head));
     }
-    if needed == Right::Change && is_foreign(head) {
+    if needed == Right::Change && http::url::is_foreign(head) {
         return Err(Problem::new(403, "a page of another site sent this request")
             .hint("only pages of this server may change something"));
     }
@@ -190,18 +190,6 @@ fn host_of(authority: &[u8]) -> &[u8] {
         return rest.split(|&byte| byte == b']').next().unwrap_or(rest);
     }
     authority.split(|&byte| byte == b':').next().unwrap_or(authority)
-}
-
-/// Whether a browser sends the request for a page of another site.
-fn is_foreign(head: &Head) -> bool {
-    let site = head.get(b"sec-fetch-site");
-    if site.is_some_and(|site| !matches!(site, b"same-origin" | b"none")) {
-        return true;
-    }
-    let Some(origin) = head.get(b"origin") else { return false };
-    let authority = origin.windows(3).position(|part| part == b"://").map(|at| &origin[at + 3..]);
-    // `null` is nobody's.
-    authority.is_none() || authority != head.get(b"host")
 }
 
 #[cfg(test)]

@@ -57,6 +57,18 @@ pub fn follow_host(request: &mut Head, name: &[u8]) {
     request.set_target(&target);
 }
 
+/// Whether a browser sends the request for a page of another site. Its own word on that counts first: a proxy on the way
+/// may have changed `Host`.
+pub fn is_foreign(request: &Head) -> bool {
+    if let Some(site) = request.get(b"sec-fetch-site") {
+        return !matches!(site, b"same-origin" | b"none");
+    }
+    let Some(origin) = request.get(b"origin") else { return false };
+    let authority = origin.windows(3).position(|part| part == b"://").map(|at| &origin[at + 3..]);
+    // `null` is nobody's.
+    authority.is_none() || authority != request.get(b"host")
+}
+
 /// The target with another path and query.
 pub fn with_path_and_query(request: &Head, new: &[u8]) -> Vec<u8> {
     let mut target = authority(request);

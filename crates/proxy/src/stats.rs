@@ -95,7 +95,9 @@ pub fn answer(
     let target = String::from_utf8_lossy(head.path_and_query()).into_owned();
     let wanted = Wanted::parse(target.strip_prefix(&settings.uri).unwrap_or_default());
     if head.method() == b"POST" {
-        let outcome = if admin { orders(world, settings, proxy, body) } else { "DENY" };
+        // A browser brings its user's address and password to the forms of any page.
+        let is_allowed = admin && !http::url::is_foreign(head);
+        let outcome = if is_allowed { orders(world, settings, proxy, body) } else { "DENY" };
         let place = format!("{};st={outcome}{}", settings.uri, wanted.suffix());
         return Some(Answer::new(303, "text/plain", "").with("location", place));
     }
