@@ -151,6 +151,12 @@ impl Draft {
                 if !self.has_uri {
                     first.uri.clone_from(&request.uri);
                 }
+                if first.headers.is_empty() {
+                    first.headers.clone_from(&request.headers);
+                }
+                if first.body.is_none() {
+                    first.body.clone_from(&request.body);
+                }
             }
             None => {
                 let connect = |step: &Step| matches!(step.action, StepAction::Connect(_));
@@ -208,14 +214,17 @@ fn httpchk(
         _ => (text(0).unwrap_or("OPTIONS"), text(1).unwrap_or("/")),
     };
     let mut headers = Vec::new();
-    // Headers used to be hidden in the version: `HTTP/1.1\r\nHost:\ www`.
-    let mut lines = text(2).unwrap_or("HTTP/1.0").split("\r\n");
+    // Headers and the body used to be hidden in the version: `HTTP/1.1\r\nHost:\ www`.
+    let hidden = text(2).unwrap_or("HTTP/1.0");
+    let (head, body) = hidden.split_once("\r\n\r\n").unwrap_or((hidden, ""));
+    let body = (!body.is_empty()).then(|| sample::Format::literal(body));
+    let mut lines = head.split("\r\n");
     let version = lines.next().unwrap_or("HTTP/1.0").trim().to_owned();
     for line in lines.filter(|line| !line.is_empty()) {
         let (name, value) = line.split_once(':').unwrap_or((line, ""));
         headers.push((name.trim().to_owned(), sample::Format::literal(value.trim())));
     }
-    if !headers.is_empty()
+    if (!headers.is_empty() || body.is_some())
         && let Some(word) = words.get(2)
     {
         let message = "'option httpchk' : hiding headers or body at the end of the version string is deprecated";
@@ -229,6 +238,6 @@ fn httpchk(
     }
     it.begin();
     let (method, uri) = (method.to_owned(), sample::Format::literal(uri));
-    it.request = HttpRequest { method, uri, version, headers, body: None };
+    it.request = HttpRequest { method, uri, version, headers, body };
     Ok(CheckKind::Http(Vec::new()))
 }
