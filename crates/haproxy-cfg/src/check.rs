@@ -90,8 +90,8 @@ pub(crate) struct Draft {
     kind: CheckKind,
     /// The request of `option httpchk`.
     request: HttpRequest,
-    /// The script came from `defaults`: the first line of a proxy's own replaces it.
-    pub(crate) inherited: bool,
+    /// The scripts for HTTP and for TCP came from `defaults`: the first line of a proxy's own replaces that of its kind.
+    pub(crate) inherited: (bool, bool),
     /// `http-check`
     http: Vec<Step>,
     /// Its first `send` has a URI.
@@ -107,12 +107,18 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// A proxy begins to say what it wants itself.
-    fn begin(&mut self) {
-        if std::mem::take(&mut self.inherited) {
+    /// A proxy begins to say itself what it wants of HTTP.
+    fn begin_http(&mut self) {
+        if std::mem::take(&mut self.inherited.0) {
             self.http.clear();
-            self.tcp.clear();
             self.request = HttpRequest::default();
+        }
+    }
+
+    /// Likewise of TCP.
+    fn begin_tcp(&mut self) {
+        if std::mem::take(&mut self.inherited.1) {
+            self.tcp.clear();
         }
     }
 
@@ -236,7 +242,7 @@ fn httpchk(
     if let Some(host) = text(3) {
         headers.push(("host".to_owned(), sample::Format::literal(host)));
     }
-    it.begin();
+    it.begin_http();
     let (method, uri) = (method.to_owned(), sample::Format::literal(uri));
     it.request = HttpRequest { method, uri, version, headers, body };
     Ok(CheckKind::Http(Vec::new()))

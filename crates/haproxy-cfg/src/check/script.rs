@@ -23,7 +23,7 @@ pub(crate) fn http_check(
         "disable-on-404" => it.disable_on_404 = true,
         "send-state" => it.send_state = true,
         _ => {
-            it.begin();
+            it.begin_http();
             return http_step(context, it, args, word);
         }
     }
@@ -59,7 +59,7 @@ pub(crate) fn tcp_check(
     args: &mut Args<'_>,
 ) -> Result<(), Fault> {
     let word = args.need("an action")?;
-    it.begin();
+    it.begin_tcp();
     let action = match word.text.as_str() {
         "send" => StepAction::Send(args.text("a string")?.into_bytes()),
         "send-lf" => StepAction::SendFormat(context.format(args.need("a format")?)?, false),
