@@ -61,7 +61,7 @@ pub(crate) fn tcp_check(
     let word = args.need("an action")?;
     it.begin_tcp();
     let action = match word.text.as_str() {
-        "send" => StepAction::Send(args.text("a string")?.into_bytes()),
+        "send" => StepAction::Send(string(args)?),
         "send-lf" => StepAction::SendFormat(context.format(args.need("a format")?)?, false),
         "send-binary" => StepAction::Send(binary(args.need("a hexadecimal string")?)?),
         "send-binary-lf" => StepAction::SendFormat(context.format(args.need("a format")?)?, true),
@@ -77,6 +77,11 @@ pub(crate) fn tcp_check(
 
 fn comment(args: &mut Args<'_>) -> Result<Option<String>, Fault> {
     Ok(if args.flag("comment") { Some(args.text("a comment")?) } else { None })
+}
+
+/// The bytes of a word, which need not be UTF-8: `\xff`.
+fn string(args: &mut Args<'_>) -> Result<Vec<u8>, Fault> {
+    Ok(sample::raw::show(args.text("a string")?.as_bytes()).into_owned())
 }
 
 /// Hexadecimal digits.
@@ -272,7 +277,7 @@ fn expected(context: &mut Context<'_>, args: &mut Args<'_>, http: bool) -> Resul
         None => word.text.as_str(),
     };
     made.what = match kind {
-        "string" => Expected::Contains(args.text("a string")?.into_bytes()),
+        "string" => Expected::Contains(string(args)?),
         "string-lf" => Expected::ContainsFormat(context.format(args.need("a format")?)?, false),
         "rstring" => Expected::Regex(context.regex(args.need("a regular expression")?)?, false),
         "binary" if !http => Expected::Contains(binary(args.need("a hexadecimal string")?)?),
