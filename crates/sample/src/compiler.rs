@@ -103,6 +103,10 @@ const PREDEFINED: &[(&str, &[&str])] = &[
     ("WAIT_END", &["wait_end"]),
 ];
 
+/// These methods of HTTP are what they are, whatever `-i` says.
+const USUAL_METHODS: [&str; 8] =
+    ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "POST", "PUT", "TRACE"];
+
 impl<'a> Compiler<'a> {
     /// A compiler that knows these user lists.
     pub fn new(files: &'a dyn Files, users: Vec<Arc<UserList>>) -> Self {
@@ -368,8 +372,10 @@ impl<'a> Compiler<'a> {
                 }
             }
         }
-        // Methods of HTTP are what they are, whatever `-i` says.
-        fold &= method.is_some() || expression.fixed_kind() != Some(Type::Method);
+        let is_usual = |word: &&str| USUAL_METHODS.iter().any(|it| it.eq_ignore_ascii_case(word));
+        fold &= method.is_some()
+            || expression.fixed_kind() != Some(Type::Method)
+            || !words[at..].iter().any(is_usual);
         let method = match (method, expression.fixed_kind()) {
             (Some(method), _) => method,
             (None, Some(kind)) if kind != Type::Binary => Method::of(kind),
