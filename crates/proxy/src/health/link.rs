@@ -138,13 +138,6 @@ impl<'a> ConnectSpec<'a> {
             None => Vec::new(),
         };
         let header = header.then_some(version);
-        let tls = match tls {
-            true => Some(Tls {
-                config: subject.tls(line.map(|line| line.alpn.as_slice()))?,
-                name: line.and_then(|line| line.sni.as_deref()).or(check.sni.as_deref()),
-            }),
-            false => None,
-        };
         let through = line.is_some_and(|line| line.via_socks4) || (default && check.via_socks4);
         let via = server.socks4.filter(|_| through);
         let own = line.and_then(|line| line.protocol.as_ref());
@@ -156,6 +149,17 @@ impl<'a> ConnectSpec<'a> {
             None => Protocol::Agreed(Settings::default()),
             Some("h2") => Protocol::Http2(Settings::default()),
             Some(_) => Protocol::Plain,
+        };
+        // A server may insist on the protocols of traffic. A check of HTTP/1 offers none that it might not speak.
+        let as_traffic = check.alpn.is_empty() && (!http || matches!(protocol, Protocol::Http2(_)));
+        let inherited = server.tls.as_ref().filter(|_| as_traffic).map(|tls| tls.alpn.as_slice());
+        let alpn = line.map(|line| line.alpn.as_slice()).filter(|it| !it.is_empty()).or(inherited);
+        let tls = match tls {
+            true => Some(Tls {
+                config: subject.tls(alpn)?,
+                name: line.and_then(|line| line.sni.as_deref()).or(check.sni.as_deref()),
+            }),
+            false => None,
         };
         Ok(Self { via, header, values, tls, protocol, application, ..Self::plain(subject, to) })
     }
