@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::ops::{Index, IndexMut};
+use std::time::Duration;
 
 use crate::acceptance::{Advert, Packet, examine};
 use crate::config::{
@@ -18,6 +19,9 @@ use crate::router::Router;
 use crate::stats::Statistics;
 use crate::time::{Now, Time};
 use crate::timers::{Queue, Timer};
+
+/// How long an advert may take to come back over a loop in the network.
+const ECHO: Duration = Duration::from_millis(20);
 
 /// All virtual routers and sync groups of a process.
 #[derive(Debug)]
@@ -233,8 +237,7 @@ impl Engine {
         if !matches!(router.state, State::Backup | State::Master) {
             return;
         }
-        if router.source == Some(packet.from) {
-            self.own_address_heard(id, &packet);
+        if router.source == Some(packet.from) && self.may_be_own(id, &packet) {
             return;
         }
         self.record_arrival();
@@ -333,17 +336,23 @@ impl Engine {
         }
     }
 
-    /// Handles an advert with our own source address: it was looped back, or another machine has
-    /// the address.
-    fn own_address_heard(&mut self, id: RouterId, packet: &Packet<'_>) {
+    /// Whether an advert with our source address may be one of ours that has come back. If not, it
+    /// counts as in Keepalived: files that were copied have the same `mcast_src_ip` on all nodes.
+    fn may_be_own(&mut self, id: RouterId, packet: &Packet<'_>) -> bool {
         let (address, now) = (packet.from, self.now.mono);
         let router = &mut self.routers[id];
-        if router.state == State::Master
-            && packet.vrrp.priority() == router.effective
-            && router.peers.tell(address, SenderProblem::Loop, now)
-        {
-            self.event(id, EventKind::PossibleLoop { address });
+        let is_master = router.state == State::Master;
+        if is_master && packet.vrrp.priority() == router.effective {
+            if router.peers.tell(address, SenderProblem::Loop, now) {
+                self.event(id, EventKind::PossibleLoop { address });
+            }
+            return true;
         }
+        // What we have said last: a resignation, a question, or the advert of a MASTER that gave way.
+        let has_just_spoken = (!is_master || router.yielding.is_some())
+            && router.last_advert.is_some_and(|last| now.since(last) < ECHO);
+        // A list of peers may name ourselves, and no other machine can have a unicast source.
+        has_just_spoken || router.config.transport.is_unicast()
     }
 
     fn tell_unknown_vrid(&mut self, packet: &Packet<'_>) {

@@ -100,7 +100,8 @@ impl Router {
             && self.down_time() >= SOON
             && !self.stopped;
         let interface = self.config.interface.as_ref()?.id;
-        let source = self.source?;
+        // With the same `mcast_src_ip` on both nodes the master has no address to call.
+        let source = self.source.filter(|source| *source != master)?;
         useful.then_some(MasterPath { interface, source, master })
     }
 

@@ -327,11 +327,17 @@ proptest! {
 
     /// Whoever speaks with our address does not exist.
     #[test]
-    fn our_own_address_changes_nothing(version in versions(), state in states()) {
-        let mut engine = engine(version, Family::V4, state, Auth::None);
+    fn our_own_advert_changes_nothing(version in versions(), resigns in any::<bool>()) {
+        let mut engine = engine(version, Family::V4, State::Master, Auth::None);
         let mut bytes = advert(version);
         bytes[12..16].copy_from_slice(&OURS.octets());
-        rejected(&mut engine, Datagram::V4 { bytes: &bytes }, at(4100));
+        bytes[22] = if resigns { 0 } else { 100 };
+        if resigns {
+            engine.handle(Input::Stop, at(4100));
+            while engine.poll_output().is_some() {}
+        }
+        let statistics = rejected(&mut engine, Datagram::V4 { bytes: &bytes }, at(4100));
+        prop_assert_eq!(statistics.advert_rcvd, 0);
     }
 }
 

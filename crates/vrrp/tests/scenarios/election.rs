@@ -51,6 +51,20 @@ fn the_higher_priority_wins_and_its_death_is_noticed() {
 }
 
 #[test]
+fn nodes_with_the_same_source_address_hear_each_other() {
+    let first = router(V, 0, Version::V2, Family::V4, 150);
+    let mut copied = router(V, 1, Version::V2, Family::V4, 100);
+    copied.source = first.source;
+    let mut lan = settled(lan(vec![first, copied]));
+    assert_eq!(states(&lan), [Master, Backup]);
+    lan.kill(0);
+    until(&mut lan, |lan| lan.state(1, V) == Master);
+    lan.boot(0);
+    lan.run(ms(5000));
+    assert_eq!(lan.holders(V), [0]);
+}
+
+#[test]
 fn a_returning_higher_priority_preempts() {
     let mut lan = settled(pair(150, 100));
     lan.kill(0);
