@@ -444,6 +444,9 @@ fn checks_go_to_the_port_that_is_written() {
     // Unless something is said about it, as 2.2.7.
     let timed = hosts.replacen('{', "{\n connect_timeout 3", 1);
     assert_eq!(looked_at("fwmark 5", "DR", at, &timed), (0, vec![8080, 8080, 26]));
+    // What the server says of all its checks is not said about that place.
+    let inherited = format!("connect_timeout 3\n {hosts}");
+    assert_eq!(looked_at("fwmark 5", "DR", at, &inherited), (0, vec![8080, 26]));
 }
 
 #[test]

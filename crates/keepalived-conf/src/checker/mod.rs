@@ -261,7 +261,11 @@ impl Context<'_> {
         });
         // A check with `host` blocks has no place of its own, unless it says something about it, if only
         // `connect_timeout`. This was seen with 2.2.7.
-        if smtp.targets.is_empty() || common.target != outer.target {
+        let unspoken = Target { timeout: common.target.timeout, ..outer.target };
+        if smtp.targets.is_empty()
+            || common.target != unspoken
+            || common.check.connect_timeout != outer.check.connect_timeout
+        {
             smtp.targets.insert(0, common.target.clone());
         }
         CheckerKind::Smtp(Box::new(smtp))
