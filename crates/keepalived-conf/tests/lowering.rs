@@ -318,6 +318,8 @@ fn unicast() {
     let (i, said) = instance("unicast_src_ip 192.0.2.9");
     assert!(!i.transport.is_unicast());
     assert_eq!(said, [Language::Conflict]);
+    let (i, said) = instance("unicast_src_ip 0.0.0.0\nunicast_peer {\n 192.0.2.2\n }");
+    assert_eq!((i.source, said), (None, vec![]), "any address");
     let (i, _) = instance("unicast_src_ip 192.0.2.9\nunicast_fault_no_peer");
     assert_eq!(i.transport, Transport::Unicast { peers: vec![] });
     let (i, said) = instance("use_vmac\nunicast_peer {\n 192.0.2.2\n }");

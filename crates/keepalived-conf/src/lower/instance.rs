@@ -182,6 +182,8 @@ impl Context<'_> {
             "unicast_src_ip" | "mcast_src_ip" => {
                 if let Some((ip, span)) = self.ip(item, keyword)
                     && self.same_family(d, Family::of(&ip), span, "the source address")
+                    // As for `bind`, 0.0.0.0 leaves the choice open.
+                    && !ip.is_unspecified()
                 {
                     d.instance.source = Some(ip);
                     d.instance.origins.set("unicast_src_ip", Origin::Written(span));
