@@ -22,6 +22,7 @@ impl Engine {
         let Some(source) = self.routers[id].source else { return };
         let router = &mut self.routers[id];
         router.last_advert = Some(now.mono);
+        router.last_priorities = [Some(priority), router.last_priorities[0]];
         if priority == 0 {
             router.stats.pri_zero_sent += 1;
         }

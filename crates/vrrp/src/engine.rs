@@ -3,7 +3,6 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::ops::{Index, IndexMut};
-use std::time::Duration;
 
 use crate::acceptance::{Advert, Packet, examine};
 use crate::config::{
@@ -19,9 +18,6 @@ use crate::router::Router;
 use crate::stats::Statistics;
 use crate::time::{Now, Time};
 use crate::timers::{Queue, Timer};
-
-/// How long an advert may take to come back over a loop in the network.
-const ECHO: Duration = Duration::from_millis(20);
 
 /// All virtual routers and sync groups of a process.
 #[derive(Debug)]
@@ -341,16 +337,18 @@ impl Engine {
     fn may_be_own(&mut self, id: RouterId, packet: &Packet<'_>) -> bool {
         let (address, now) = (packet.from, self.now.mono);
         let router = &mut self.routers[id];
-        let is_master = router.state == State::Master;
-        if is_master && packet.vrrp.priority() == router.effective {
+        let priority = packet.vrrp.priority();
+        if router.state == State::Master && priority == router.effective {
             if router.peers.tell(address, SenderProblem::Loop, now) {
                 self.event(id, EventKind::PossibleLoop { address });
             }
             return true;
         }
-        // What we have said last: a resignation, a question, or the advert of a MASTER that gave way.
-        let has_just_spoken = (!is_master || router.yielding.is_some())
-            && router.last_advert.is_some_and(|last| now.since(last) < ECHO);
+        // A resignation, a question, or an advert from before the priority or the state changed.
+        let has_just_spoken = router.last_priorities.contains(&Some(priority))
+            && router
+                .last_advert
+                .is_some_and(|last| now.since(last) < router.config.advert_interval);
         // A list of peers may name ourselves, and no other machine can have a unicast source.
         has_just_spoken || router.config.transport.is_unicast()
     }

@@ -70,6 +70,8 @@ pub(crate) struct Router {
     /// Another master that this router must yield to, after its group has decided.
     pub(crate) contest: Option<Contest>,
     pub(crate) last_advert: Option<Time>,
+    /// The priorities in its last two adverts, which a loop in the network may still bring back.
+    pub(crate) last_priorities: [Option<u8>; 2],
     pub(crate) started_at: Time,
     pub(crate) heard_anybody: bool,
     pub(crate) told_nobody: bool,
@@ -150,6 +152,7 @@ impl Router {
             equal: None,
             contest: None,
             last_advert: None,
+            last_priorities: [None; 2],
             started_at: now,
             heard_anybody: false,
             told_nobody: false,

@@ -325,18 +325,18 @@ proptest! {
         rejected(&mut engine, Datagram::V6 { src, dst, hop_limit, payload: &payload }, at(4100));
     }
 
-    /// Whoever speaks with our address does not exist.
+    /// Some switches bring adverts back, and a busy machine reads them late.
     #[test]
-    fn our_own_advert_changes_nothing(version in versions(), resigns in any::<bool>()) {
+    fn our_own_advert_changes_nothing(version in versions(), resigns in any::<bool>(), is_last in any::<bool>()) {
         let mut engine = engine(version, Family::V4, State::Master, Auth::None);
         let mut bytes = advert(version);
         bytes[12..16].copy_from_slice(&OURS.octets());
-        bytes[22] = if resigns { 0 } else { 100 };
+        bytes[22] = if resigns && is_last { 0 } else { 100 };
         if resigns {
             engine.handle(Input::Stop, at(4100));
             while engine.poll_output().is_some() {}
         }
-        let statistics = rejected(&mut engine, Datagram::V4 { bytes: &bytes }, at(4100));
+        let statistics = rejected(&mut engine, Datagram::V4 { bytes: &bytes }, at(4200));
         prop_assert_eq!(statistics.advert_rcvd, 0);
     }
 }
