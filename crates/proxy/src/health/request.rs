@@ -15,7 +15,12 @@ pub(super) fn write(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
     let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| out.extend_from_slice(part));
     let uri = run.render(&request.uri);
     let uri = if uri.is_empty() { b"/".to_vec() } else { uri };
-    put(&[request.method.as_bytes(), b" ", &uri, b" ", request.version.as_bytes(), b"\r\n"]);
+    // The connection decides whether HTTP/2 is spoken, not this word.
+    let version = match request.version.to_ascii_uppercase().as_str() {
+        "HTTP/1.1" | "HTTP/2" | "HTTP/2.0" => "HTTP/1.1",
+        _ => &request.version,
+    };
+    put(&[request.method.as_bytes(), b" ", &uri, b" ", version.as_bytes(), b"\r\n"]);
     let mut has_connection = false;
     for (name, value) in &request.headers {
         let name = name.to_ascii_lowercase();
@@ -34,7 +39,7 @@ pub(super) fn write(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
     if !body.is_empty() || is_usual {
         put(&[format!("content-length: {}\r\n", body.len()).as_bytes()]);
     }
-    if request.version != "HTTP/1.0" && !has_connection {
+    if version != "HTTP/1.0" && !has_connection {
         put(&[b"connection: close\r\n"]);
     }
     put(&[b"\r\n", &body]);
