@@ -6,9 +6,13 @@ use http::Head;
 /// Gives a request of HTTP/2 for a WebSocket the key that a server of HTTP/1 wants.
 pub(crate) fn add_key(request: &mut Head) {
     if request.get(b"sec-websocket-key") == Some(http::h2::NO_KEY) {
-        let key = sample::in_base64(&fastrand::u128(..).to_be_bytes());
-        request.set(b"sec-websocket-key", &key);
+        request.set(b"sec-websocket-key", &key());
     }
+}
+
+/// A new key.
+pub(crate) fn key() -> Vec<u8> {
+    sample::in_base64(&fastrand::u128(..).to_be_bytes())
 }
 
 /// The answer to a key.

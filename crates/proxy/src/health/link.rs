@@ -201,7 +201,7 @@ pub(super) struct Link {
     /// What is asked if FastCGI is spoken.
     application: Option<Arc<Application>>,
     /// Where it leads.
-    server: Option<SocketAddr>,
+    pub(super) server: Option<SocketAddr>,
 }
 
 impl Link {

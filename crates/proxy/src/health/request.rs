@@ -7,6 +7,7 @@ use haproxy_cfg::model::server::Host;
 
 use super::script::Run;
 use super::subject::Subject;
+use crate::h2::websocket;
 use crate::state::lock;
 
 /// The bytes of a request: names in lower case, the length and the end of the connection told by us.
@@ -21,29 +22,49 @@ pub(super) fn write(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
         _ => &request.version,
     };
     put(&[request.method.as_bytes(), b" ", &uri, b" ", version.as_bytes(), b"\r\n"]);
-    let mut has_connection = false;
-    for (name, value) in &request.headers {
-        let name = name.to_ascii_lowercase();
-        has_connection |= name == "connection";
-        match name.as_str() {
-            // A check has one request and knows its length.
-            "content-length" | "transfer-encoding" => {}
-            _ => put(&[name.as_bytes(), b": ", &run.render(value), b"\r\n"]),
-        }
-    }
-    if run.subject.proxy.config.checks.send_state {
-        put(&[b"x-haproxy-server-state: ", state(run.subject).as_bytes(), b"\r\n"]);
-    }
+    let (proxy, global) = (&run.subject.proxy.config, &run.subject.world.config.global);
+    let case = if proxy.options.adjust_case_server { &global.header_case[..] } else { &[] };
     let body = request.body.as_ref().map(|body| run.render(body)).unwrap_or_default();
-    let is_usual = matches!(request.method.as_str(), "POST" | "PUT" | "PATCH");
-    if !body.is_empty() || is_usual {
-        put(&[format!("content-length: {}\r\n", body.len()).as_bytes()]);
-    }
-    if version != "HTTP/1.0" && !has_connection {
-        put(&[b"connection: close\r\n"]);
+    for (name, value) in fields(run, request, version, body.len()) {
+        let name = case.iter().find(|(from, _)| *from == name).map_or(&name, |(_, to)| to);
+        put(&[name.as_bytes(), b": ", &value, b"\r\n"]);
     }
     put(&[b"\r\n", &body]);
     out
+}
+
+/// The fields of a request whose body has this length.
+fn fields(
+    run: &Run<'_>,
+    request: &HttpRequest,
+    version: &str,
+    length: usize,
+) -> Vec<(String, Vec<u8>)> {
+    let written = request.headers.iter();
+    let mut all: Vec<_> =
+        written.map(|(name, value)| (name.to_ascii_lowercase(), run.render(value))).collect();
+    // A check has one request and knows its length.
+    all.retain(|(name, value)| {
+        !value.is_empty() && name != "content-length" && name != "transfer-encoding"
+    });
+    let value = |wanted: &str| all.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
+    let closes = version != "HTTP/1.0" && value("connection").is_none();
+    let lacks_key = value("upgrade").is_some_and(|it| it.eq_ignore_ascii_case(b"websocket"))
+        && value("sec-websocket-key").is_none();
+    let mut add = |name: &str, value: Vec<u8>| all.push((name.to_owned(), value));
+    if run.subject.proxy.config.checks.send_state {
+        add("x-haproxy-server-state", state(run.subject).into_bytes());
+    }
+    if length > 0 || matches!(request.method.as_str(), "POST" | "PUT" | "PATCH") {
+        add("content-length", length.to_string().into_bytes());
+    }
+    if closes {
+        add("connection", b"close".to_vec());
+    }
+    if lacks_key {
+        add("sec-websocket-key", websocket::key());
+    }
+    all
 }
 
 /// `http-check send-state`: how we see the server.

@@ -33,6 +33,8 @@ pub(super) fn transaction(subject: &Subject, http: bool) -> Transaction {
     let mut txn = Transaction::new(world, Arc::clone(proxy), Connection::default(), http);
     txn.back = Some(Arc::clone(proxy));
     txn.server = Some(Arc::clone(&subject.server));
+    txn.record.server = Some(Arc::clone(&subject.server.config.name));
+    txn.record.server_address = subject.server.address();
     txn
 }
 
@@ -136,6 +138,7 @@ impl Run<'_> {
         let in_order = line.is_some_and(|line| line.linger);
         let link = Link::open(&spec, in_order, deadline).await?;
         self.forget();
+        self.txn.record.server_address = link.server;
         Ok(self.link.insert(link))
     }
 
