@@ -26,17 +26,20 @@ impl Response {
         &mut self,
         input: &[u8],
         head: &mut Head,
-        to_method: &[u8],
+        (to_method, limits): (&[u8], &Limits),
         ended: bool,
     ) -> Result<(), NotHttp> {
         if self.rest.is_none() {
-            let limits = Limits::default();
-            let parsed = parse_response(input, head, to_method, &limits, true);
+            // RTSP, ICAP and SIP answer as HTTP does, under their own names.
+            let name = input.iter().take(4).take_while(|byte| byte.is_ascii_uppercase()).count();
+            let as_http =
+                if name > 0 { [b"HTTP", &input[name..]].concat() } else { input.to_vec() };
+            let parsed = parse_response(&as_http, head, to_method, limits, true);
             let Some(parsed) = parsed.map_err(|_| NotHttp)? else {
                 head.clear();
                 return if ended { Err(NotHttp) } else { Ok(()) };
             };
-            self.read = parsed.length;
+            self.read = parsed.length + input.len() - as_http.len();
             self.rest = Some(Body::new(parsed.framing));
         }
         let Some(rest) = &mut self.rest else { return Ok(()) };
@@ -68,7 +71,9 @@ mod tests {
         let (mut response, mut head) = (Response::default(), Head::default());
         for length in 0..=input.len() {
             assert!(!response.complete);
-            response.read(&input[..length], &mut head, b"GET", false).expect("HTTP");
+            response
+                .read(&input[..length], &mut head, (b"GET", &Limits::default()), false)
+                .expect("HTTP");
         }
         assert!(response.complete);
         assert_eq!((head.status(), &response.body[..]), (200, &b"bar"[..]));
@@ -77,7 +82,12 @@ mod tests {
     #[test]
     fn what_is_no_response_is_told() {
         let read = |input: &[u8], ended| {
-            Response::default().read(input, &mut Head::default(), b"GET", ended)
+            Response::default().read(
+                input,
+                &mut Head::default(),
+                (b"GET", &Limits::default()),
+                ended,
+            )
         };
         assert_eq!(read(b"garbage here\r\n\r\n", false), Err(NotHttp));
         assert_eq!(read(b"HTTP/1.1 200 OK\r\n", false), Ok(()));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use balance::health::{Status, Verdict};
 use haproxy_cfg::model::action::Set;
 use haproxy_cfg::model::check::{Connect, Expect, Expected, Step, StepAction};
+use http::h1::Limits;
 use sample::inputs::{Bytes, Connection};
 use sample::{Expression, Format, Found, Value};
 
@@ -175,7 +176,11 @@ impl Run<'_> {
             let ended = link.ended || full;
             let judged = if self.http {
                 let head = &mut self.txn.response;
-                let read = self.response.read(link.input.bytes(), head, &self.method, ended);
+                let fields = self.subject.world.config.global.tune.header_fields;
+                // The buffer limits the bytes.
+                let limits = Limits { head: usize::MAX, fields };
+                let read =
+                    self.response.read(link.input.bytes(), head, (&self.method, &limits), ended);
                 if read.is_err() {
                     return Err(Verdict::new(Status::L7Response));
                 }
