@@ -416,13 +416,13 @@ impl Draft {
         let own_way = server.check.port.is_some() || server.check.address.is_some();
         server.check.send_proxy |= server.send_proxy.is_some() && !own_way;
         if self.agent {
-            let Some(port) = self.agent_port else {
+            let Some(port) = self.agent_port.or(server.check.port) else {
                 return wrong("does not have agent port. Agent check has been disabled");
             };
             server.check.agent = Some(Agent {
                 port,
-                address: self.agent_address,
-                interval: self.agent_interval.unwrap_or(server.check.interval),
+                address: self.agent_address.or(server.check.address),
+                interval: self.agent_interval.unwrap_or(Duration::from_secs(2)),
                 send: self.agent_send,
             });
         }

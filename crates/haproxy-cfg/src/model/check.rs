@@ -209,9 +209,9 @@ impl Default for ServerCheck {
 /// `agent-check`
 #[derive(Clone, Debug)]
 pub struct Agent {
-    /// `agent-port`
+    /// `agent-port`, or else `port`
     pub port: u16,
-    /// `agent-addr`
+    /// `agent-addr`, or else `addr`
     pub address: Option<IpAddr>,
     /// `agent-inter`
     pub interval: Duration,

@@ -29,7 +29,8 @@ pub(super) async fn ask(subject: &Subject, agent: &Agent) -> (Verdict, Option<(R
 }
 
 async fn answer(subject: &Subject, agent: &Agent) -> Result<Link, Verdict> {
-    let mut deadline = Deadline::new(agent.interval, None, None);
+    let timeouts = &subject.proxy.config.timeouts;
+    let mut deadline = Deadline::new(agent.interval, timeouts.connect, timeouts.check);
     let spec = ConnectSpec::to_agent(subject, agent)?;
     let mut link = Link::open(&spec, false, &mut deadline).await?;
     if let Some(text) = &agent.send {
