@@ -29,11 +29,12 @@ use crate::proxy_protocol::{ClientInfo, write_binary, write_text};
 use crate::socks;
 use crate::stream::{Socket, Stream};
 
-/// The time that a check has. `timeout check` begins anew when a connection stands, and never makes
-/// the whole shorter.
+/// The time that a check has for each of its connections. `timeout check` begins anew when a connection stands, and
+/// never makes the whole shorter.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
     until: Instant,
+    connect: Duration,
     read: Option<Duration>,
 }
 
@@ -44,8 +45,12 @@ impl Deadline {
         connect: Option<Duration>,
         read: Option<Duration>,
     ) -> Self {
-        let connect = connect.filter(|_| read.is_some()).unwrap_or(interval);
-        Self { until: Instant::now() + connect.min(interval), read }
+        let connect = connect.filter(|_| read.is_some()).unwrap_or(interval).min(interval);
+        Self { until: Instant::now() + connect, connect, read }
+    }
+
+    fn connecting(&mut self) {
+        self.until = self.until.max(Instant::now() + self.connect);
     }
 
     fn connected(&mut self) {
@@ -215,6 +220,7 @@ impl Link {
             io::ErrorKind::TimedOut => Verdict::new(Status::L4Timeout),
             _ => Verdict::error(Status::L4Connection, &error),
         };
+        deadline.connecting();
         let socket = match &spec.to {
             To::Ip(to) => {
                 let next = spec.via.unwrap_or(*to);
@@ -249,6 +255,7 @@ impl Link {
                 let handshake = crate::tls::connect(&tls.config, tls.name, socket);
                 let failed = |_| Verdict::new(Status::L6Response).info("SSL handshake failure");
                 let made = deadline.wait(Status::L6Timeout, handshake).await?.map_err(failed)?;
+                deadline.connected();
                 agreed = made.1.alpn.as_deref() == Some(b"h2");
                 made.0
             }
