@@ -532,7 +532,8 @@ pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
 
 fn trouble(error: &NetError) -> Trouble {
     let code = match error {
-        NetError::Timeout => return Trouble::Timeout,
+        // Who cannot be reached does not answer.
+        NetError::Timeout | NetError::Io(_) | NetError::NoConnections => return Trouble::Timeout,
         NetError::Dns(DnsError::ResponseCode(code)) => *code,
         NetError::Dns(DnsError::NoRecordsFound(none)) => none.response_code,
         _ => return Trouble::Other,
@@ -656,6 +657,12 @@ mod tests {
         assert_eq!(locate(Ok("203.0.113.2"), 0), Some("203.0.113.2".to_owned()));
         assert_eq!(locate(Err(Trouble::NoName), 900), Some("203.0.113.2".to_owned()));
         assert_eq!(locate(Err(Trouble::Timeout), 29_200), None);
+    }
+
+    #[test]
+    fn without_a_route_to_the_name_server_hold_timeout_counts() {
+        let error = std::io::Error::from(std::io::ErrorKind::NetworkUnreachable);
+        assert_eq!(trouble(&NetError::Io(Arc::new(error))), Trouble::Timeout);
     }
 
     #[test]
