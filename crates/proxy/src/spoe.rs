@@ -330,7 +330,7 @@ impl Session {
     }
 }
 
-/// Asks an agent. A connection that its agent closed just now is nobody's fault: another one is made.
+/// Asks an agent, and the next one if that cannot be reached.
 async fn ask(
     txn: &Transaction,
     engine: &Arc<EngineState>,
@@ -340,6 +340,26 @@ async fn ask(
     let world = &txn.world;
     let back = world.backends.get(&engine.config.backend).ok_or(Code::TIME)?;
     let back = &world.proxies[*back];
+    let mut missed = Vec::new();
+    loop {
+        let before = missed.len();
+        let answer = ask_one(txn, engine, back, payload, times, &mut missed).await;
+        if answer.is_ok() || missed.len() == before || missed.len() >= back.servers.len() {
+            return answer;
+        }
+    }
+}
+
+/// A connection that its agent closed just now is nobody's fault: another one is made. `missed` gets the places of
+/// those who cannot be reached.
+async fn ask_one(
+    txn: &Transaction,
+    engine: &Arc<EngineState>,
+    back: &Arc<ProxyState>,
+    payload: &[u8],
+    times: &mut Times,
+    missed: &mut Vec<usize>,
+) -> Result<Vec<Action>, Code> {
     let stream = txn.record.number + 1;
     let mut timer = Timer::default();
     let mut asked = async |line: &Line| {
@@ -360,10 +380,12 @@ async fn ask(
         }
         // Where questions can wait for their answers they do not wait for a connection.
         let deadline = if line.is_some() { clock::now() } else { clock::NEVER };
-        let slot = Slot::take(back, &Wish::default(), &mut timer, deadline, &mut [0; 2]).await.ok();
+        let wish = Wish { avoid: missed.last().copied(), ..Wish::default() };
+        let slot = Slot::take(back, &wish, &mut timer, deadline, &mut [0; 2]).await.ok();
         let made = match slot {
             Some(slot) => {
                 let link = reach(txn, engine, back, slot.server(), &mut timer).await;
+                missed.extend(link.is_err().then(|| slot.seat().0));
                 link.map(|link| (link, slot))
             }
             None => Err(Code::TIME),
@@ -412,7 +434,8 @@ async fn ask(
                 return Err(status.into());
             }
         }
-        link = reach(txn, engine, back, slot.server(), &mut timer).await?;
+        let fresh = reach(txn, engine, back, slot.server(), &mut timer).await;
+        link = fresh.inspect_err(|_| missed.push(slot.seat().0))?;
     }
 }
 
