@@ -34,7 +34,7 @@ async fn answer(subject: &Subject, agent: &Agent) -> Result<Link, Verdict> {
     let spec = ConnectSpec::to_agent(subject, agent)?;
     let mut link = Link::open(&spec, false, &mut deadline).await?;
     if let Some(text) = &agent.send {
-        link.send(text.as_bytes(), &deadline).await?;
+        link.send(&sample::raw::show(text.as_bytes()), &deadline).await?;
     }
     let is_whole = |bytes: &[u8]| bytes.iter().any(|byte| matches!(byte, b'\r' | b'\n'));
     while !is_whole(link.input.bytes()) && !link.ended && !link.input.is_full() {

@@ -65,7 +65,7 @@ pub(super) fn tcp(
 ) -> Judged {
     let input = run.input();
     let least = match (&expect.what, expect.least) {
-        (Expected::Contains(wanted), Some(least)) => least.min(wanted.len()),
+        (Expected::Contains(wanted), Some(least)) => least.max(wanted.len()),
         (_, least) => least.unwrap_or(0),
     };
     if input.len() < least && !ended {
