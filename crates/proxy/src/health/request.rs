@@ -47,6 +47,10 @@ fn fields(
     all.retain(|(name, value)| {
         !value.is_empty() && name != "content-length" && name != "transfer-encoding"
     });
+    if let Some(own) = &run.subject.proxy.config.name_header {
+        all.retain(|(name, _)| name != own);
+        all.push((own.clone(), run.subject.server.config.name.as_bytes().to_vec()));
+    }
     let value = |wanted: &str| all.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
     let closes = version != "HTTP/1.0" && value("connection").is_none();
     let lacks_key = value("upgrade").is_some_and(|it| it.eq_ignore_ascii_case(b"websocket"))
