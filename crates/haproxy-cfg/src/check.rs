@@ -179,11 +179,6 @@ impl Draft {
                 if request.version.is_empty() {
                     "HTTP/1.0".clone_into(&mut request.version);
                 }
-                // `proto` and ALPN say whether HTTP/2 is spoken.
-                let version = request.version.to_ascii_uppercase();
-                if matches!(version.as_str(), "HTTP/1.1" | "HTTP/2" | "HTTP/2.0") {
-                    "HTTP/1.1".clone_into(&mut request.version);
-                }
             }
         }
         if !steps.iter().any(|step| matches!(step.action, StepAction::Expect(_))) {

@@ -78,7 +78,7 @@ pub struct HttpRequest {
     pub method: String,
     /// `uri` or `uri-lf`
     pub uri: Format,
-    /// `ver`, as it stands in a request of HTTP/1: `HTTP/1.0`
+    /// `ver`, as written: `HTTP/1.0`
     pub version: String,
     /// `hdr`
     pub headers: Vec<(String, Format)>,
