@@ -78,7 +78,7 @@ fn tell(heard: &Heard) {
 }
 
 fn rows(tables: &[Shared]) -> Vec<String> {
-    let rows = tables.iter().flat_map(|shared| shared.table.rows(NOW));
+    let rows = tables.iter().flat_map(|shared| shared.table.rows(NOW, |_| true));
     let mut rows: Vec<_> = rows.map(|row| format!("{row:?}")).collect();
     rows.sort();
     rows

@@ -65,7 +65,7 @@ impl SyncDaemons {
         self.settings = settings(model);
         match &self.settings {
             Some(_) if self.thread.is_none() => {
-                self.thread = start_thread(model.global.ipvs_namespace().map(str::to_owned))
+                self.thread = start_thread(model.global.ipvs_namespace().map(str::to_owned));
             }
             Some(_) => {}
             None if belongs_to_the_balancer(model) => self.detach(),
