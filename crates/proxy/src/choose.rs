@@ -509,13 +509,15 @@ impl Affinity {
             }
             let (table, key) = stick_key(txn, back, rule)?;
             let (name, id) = table.server(&key, time())?;
-            let place = back.servers.iter().position(|server| match &name {
-                Some(name) if table.settings().by_address => {
-                    address_in(&table, server).as_ref() == Some(name)
-                }
-                Some(name) => server.config.name == *name,
-                None => server.config.id == id,
+            let mut servers = back.servers.iter();
+            let named = name.and_then(|name| {
+                servers.clone().position(|server| match table.settings().by_address {
+                    true => address_in(&table, server).as_ref() == Some(&name),
+                    false => server.config.name == name,
+                })
             });
+            // Backends and nodes that share a table may have other names and ports for the same machines.
+            let place = named.or_else(|| servers.position(|server| server.config.id == id));
             place.filter(|&place| self.can_be(back, place))
         })
     }
