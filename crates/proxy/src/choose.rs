@@ -503,11 +503,19 @@ impl Affinity {
     fn stuck(&self, txn: &Transaction, back: &ProxyState) -> Option<usize> {
         let rules = back.config.stick_rules.iter();
         let mut rules = rules.filter(|rule| matches!(rule.kind, StickKind::On | StickKind::Match));
+        let mut asked = Vec::new();
         rules.find_map(|rule| {
             if !applies(&rule.when, txn, Received::default()) {
                 return None;
             }
             let (table, key) = stick_key(txn, back, rule)?;
+            // Of the lines `stick on` for one table only the first with a key counts, also if that key is new.
+            if matches!(rule.kind, StickKind::On) {
+                if asked.contains(&Arc::as_ptr(&table)) {
+                    return None;
+                }
+                asked.push(Arc::as_ptr(&table));
+            }
             let (name, id) = table.server(&key, time())?;
             let mut servers = back.servers.iter();
             let named = name.and_then(|name| {
