@@ -131,6 +131,14 @@ pub(super) fn run(mut options: Options) -> u8 {
         );
         return 1;
     }
+    // Before the pid file and the unix sockets of a process that serves are replaced.
+    if predecessor.is_none()
+        && config.global.strict_limits
+        && let Err(error) = connections(&options, &config)
+    {
+        log::error!("{error}");
+        return 1;
+    }
     options.master |= config.global.master_worker;
     options.background |= config.global.daemon && !options.foreground;
     if options.pid_file.is_none() && (options.background || options.master) {
