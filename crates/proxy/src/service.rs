@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use balance::stick::Data;
 use haproxy_cfg::model::Proxy;
 use http::{Head, Version};
 use tokio::sync::Semaphore;
@@ -35,6 +36,9 @@ pub(crate) async fn statistics(proxy: &ProxyState, txn: &mut Transaction, body: 
                 if denied {
                     txn.record.termination[0] = b'P';
                 }
+                if denied || matches!(txn.response.status(), 401 | 407) {
+                    txn.count(Data::ErrorCount, 1);
+                }
                 return End::Answer(body);
             }
             Verdict::Wait => at += 1,
@@ -42,6 +46,7 @@ pub(crate) async fn statistics(proxy: &ProxyState, txn: &mut Transaction, body: 
         }
     }
     if !stats::is_authorized(settings, &txn.request) {
+        txn.count(Data::ErrorCount, 1);
         return End::Answer(answer::authenticate(txn, &settings.realm));
     }
     let admin =
