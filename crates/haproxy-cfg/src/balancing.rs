@@ -128,7 +128,7 @@ static ALGORITHMS: &[Row] = &[
         })
     }),
     ("rdp-cookie", Parentheses::Optional, |context, _, name| {
-        let text = if name.text.is_empty() { "msts" } else { &name.text };
+        let text = if name.text.is_empty() { "mstshash" } else { &name.text };
         hashed_expression(context, &name.with_text(format!("req.rdp_cookie({text})")))
     }),
     ("first", Parentheses::None, |_, _, _| Ok(Algorithm::First.into())),
