@@ -60,7 +60,8 @@ fn start_lines() {
         "GET /a\0b HTTP/1.1",
         "GET /a\rb HTTP/1.1",
         "GET /é HTTP/1.1",
-        // HAProxy lets this one pass.
+        // HAProxy lets these pass.
+        "18446744073709551615",
         "GET /a\x7fb HTTP/1.1",
     ] {
         assert_eq!(refused(&format!("{line}\r\nHost: a\r\n\r\n")).status, 400);

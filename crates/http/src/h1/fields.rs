@@ -4,6 +4,9 @@
 use super::{Framing, Malformed, Parsed, host};
 use crate::{Head, Version, list};
 
+/// The length with which both sides of SSTP, the VPN of Windows, begin their tunnel.
+const ENDLESS: u64 = u64::MAX;
+
 /// What the fields say.
 #[derive(Default)]
 struct Said {
@@ -53,6 +56,10 @@ pub(super) fn request(
     }
     if head.method() == b"PRI" {
         return Err(Malformed::new("HTTP/2 is not spoken here", length));
+    }
+    if said.length == Some(ENDLESS) && head.method() != b"SSTP_DUPLEX_POST" {
+        // A server might take it for -1.
+        return Err(Malformed::new("a Content-Length that is too large", length));
     }
     if said.ambiguous_host && !lenient {
         return Err(Malformed::new(host::AMBIGUOUS, length));
@@ -227,10 +234,13 @@ fn number(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() {
         return None;
     }
-    digits.iter().try_fold(0_u64, |sum, &digit| {
-        let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
-        sum.checked_mul(10)?.checked_add(digit).filter(|&sum| sum <= i64::MAX as u64)
-    })
+    digits
+        .iter()
+        .try_fold(0_u64, |sum, &digit| {
+            let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
+            sum.checked_mul(10)?.checked_add(digit)
+        })
+        .filter(|&sum| sum <= i64::MAX as u64 || sum == ENDLESS)
 }
 
 /// `chunked`, once and alone.
