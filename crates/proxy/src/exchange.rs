@@ -25,9 +25,10 @@ use crate::transaction::{Transaction, size};
 /// A client that answers this authenticates its connection, not its requests.
 fn is_for_the_connection(response: &Head) -> bool {
     let name = if response.status() == 401 { "www-authenticate" } else { "proxy-authenticate" };
-    response.all(name.as_bytes()).any(|value| {
-        let scheme = value.split(|&byte| byte == b' ').next().unwrap_or_default();
-        scheme.eq_ignore_ascii_case(b"NTLM") || scheme.eq_ignore_ascii_case(b"Negotiate")
+    response.all(name.as_bytes()).flat_map(http::list::values).any(|value| {
+        // `Negotiate` or `Nego2`
+        let begin = value.get(..4).unwrap_or_default();
+        begin.eq_ignore_ascii_case(b"NTLM") || begin.eq_ignore_ascii_case(b"Nego")
     })
 }
 
