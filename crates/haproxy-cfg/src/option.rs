@@ -240,6 +240,19 @@ fn told(
     Ok(told)
 }
 
+/// A network, whose address may be the name of a host of IPv4.
+fn excepted(
+    context: &mut crate::context::Context<'_>,
+    word: &crate::lexer::Word,
+) -> Result<sample::pattern::Net, Fault> {
+    context.net(word).or_else(|fault| {
+        let (name, mask) = word.text.split_once('/').unwrap_or((&word.text, "32"));
+        let addresses = context.environment.addresses(name);
+        let address = addresses.iter().find(|it| it.is_ipv4()).ok_or(fault)?;
+        context.net(&word.with_text(format!("{address}/{mask}")))
+    })
+}
+
 const FORWARDED: &str = "[except <net>] [header <name>] [if-none]";
 
 fn forwarded(
@@ -250,7 +263,7 @@ fn forwarded(
     let mut made = ForwardedFor { except: Vec::new(), header: header.to_owned(), if_none: false };
     while let Some(word) = args.word() {
         match word.text.as_str() {
-            "except" => made.except = vec![context.net(args.need("<address>[/mask]")?)?],
+            "except" => made.except = vec![excepted(context, args.need("<address>[/mask]")?)?],
             "header" => made.header = args.text("a header name")?.to_lowercase(),
             "if-none" => made.if_none = true,
             _ => {
