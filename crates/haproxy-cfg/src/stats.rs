@@ -1,6 +1,6 @@
 //! `stats …` and `compression …` of proxies.
 
-use crate::arguments::{Fault, bad};
+use crate::arguments::Fault;
 use crate::diagnostics::{Finding, Usage};
 use crate::global::joined;
 use crate::keyword::place::ALL;
@@ -65,9 +65,13 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("stats refresh", ALL, SECONDS.or_none(), |it| &mut stats(it).refresh),
     key("stats auth", "<user>:<password>", ALL, |_, draft, args| {
         let word = args.need("a user:password account")?;
-        let Some((user, password)) = word.text.split_once(':') else {
-            return Err(bad(word, "'auth' needs a user:password account"));
-        };
+        let (user, password) = word.text.split_once(':').unwrap_or_else(|| {
+            let message = "'stats auth' has no colon: this user gets in with an empty password";
+            args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
+            // What follows may be the password: no warning is to show it.
+            args.rest();
+            (&word.text, "")
+        });
         stats(draft).users.push((user.to_owned(), password.to_owned()));
         Ok(())
     }),

@@ -37,7 +37,9 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     while let Some(word) = args.word() {
         match word.text.as_str() {
             "password" => {
-                let hash = args.need("a password hash")?;
+                // An empty one, as of a variable that is not set, lets nobody in.
+                let empty = word.with_text("");
+                let hash = args.word().unwrap_or(&empty);
                 if let Some(objection) = Password::objection(&hash.text) {
                     let finding = Finding::warning(Usage::Value, objection).at(hash.place, "");
                     context.findings.push(finding);
