@@ -142,11 +142,7 @@ impl Draft {
     fn script(&self) -> Vec<Step> {
         let request = &self.request;
         let mut steps = self.http.clone();
-        let first = steps.iter_mut().find_map(|step| match &mut step.action {
-            StepAction::Request(request) => Some(request),
-            _ => None,
-        });
-        match first {
+        match first_request(&mut steps) {
             Some(first) => {
                 if first.method.is_empty() {
                     first.method.clone_from(&request.method);
@@ -188,6 +184,13 @@ impl Draft {
         }
         steps
     }
+}
+
+fn first_request(steps: &mut [Step]) -> Option<&mut HttpRequest> {
+    steps.iter_mut().find_map(|step| match &mut step.action {
+        StepAction::Request(request) => Some(&mut **request),
+        _ => None,
+    })
 }
 
 fn expect(what: Expected) -> Expect {
@@ -238,6 +241,20 @@ fn httpchk(
         headers.push(("host".to_owned(), sample::Format::literal(host)));
     }
     it.begin_http();
+    // What this line says goes before what an earlier `http-check send` has said.
+    if let Some(first) = first_request(&mut it.http) {
+        it.has_uri &= words.is_empty();
+        if words.len() > 1 {
+            first.method.clear();
+        }
+        if words.len() > 2 {
+            first.version.clear();
+        }
+        if !headers.is_empty() {
+            first.headers.clear();
+        }
+        first.body.take_if(|_| body.is_some());
+    }
     let (method, uri) = (method.to_owned(), sample::Format::literal(uri));
     it.request = HttpRequest { method, uri, version, headers, body };
     Ok(CheckKind::Http(Vec::new()))
