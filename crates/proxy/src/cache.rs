@@ -117,6 +117,13 @@ impl Cache {
         lock(&self.shelf).forget(key);
     }
 
+    /// Forgets everything. What is being sent goes on.
+    pub(crate) fn clear(&self) {
+        let all = std::mem::take(&mut *lock(&self.shelf));
+        // Not under the lock.
+        drop(all);
+    }
+
     /// Takes room for an object that is to have so many bytes. What was used longest ago, and is not being
     /// sent, makes way. `false`: there is none.
     fn claim(&self, claim: &mut Claim, size: usize) -> bool {

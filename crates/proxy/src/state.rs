@@ -69,12 +69,18 @@ impl World {
         self.proxies.iter().flat_map(|proxy| &proxy.servers)
     }
 
-    /// Closes connections that wait at servers which another configuration does not have.
+    /// Closes connections that wait at servers which another configuration does not have, and empties such caches: one
+    /// client that stays may hold this configuration for days.
     pub fn close_what_is_not_in(&self, other: &Self) {
         let idle = |server: &ServerState| Arc::as_ptr(&server.idle);
         let known: HashSet<_> = other.servers_apart_from(self).map(|it| idle(it)).collect();
         let gone = self.servers_apart_from(other).filter(|it| !known.contains(&idle(it)));
         gone.for_each(|server| server.idle.close());
+        for (name, cache) in &self.caches {
+            if other.caches.get(name).is_none_or(|it| !Arc::ptr_eq(it, cache)) {
+                cache.clear();
+            }
+        }
     }
 
     /// The servers of the proxies that `other` does not share. An order changes one proxy of thousands.
