@@ -6,7 +6,7 @@ use std::ops::{Index, IndexMut};
 
 use crate::acceptance::{Advert, Packet, examine};
 use crate::config::{
-    Config, Family, InterfaceId, RouterConfig, RouterId, TrackerId, TrackerState, Transport,
+    Auth, Config, Family, InterfaceId, RouterConfig, RouterId, TrackerId, TrackerState, Transport,
 };
 use crate::event::{Event, EventKind, Rejection, State};
 use crate::groups::Group;
@@ -349,8 +349,11 @@ impl Engine {
             && router
                 .last_advert
                 .is_some_and(|last| now.since(last) < router.config.advert_interval);
-        // A list of peers may name ourselves, and no other machine can have a unicast source.
-        has_just_spoken || router.config.transport.is_unicast()
+        // A list of peers may name ourselves, and no other machine can have a unicast source. What we have signed
+        // anybody could play back to us.
+        has_just_spoken
+            || router.config.transport.is_unicast()
+            || matches!(router.config.auth, Auth::Hmac(_))
     }
 
     fn tell_unknown_vrid(&mut self, packet: &Packet<'_>) {
