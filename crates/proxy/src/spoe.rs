@@ -344,7 +344,9 @@ async fn ask(
     loop {
         let before = missed.len();
         let answer = ask_one(txn, engine, back, payload, times, &mut missed).await;
-        if answer.is_ok() || missed.len() == before || missed.len() >= back.servers.len() {
+        // When the same one is missed again, there is no other.
+        let is_new = missed.get(before).is_some_and(|place| !missed[..before].contains(place));
+        if answer.is_ok() || !is_new {
             return answer;
         }
     }
