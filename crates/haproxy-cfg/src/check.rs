@@ -90,8 +90,10 @@ pub(crate) struct Draft {
     kind: CheckKind,
     /// The request of `option httpchk`.
     request: HttpRequest,
-    /// The scripts for HTTP and for TCP came from `defaults`: the first line of a proxy's own replaces that of its kind.
-    pub(crate) inherited: (bool, bool),
+    /// The script for HTTP came from `defaults`: the first line of a proxy's own replaces it.
+    pub(crate) inherits_http: bool,
+    /// Likewise the one for TCP.
+    pub(crate) inherits_tcp: bool,
     /// `http-check`
     http: Vec<Step>,
     /// Its first `send` has a URI.
@@ -109,7 +111,7 @@ pub(crate) struct Draft {
 impl Draft {
     /// A proxy begins to say itself what it wants of HTTP.
     fn begin_http(&mut self) {
-        if std::mem::take(&mut self.inherited.0) {
+        if std::mem::take(&mut self.inherits_http) {
             self.http.clear();
             self.request = HttpRequest::default();
         }
@@ -117,7 +119,7 @@ impl Draft {
 
     /// Likewise of TCP.
     fn begin_tcp(&mut self) {
-        if std::mem::take(&mut self.inherited.1) {
+        if std::mem::take(&mut self.inherits_tcp) {
             self.tcp.clear();
         }
     }

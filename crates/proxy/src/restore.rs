@@ -113,8 +113,8 @@ fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<(
 fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
     let number = |place| number(fields, place);
     lock(&server.health).restore(number(5)? as u8, number(6)? as u8, number(12)?, time());
-    let sources = [13, 14, OWN].map(|place| number(place).unwrap_or(0));
-    lock(&server.health).restore_sources(sources, time());
+    let [check, agent, own] = [13, 14, OWN].map(|place| number(place).unwrap_or(0));
+    lock(&server.health).restore_sources(check, agent, own, time());
     Some(())
 }
 

@@ -158,8 +158,8 @@ impl Proxy {
         let running = (!States::of(&config).is_empty()).then(|| api::states(&before));
         let alone = lock(&self.0.changing);
         self.0.go_over(config, listeners, cause)?;
-        drop(alone);
         *lock(&self.0.process.pem_files) = api::pem_files::Shelves::default();
+        drop(alone);
         if let Some(running) = running {
             let world = self.world();
             restore::restore_news(&world, &before, &running);

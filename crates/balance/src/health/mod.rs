@@ -54,6 +54,14 @@ pub struct Health {
     changed: Time,
 }
 
+/// Who has a say on a server.
+#[derive(Clone, Copy, Debug)]
+struct Sources {
+    check: bool,
+    agent: bool,
+    track: bool,
+}
+
 impl Health {
     /// A server at the start: as `init-state` says, unless it is `disabled`.
     pub fn new(settings: Settings, now: Time) -> Self {
@@ -105,10 +113,8 @@ impl Health {
             self.admin &= !(admin::MAINTAINED_WITH | admin::DRAINED_WITH);
         }
         let before = std::mem::replace(&mut self.settings, settings);
-        self.forget_who_is_gone(
-            [before.check, before.agent.is_some(), before.track.is_some()],
-            now,
-        );
+        let (agent, track) = (before.agent.is_some(), before.track.is_some());
+        self.forget_who_is_gone(Sources { check: before.check, agent, track }, now);
         let disabled = before.disabled;
         if self.settings.disabled && !disabled {
             self.admin |= admin::MAINTAINED | admin::DISABLED;
@@ -136,11 +142,11 @@ impl Health {
 
     /// What checks, an agent or a tracked server have said counts no longer when they are not asked any more: nobody
     /// would ever say that the server is up again.
-    fn forget_who_is_gone(&mut self, [checked, asked, tracked]: [bool; 3], now: Time) {
+    fn forget_who_is_gone(&mut self, before: Sources, now: Time) {
         let Settings { check, agent, track, .. } = &self.settings;
-        let untracked = tracked && track.is_none();
-        let unchecked = checked && !check;
-        let unasked = asked && agent.is_none();
+        let untracked = before.track && track.is_none();
+        let unchecked = before.check && !check;
+        let unasked = before.agent && agent.is_none();
         if unchecked {
             self.check.doubt();
         }
@@ -402,12 +408,14 @@ impl Health {
 
     /// After [`Self::restore`]: `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and [`Self::own_bits`]. What
     /// an operator has switched off stays off, and what somebody has said who is not asked any more is forgotten.
-    pub fn restore_sources(&mut self, [check, agent, own]: [u32; 3], now: Time) {
+    pub fn restore_sources(&mut self, check: u32, agent: u32, own: u32, now: Time) {
         let is_off = |bits: u32| bits & 6 == 2;
         self.check.enabled &= !is_off(check);
         self.agent.enabled &= !is_off(agent);
         self.by_agent = own & 2 != 0;
-        self.forget_who_is_gone([check & 2 != 0, agent & 2 != 0, own & 1 != 0], now);
+        let is_configured = |bits: u32| bits & 2 != 0;
+        let (check, agent) = (is_configured(check), is_configured(agent));
+        self.forget_who_is_gone(Sources { check, agent, track: own & 1 != 0 }, now);
     }
 }
 
