@@ -146,7 +146,7 @@ async fn go(
                 Vec::new()
             }
             Step::Wait(what, mut values) => match &*what {
-                "done" => return Ended::Code(0),
+                "done" => return Ended::Code(values.first().and_then(Datum::int).unwrap_or(0)),
                 "close" => return Ended::Reply(None),
                 "reply" => return Ended::Reply(values.pop()),
                 "more" => {
