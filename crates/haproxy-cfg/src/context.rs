@@ -289,10 +289,10 @@ impl<'a> Context<'a> {
     }
 
     /// A map that scripts use by a matching method.
-    pub(crate) fn load_map(&mut self, file: &str, method: &str) -> Result<(), String> {
+    pub(crate) fn load_map(&mut self, file: &str, method: &str) -> Result<Expression, String> {
         let quoted = file.replace('\\', "\\\\").replace('"', "\\\"");
         let made = self.compiler.expression(&format!("str(),map_{method}(\"{quoted}\")"));
-        made.map(drop).map_err(|error| error.message)
+        made.map_err(|error| error.message)
     }
 
     pub(crate) fn expression(&mut self, word: &Word) -> Result<Expression, Fault> {

@@ -80,7 +80,7 @@ pub use certificate_chain::ExtraFiles;
 pub use conditional::{FEATURES, WrittenFor};
 pub use diagnostics::{Code, Finding, HaProxy, HaproxyLevel};
 pub use environment::{Environment, Memory, System};
-pub use lua_files::proxies as proxies_for_scripts;
+pub use lua_files::{change_list as change_list_for_scripts, proxies as proxies_for_scripts};
 pub use model::Config;
 pub use saved::{States, restore_tls};
 pub use tls::system_authorities;

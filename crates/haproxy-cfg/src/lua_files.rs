@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use findings::source::Span;
 use lua::{Datum, Function, Kind, Scripts};
+use sample::pattern::{Reference, Which};
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
@@ -89,6 +90,31 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
     }))
 }
 
+/// `add`, `set` or `delete` in one of these lists, as scripts ask for it: that word, the file, the key, the value.
+///
+/// # Errors
+/// There is no such list, or an argument is missing.
+pub fn change_list(lists: &[Arc<Reference>], args: &[Datum]) -> Result<(), String> {
+    let text = |at: usize| {
+        let text = args.get(at).and_then(Datum::text);
+        let text = text.ok_or_else(|| format!("bad argument #{at}: string expected"));
+        text.map(|text| String::from_utf8_lossy(&text).into_owned())
+    };
+    let (what, file, key) = (text(0)?, text(1)?, text(2)?);
+    let mut found = lists.iter().filter(|list| list.is_from(&file)).peekable();
+    if found.peek().is_none() {
+        return Err(format!("unknown map or acl file '{file}'"));
+    }
+    for list in found {
+        match &*what {
+            "add" => list.ensure(&key, None)?,
+            "delete" => drop(list.remove(Which::Key(&key))),
+            _ => list.ensure(&key, Some(&text(3)?))?,
+        }
+    }
+    Ok(())
+}
+
 /// What is known of a server before the proxy runs: its name, address and weight.
 fn server(config: &Config, proxy: &str, name: &str) -> Option<Datum> {
     let all = config.proxies.iter().filter(|it| *it.name == *proxy);
@@ -128,7 +154,13 @@ impl lua::Host for Loading<'_, '_> {
                 lua::say(args.first().and_then(Datum::int).unwrap_or(6), &text(1));
                 Ok(Vec::new())
             }
-            "load map" => self.context.load_map(&text(0), &text(1)).map(|()| Vec::new()),
+            "load map" => self.context.load_map(&text(0), &text(1)).map(|_| Vec::new()),
+            "look up" => {
+                let map = self.context.load_map(&text(0), &text(1))?;
+                let key = args.get(2).and_then(Datum::text).ok_or("a key is needed")?;
+                Ok(vec![map.look_up(&key).map(|found| found.bytes().into_owned()).into()])
+            }
+            "patterns" => change_list(self.context.compiler.lists(), &args).map(|()| Vec::new()),
             "environment" => Ok(vec![self.context.environment.variable(&text(0)).into()]),
             "task" => Ok(Vec::new()),
             "proxies" if let Some(config) = self.config => match args.first() {

@@ -112,6 +112,11 @@ impl Expression {
         self.0.convert(value, inputs)
     }
 
+    /// What the map of its first converter says to a key. That needs no connection.
+    pub fn look_up<'a>(&'a self, key: &'a [u8]) -> Option<Value<'a>> {
+        crate::convert::look_up(Value::text(key), &self.0.steps.first()?.args)
+    }
+
     /// Gives all values to `visit` until it says `true`: conditions look at each field of a name, while
     /// [`Self::eval`] has the last one. `None`: there may be more later.
     pub(crate) fn any<'a>(

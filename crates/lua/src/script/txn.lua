@@ -230,7 +230,7 @@ function Map.new(file, method)
     call("load map", file, name)
     return map { file = file, method = name }
 end
-function Map:lookup(key) return call("look up", self.method, self.file, key) end
+function Map:lookup(key) return call("look up", self.file, self.method, key) end
 function Map:slookup(key) return self:lookup(key) or "" end
 
 local regex

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use http::Head;
 use lua::{Datum, Host};
 use sample::inputs::Inputs;
-use sample::pattern::{Regex, Which};
+use sample::pattern::Regex;
 use sample::variables::{Name, Scope};
 use sample::{Compiler, Expression, Files, NoFiles, Value};
 
@@ -114,16 +114,18 @@ impl Host for Stage<'_> {
             "info" => Ok(vec![figures(stats::output::txn(self.world))]),
             "proxies" => Ok(self.proxies(args.0.first().and_then(Datum::int))),
             "statistics" => self.statistics(&args),
-            "patterns" => self.patterns(&args),
+            "patterns" => haproxy_cfg::change_list_for_scripts(&self.world.config.lists, &args.0)
+                .map(|()| Vec::new()),
             "table" => table::answer(self.world, &args.0),
             "order" => self.order(&args, None),
             "order with payload" => {
                 let payload = args.text(0)?;
                 self.order(&Args(args.0[1..].to_vec()), Some(&payload))
             }
-            "load map" => {
-                let text = format!("str(),map_{}({})", args.text(1)?, quoted(&args.text(0)?));
-                compiled(self.world, "", text).map(|_| Vec::new())
+            "load map" => self.map(&args).map(|_| Vec::new()),
+            "look up" => {
+                let (map, key) = (self.map(&args)?, args.bytes(2)?);
+                Ok(vec![map.look_up(&key).map_or(Datum::Nil, datum)])
             }
             "name of fetch" => Ok(vec![sample::fetch_called(&args.text(0)?).into()]),
             "name of converter" => Ok(vec![sample::converter_called(&args.text(0)?).into()]),
@@ -138,8 +140,8 @@ impl Host for Stage<'_> {
                 let most = self.world.config.global.tune.buffer as i64;
                 Ok(vec![(args.int(0)? >= most).into()])
             }
-            "fetch" | "converter" | "look up" | "variable" | "set variable" | "unset variable"
-            | "headers" | "start line" => match &mut self.about {
+            "fetch" | "converter" | "variable" | "set variable" | "unset variable" | "headers"
+            | "start line" => match &mut self.about {
                 About::Nothing => Err(format!("there is no connection for '{name}'")),
                 About::Look(inputs) => look(self.world, inputs, name, &args),
                 About::Rule(txn, received) => look(self.world, &received.inputs(txn), name, &args),
@@ -249,22 +251,10 @@ impl Stage<'_> {
         Ok(vec![(!answer.is_empty()).then(|| answer.to_owned()).into()])
     }
 
-    /// `add`, `set` or `delete` in a list that the configuration has.
-    fn patterns(&self, args: &Args) -> Answer {
-        let (what, file, key) = (args.text(0)?, args.text(1)?, args.text(2)?);
-        let all = self.world.config.lists.iter();
-        let mut found = all.filter(|list| list.is_from(&file)).peekable();
-        if found.peek().is_none() {
-            return Err(format!("unknown map or acl file '{file}'"));
-        }
-        for list in found {
-            match &*what {
-                "add" => list.ensure(&key, None)?,
-                "delete" => drop(list.remove(Which::Key(&key))),
-                _ => list.ensure(&key, Some(&args.text(3)?))?,
-            }
-        }
-        Ok(Vec::new())
+    /// The map of a file, by a matching method.
+    fn map(&self, args: &Args) -> Result<Expression, String> {
+        let text = format!("str(),map_{}({})", args.text(1)?, quoted(&args.text(0)?));
+        compiled(self.world, "", text)
     }
 }
 
@@ -343,11 +333,6 @@ fn look(world: &World, inputs: &Inputs<'_>, name: &str, args: &Args) -> Answer {
             let input = if call.0.len() > 2 { call.0.remove(2) } else { Datum::Nil };
             let expression = compiled(world, proxy, format!("str(),{}", call.call(1)?))?;
             found(expression.convert(value(input), inputs), args.flag(0))
-        }
-        "look up" => {
-            let text = format!("str(),map_{}({})", args.text(0)?, quoted(&args.text(1)?));
-            let key = Value::Text(args.bytes(2)?.into());
-            found(compiled(world, "", text)?.convert(key, inputs), false)
         }
         "variable" => {
             let Some(name) = Name::parse(&args.text(0)?) else { return Ok(vec![Datum::Nil]) };

@@ -250,7 +250,7 @@ fn text_or_variable<'a>(args: &'a [Arg], at: usize, inputs: &Inputs<'_>) -> Opti
 }
 
 /// Looks a value up in a map.
-fn look_up<'a>(value: Value<'a>, args: &'a [Arg]) -> Option<Value<'a>> {
+pub(crate) fn look_up<'a>(value: Value<'a>, args: &'a [Arg]) -> Option<Value<'a>> {
     let Some(Arg::Map(patterns, kind)) = args.first() else { return None };
     match patterns.find(&value, crate::pattern::Entry::value).flatten() {
         Some(found) => mapped(&found, *kind).map(Value::into_owned),
