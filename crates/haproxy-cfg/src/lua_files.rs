@@ -106,10 +106,11 @@ pub fn change_list(lists: &[Arc<Reference>], args: &[Datum]) -> Result<(), Strin
         return Err(format!("unknown map or acl file '{file}'"));
     }
     for list in found {
+        // As in HAProxy a key that the list cannot use is passed over: an error would end the task that feeds it.
         match &*what {
-            "add" => list.ensure(&key, None)?,
+            "add" => drop(list.ensure(&key, None)),
             "delete" => drop(list.remove(Which::Key(&key))),
-            _ => list.ensure(&key, Some(&text(3)?))?,
+            _ => drop(list.ensure(&key, Some(&text(3)?))),
         }
     }
     Ok(())
