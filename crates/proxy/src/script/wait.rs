@@ -144,7 +144,9 @@ pub(super) async fn connect(
             let host = address.trim_start_matches("ipv4@").trim_start_matches("ipv6@");
             let stream = match (host.parse::<SocketAddr>(), port) {
                 (Ok(whole), None) => TcpStream::connect(whole).await?,
-                (_, Some(port)) => TcpStream::connect((host, port)).await?,
+                (_, Some(port)) => {
+                    TcpStream::connect((host.trim_matches(['[', ']']), port)).await?
+                }
                 _ => TcpStream::connect(host).await?,
             };
             stream.set_nodelay(true)?;
