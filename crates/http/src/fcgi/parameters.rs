@@ -125,7 +125,7 @@ impl Told<'_> {
             Version::Http2 => request.path_and_query(),
             _ => request.target(),
         };
-        let (uri, asked);
+        let uri;
         let request = match to.own("REQUEST_URI") {
             // Script and query are then those of this address.
             Some(own) => {
@@ -137,20 +137,20 @@ impl Told<'_> {
         if request.path().first() != Some(&b'/') {
             return Err(Refused::NoPath);
         }
-        let mut path = decoded(request.path()).ok_or(Refused::Path)?;
-        if path.ends_with(b"/")
-            && let Some(index) = self.index
-        {
-            path.extend_from_slice(index.as_bytes());
-        }
-        asked = split(&path).unwrap_or(Script { name: 0..path.len(), rest: None });
+        let path = decoded(request.path()).ok_or(Refused::Path)?;
+        let asked = split(&path).unwrap_or(Script { name: 0..path.len(), rest: None });
         let own = |name: &str| to.own(name).map(<[u8]>::to_vec);
         let root = own("DOCUMENT_ROOT").unwrap_or_else(|| self.root.into());
         let script = own("SCRIPT_NAME");
         // Who names the script tells what follows it, too.
         let rest = asked.rest.filter(|_| script.is_none()).map(|rest| path[rest].to_vec());
         let rest = own("PATH_INFO").or(rest);
-        let script = script.unwrap_or_else(|| path[asked.name].to_vec());
+        let script = script.unwrap_or_else(|| {
+            // A slash at the end of what follows a script is no folder of ours.
+            let name = &path[asked.name];
+            let index = self.index.filter(|_| name.ends_with(b"/")).unwrap_or_default();
+            [name, index.as_bytes()].concat()
+        });
         to.add("GATEWAY_INTERFACE", b"CGI/1.1");
         to.add("DOCUMENT_ROOT", &root);
         to.add("SCRIPT_NAME", &script);
