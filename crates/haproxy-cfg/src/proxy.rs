@@ -504,6 +504,8 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("filter bwlim-out", bandwidth::ARGUMENTS, OWN, |context, draft, args| {
         push(&mut draft.proxy.bandwidth, bandwidth::filter(context, args, false))
     }),
+    key("filter fcgi-app", "<name>", OWN, |context, draft, args| fcgi::used(context, draft, args)),
+    // The first row that fits counts: this one stands behind all other filters.
     key("filter", "<name> …", OWN, |context, draft, args| {
         let word = args.need("the name of a filter")?;
         if word.text.starts_with("lua.") {
@@ -517,7 +519,6 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     key("use-fcgi-app", "<name>", ALL, |context, draft, args| fcgi::used(context, draft, args)),
-    key("filter fcgi-app", "<name>", OWN, |context, draft, args| fcgi::used(context, draft, args)),
     // ---- known, and without effect here -------------------------------------------------------
     ignored(
         &[
