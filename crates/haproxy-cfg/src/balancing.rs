@@ -271,13 +271,8 @@ pub(crate) fn retry_on(context: &mut Context<'_>, args: &mut Args<'_>) -> Result
             "response-timeout" => retry.timeout = true,
             "0rtt-rejected" => context.not_acted_on("retry-on 0rtt-rejected", word.place),
             "all-retryable-errors" => {
-                retry = RetryOn {
-                    connect: true,
-                    empty: true,
-                    junk: true,
-                    timeout: true,
-                    statuses: vec![500, 502, 503, 504],
-                };
+                retry = RetryOn { connect: true, empty: true, junk: true, timeout: true, ..retry };
+                retry.statuses.extend([500, 502, 503, 504]);
             }
             text => match text.parse() {
                 Ok(
