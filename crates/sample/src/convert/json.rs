@@ -48,23 +48,23 @@ pub(super) fn escape(text: &[u8], code: i64) -> Option<Vec<u8>> {
     Some(out.into_bytes())
 }
 
-/// What stands at a path of a document: `$.user.names[0]`. `\.` is a dot in a name.
+/// What stands at a path of a document: `$.user.names[0]`. `\.` is a dot in a name. Only what is found has to
+/// be whole and valid: of a large body rules see the beginning.
 pub(super) fn query(
     document: &[u8],
     path: &[u8],
     as_int: bool,
     inputs: &Inputs<'_>,
 ) -> Option<Value<'static>> {
-    let document: serde_json::Value = serde_json::from_slice(document).ok()?;
     let path = std::str::from_utf8(path).ok()?;
-    let mut found = &document;
+    let mut found = document;
     let mut rest = path.strip_prefix('$')?;
     while !rest.is_empty() {
         if let Some(after) = rest.strip_prefix('[') {
             let (index, after) = after.split_once(']')?;
             found = match index.trim_matches(['\'', '"']) {
-                name if name.len() < index.len() => found.get(name)?,
-                index => found.get(index.parse::<usize>().ok()?)?,
+                name if name.len() < index.len() => member(found, name)?,
+                index => parts(found, b'[').nth(index.parse().ok()?)?,
             };
             rest = after;
             continue;
@@ -83,10 +83,11 @@ pub(super) fn query(
                 other => name.push(other),
             }
         }
-        found = found.get(&name)?;
+        found = member(found, &name)?;
         rest = &rest[end..];
     }
-    match found {
+    let found: serde_json::Value = serde_json::from_slice(found).ok()?;
+    match &found {
         serde_json::Value::Bool(truth) => Some(Value::Bool(*truth)),
         serde_json::Value::Number(number) if as_int => {
             number.as_i64().or_else(|| number.as_f64().map(|it| it as i64)).map(Value::Int)
@@ -103,6 +104,45 @@ pub(super) fn query(
         }
         _ => None,
     }
+}
+
+/// The value of a name in an object. Of several the last one counts, as for most servers.
+fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let (mut parts, mut found) = (parts(object, b'{'), None);
+    while let Some(key) = parts.next() {
+        let value = parts.next();
+        if serde_json::from_slice::<String>(key).is_ok_and(|key| key == name) {
+            found = value;
+        }
+    }
+    found
+}
+
+/// The elements of an array, or the names and values of an object, by the bracket that it must begin with.
+fn parts(text: &[u8], bracket: u8) -> impl Iterator<Item = &[u8]> {
+    let mut rest = text.trim_ascii_start().strip_prefix(&[bracket]);
+    std::iter::from_fn(move || {
+        let text = rest.take()?;
+        let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
+        for (at, &byte) in text.iter().enumerate() {
+            match byte {
+                _ if escaped => escaped = false,
+                b'\\' if quoted => escaped = true,
+                b'"' => quoted = !quoted,
+                _ if quoted => {}
+                b'{' | b'[' => depth += 1,
+                b'}' | b']' if depth > 0 => depth -= 1,
+                b'}' | b']' => return Some(&text[..at]),
+                b',' | b':' if depth == 0 => {
+                    rest = Some(&text[at + 1..]);
+                    return Some(&text[..at]);
+                }
+                _ => {}
+            }
+        }
+        // What is cut off may have whole parts; half of a number is another number.
+        (depth > 0).then_some(text)
+    })
 }
 
 /// A part of a token: 0 the header, 1 what it says.
