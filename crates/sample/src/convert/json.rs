@@ -156,11 +156,16 @@ pub(super) const SIGNATURES: &str =
 
 /// Whether a token is signed: 1, 0, or less than 0 if nobody can tell: HAProxy's numbers. `key`: a secret, and
 /// the public key that it names.
-pub(super) fn verify(token: &[u8], algorithm: &[u8], key: (&[u8], Option<&[u8]>)) -> i64 {
+pub(super) fn verify(
+    token: &[u8],
+    algorithm: &[u8],
+    key: (&[u8], Option<&[u8]>),
+    inputs: &Inputs<'_>,
+) -> i64 {
     let Some(number) = SIGNATURES.split(' ').position(|name| name.as_bytes() == algorithm) else {
         return -1;
     };
-    if number > 8 {
+    if number > 8 && !inputs.world.is_written_for("2.8") {
         return -2;
     }
     let Some(dot) = token.iter().rposition(|&byte| byte == b'.') else { return -3 };
@@ -180,7 +185,7 @@ pub(super) fn verify(token: &[u8], algorithm: &[u8], key: (&[u8], Option<&[u8]>)
         return -5;
     }
     // Two numbers of the curve's size.
-    if number >= 6 && signature.len() != [64, 96, 132][number - 6] {
+    if (6..9).contains(&number) && signature.len() != [64, 96, 132][number - 6] {
         return -3;
     }
     let is_good = match (number, key) {
@@ -198,7 +203,10 @@ fn is_signed(number: usize, key: &[u8], signed: &[u8], signature: &[u8]) -> bool
         5 => &known::RSA_PKCS1_2048_8192_SHA512,
         6 => &known::ECDSA_P256_SHA256_FIXED,
         7 => &known::ECDSA_P384_SHA384_FIXED,
-        _ => &known::ECDSA_P521_SHA512_FIXED,
+        8 => &known::ECDSA_P521_SHA512_FIXED,
+        9 => &known::RSA_PSS_2048_8192_SHA256,
+        10 => &known::RSA_PSS_2048_8192_SHA384,
+        _ => &known::RSA_PSS_2048_8192_SHA512,
     };
     let Some((_, bits)) = x509::key_parts(key) else { return false };
     known::UnparsedPublicKey::new(algorithm, bits).verify(signed, signature).is_ok()

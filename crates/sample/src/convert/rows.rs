@@ -400,7 +400,7 @@ pub(super) static ROWS: &[Row] = &[
             Some(Arg::Secret(_, key)) => key.as_deref(),
             _ => None,
         };
-        Some(Value::Int(json::verify(&value.bytes(), &algorithm, (&secret, key))))
+        Some(Value::Int(json::verify(&value.bytes(), &algorithm, (&secret, key), inputs)))
     })
     .args(2, &[Kind::TextOrVariable, Kind::Secret]),
     // Variables, and the state of the process.
