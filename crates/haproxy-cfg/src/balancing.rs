@@ -24,7 +24,7 @@ pub struct Balance {
     pub algorithm: Algorithm,
     /// What the hash is made of, for [`Algorithm::Hash`].
     pub key: Option<HashKey>,
-    /// `url_param … check_post`: the parameter that may stand in the body of a `POST`.
+    /// `url_param`: the parameter that may stand in the body of a `POST`.
     pub body_parameter: Option<String>,
 }
 
@@ -107,15 +107,16 @@ static ALGORITHMS: &[Row] = &[
     ("uri", Parentheses::None, uri),
     ("url_param", Parentheses::None, |_, args, _| {
         let name = args.text("an URL parameter name")?;
-        let in_body = args.flag("check_post");
-        if in_body && args.peek().is_some() {
+        // As in HAProxy, bodies are looked at without this word too.
+        if args.flag("check_post") && args.peek().is_some() {
             args.number(0..=u32::MAX)?;
         }
-        let body_parameter = in_body.then(|| name.clone());
+        let body_parameter = Some(name.clone());
         let found = hashed(move |inputs, hash| {
             let find = |text| http::url::parameter(text, name.as_bytes(), b'&');
-            let body = || find(inputs.payload.data).filter(|_| in_body);
-            Some(hash.hash(inputs.request?.query().and_then(find).or_else(body)?))
+            let request = inputs.request?;
+            let body = || find(inputs.payload.data).filter(|_| request.method() == b"POST");
+            Some(hash.hash(request.query().and_then(find).or_else(body)?))
         });
         Ok(Balance { body_parameter, ..found? })
     }),

@@ -168,11 +168,12 @@ impl Session {
         self.exchange(&back, session, rest).await
     }
 
-    /// `balance url_param … check_post`: what the URL does not say may stand in the body.
+    /// `balance url_param`: what the URL does not say may stand in the body.
     async fn look_for_parameter(&mut self, back: &ProxyState, rest: &mut Rest) -> Result<(), End> {
         let Some(name) = &back.config.balance.body_parameter else { return Ok(()) };
         let query = self.txn.request.query().unwrap_or_default();
         if self.txn.request.method() != b"POST"
+            || self.affinity.is_some_and(|affinity| affinity.server.is_some())
             || http::url::parameter(query, name.as_bytes(), b'&').is_some()
         {
             return Ok(());
