@@ -270,6 +270,7 @@ fn a_service_that_changed_over_must_be_complete() {
     assert_eq!(said(|it| it.programs = vec![ours("standfast-proxy")]), ["not-enabled"]);
     assert!(said(|it| it.programs = vec![ours("lb")]).is_empty(), "somebody else starts it");
     let tied = said(|it| {
+        it.programs = vec![ours("standfast-proxy")];
         it.enabled = enabled("standfast-proxy");
         it.tied = vec![("standfast".to_owned(), "haproxy")];
     });
