@@ -69,7 +69,7 @@ pub(super) const BLOCKS: &[Block] = &[
             kw(
                 "param_match",
                 special("[initial | partial]", "initial", "final"),
-                "", "Compare arguments: all; the leading ones; the last may be cut short.",
+                "", "Compare all arguments, or the leading ones; with `initial` the last may be cut short.",
             ).fills(&Place(|p: &mut TrackProcess| &mut p.param_match)),
             kw(
                 "weight",

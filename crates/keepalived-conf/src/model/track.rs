@@ -139,9 +139,9 @@ impl TrackProcess {
 pub enum ParamMatch {
     /// All of them, exactly.
     Exact,
-    /// `initial`: the leading ones.
+    /// `initial`: the leading ones, the last of which may be cut short.
     Initial,
-    /// `partial`: the leading ones, the last of which may be cut short.
+    /// `partial`: the leading ones.
     Partial,
 }
 

@@ -45,8 +45,8 @@ fn params_match(wanted: &TrackProcess, params: &[String]) -> bool {
     match wanted.param_match {
         None => true,
         Some(ParamMatch::Exact) => params == wanted.params,
-        Some(ParamMatch::Initial) => params.starts_with(&wanted.params),
-        Some(ParamMatch::Partial) => match wanted.params.split_last() {
+        Some(ParamMatch::Partial) => params.starts_with(&wanted.params),
+        Some(ParamMatch::Initial) => match wanted.params.split_last() {
             None => true,
             Some((last, initial)) => {
                 params.starts_with(initial)
@@ -219,8 +219,8 @@ mod tests {
         let table = [
             (None, [true, true, true]),
             (Some(ParamMatch::Exact), [true, false, false]),
-            (Some(ParamMatch::Initial), [true, true, false]),
-            (Some(ParamMatch::Partial), [true, true, true]),
+            (Some(ParamMatch::Initial), [true, true, true]),
+            (Some(ParamMatch::Partial), [true, true, false]),
         ];
         for (param_match, expected) in table {
             c.param_match = param_match;
