@@ -32,6 +32,7 @@ fn matches(wanted: &TrackProcess, seen: &ProcessNames) -> bool {
         let basename = command.rsplit('/').next().unwrap_or(command);
         // Long names are truncated in `comm`, which is used only if the full name is not available.
         basename == name
+            || (command == name && wanted.param_match.is_some())
             || seen.comm == name
             || (seen.argv.is_empty()
                 && name.len() > COMM_BYTES
@@ -197,6 +198,14 @@ mod tests {
         assert!(!matches(&haproxy, &seen("haproxy", &["/usr/sbin/haproxy"])));
         haproxy.process = "/usr/sbin/haproxy".into();
         assert!(matches(&haproxy, &seen("x", &["/usr/sbin/haproxy"])));
+    }
+
+    #[test]
+    fn a_path_with_arguments_needs_no_full_command() {
+        let mut app = config("/usr/bin/python3");
+        (app.params, app.param_match) = (vec!["/opt/app.py".into()], Some(ParamMatch::Exact));
+        assert!(matches(&app, &seen("python3", &["/usr/bin/python3", "/opt/app.py"])));
+        assert!(!matches(&app, &seen("python3", &["/opt/bin/python3", "/opt/app.py"])));
     }
 
     #[test]
