@@ -59,20 +59,13 @@ impl Announcements {
         (kernel, plan): (&KernelState, &Plan),
         forwarding: &mut Forwarding,
     ) {
-        let mut frames = Vec::with_capacity(addresses.len());
         for &(ifindex, ip) in addresses {
             let Some(link) = kernel.link_at(ifindex) else { continue };
             let routes_ipv6 = ip.is_ipv6() && forwarding.of(link);
             if let Some((kind, frame)) = frame(link, ip, routes_ipv6) {
                 let lane = plan.lanes.get(&link.name).copied();
                 let (lane, gaps) = lane.unwrap_or((Lane::Interface(ifindex), plan.gaps));
-                frames.push((lane, gaps, kind, frame));
-            }
-        }
-        // Repeat the whole list, so that every address is announced once before any is repeated.
-        for _ in 0..repeat {
-            for (lane, gaps, kind, frame) in &frames {
-                self.pacer.push(*lane, *gaps, *kind, frame.clone());
+                self.pacer.push(lane, gaps, kind, frame, repeat);
             }
         }
     }

@@ -46,42 +46,57 @@ pub(crate) enum Lane {
     Interface(u32),
 }
 
+/// The frames of one kind on one lane. Addresses take turns, so that none waits for the repetitions of others.
 #[derive(Debug, Default)]
 struct Queue {
-    gaps: Gaps,
-    frames: VecDeque<(Kind, Frame)>,
-    next_garp: Time,
-    next_na: Time,
+    gap: Duration,
+    turns: VecDeque<(u32, IpAddr)>,
+    /// For each of `turns`: its frame, and how often that is still to be sent.
+    waiting: HashMap<(u32, IpAddr), (Frame, u32)>,
+    next: Time,
 }
 
 /// Queues of frames.
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
-    queues: HashMap<Lane, Queue>,
+    queues: HashMap<(Lane, Kind), Queue>,
 }
 
-/// Maximum length of a queue. Beyond it the oldest frames are dropped, because late announcements
-/// are useless.
-const MAX_WAITING: usize = 100_000;
+/// Maximum number of times that a frame is still to be sent.
+const MOST_REPETITIONS: u32 = 1000;
 
 /// Maximum number of frames per call, so that timers are not delayed.
 pub(crate) const MOST_AT_ONCE: usize = 1024;
 
 impl Pacer {
-    /// Queues a frame and sets the queue's intervals.
-    pub(crate) fn push(&mut self, lane: Lane, gaps: Gaps, kind: Kind, frame: Frame) {
-        let queue = self.queues.entry(lane).or_default();
-        queue.gaps = gaps;
-        if queue.frames.len() >= MAX_WAITING {
-            queue.frames.pop_front();
+    /// Queues a frame to be sent `repeat` times, and sets the queue's interval.
+    pub(crate) fn push(&mut self, lane: Lane, gaps: Gaps, kind: Kind, frame: Frame, repeat: u32) {
+        if repeat == 0 {
+            return;
         }
-        queue.frames.push_back((kind, frame));
+        let queue = self.queues.entry((lane, kind)).or_default();
+        queue.gap = match kind {
+            Kind::Garp => gaps.garp,
+            Kind::Na => gaps.na,
+        };
+        let key = (frame.ifindex, frame.address);
+        let left = match queue.waiting.get(&key) {
+            Some((_, left)) if queue.gap.is_zero() => repeat.saturating_add(*left),
+            // More may be asked for than the pace allows: it must not pile up.
+            Some((_, left)) => repeat.max(*left),
+            None => {
+                queue.turns.push_back(key);
+                repeat
+            }
+        };
+        queue.waiting.insert(key, (frame, left.min(MOST_REPETITIONS)));
     }
 
     /// Drops queued frames that `wrong` selects, because their address was removed.
     pub(crate) fn retract(&mut self, mut wrong: impl FnMut(&Frame) -> bool) {
-        for queue in self.queues.values_mut() {
-            queue.frames.retain(|(_, frame)| !wrong(frame));
+        for Queue { turns, waiting, .. } in self.queues.values_mut() {
+            waiting.retain(|_, (frame, _)| !wrong(frame));
+            turns.retain(|key| waiting.contains_key(key));
         }
     }
 
@@ -89,37 +104,26 @@ impl Pacer {
     pub(crate) fn take_due(&mut self, now: Time, out: &mut Vec<Frame>) {
         for queue in self.queues.values_mut() {
             while out.len() < MOST_AT_ONCE
-                && let Some((kind, _)) = queue.frames.front()
+                && queue.next <= now
+                && let Some(key) = queue.turns.pop_front()
+                && let Some((frame, left)) = queue.waiting.remove(&key)
             {
-                let (next, gap) = match kind {
-                    Kind::Garp => (&mut queue.next_garp, queue.gaps.garp),
-                    Kind::Na => (&mut queue.next_na, queue.gaps.na),
-                };
-                if *next > now {
-                    break;
+                if !queue.gap.is_zero() {
+                    queue.next = now + queue.gap;
                 }
-                if !gap.is_zero() {
-                    *next = now + gap;
+                if left > 1 {
+                    queue.turns.push_back(key);
+                    queue.waiting.insert(key, (frame.clone(), left - 1));
                 }
-                if let Some((_, frame)) = queue.frames.pop_front() {
-                    out.push(frame);
-                }
+                out.push(frame);
             }
         }
-        self.queues.retain(|_, q| !q.frames.is_empty() || q.next_garp > now || q.next_na > now);
+        self.queues.retain(|_, queue| !queue.turns.is_empty() || queue.next > now);
     }
 
     /// When the next frame is due; `None` if the queues are empty.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.queues
-            .values()
-            .filter_map(|queue| {
-                queue.frames.front().map(|(kind, _)| match kind {
-                    Kind::Garp => queue.next_garp,
-                    Kind::Na => queue.next_na,
-                })
-            })
-            .min()
+        self.queues.values().filter(|queue| !queue.turns.is_empty()).map(|queue| queue.next).min()
     }
 }
 
@@ -144,7 +148,7 @@ mod tests {
     fn without_a_gap_everything_leaves_at_once_in_order() {
         let mut pacer = Pacer::default();
         for mark in 0..5 {
-            pacer.push(Lane::Interface(1), Gaps::default(), Kind::Garp, frame(1, mark));
+            pacer.push(Lane::Interface(1), Gaps::default(), Kind::Garp, frame(1, mark), 1);
         }
         assert_eq!(pacer.poll_timeout(), Some(Time::ZERO));
         assert_eq!(due(&mut pacer, 0), [0, 1, 2, 3, 4]);
@@ -155,13 +159,13 @@ mod tests {
     fn a_gap_holds_frames_back_and_is_remembered_when_the_queue_is_empty() {
         let mut pacer = Pacer::default();
         for mark in 0..2 {
-            pacer.push(Lane::Interface(1), EVERY_10_MS, Kind::Garp, frame(1, mark));
+            pacer.push(Lane::Interface(1), EVERY_10_MS, Kind::Garp, frame(1, mark), 1);
         }
         assert_eq!(due(&mut pacer, 100), [0]);
         assert_eq!(pacer.poll_timeout(), Some(Time::from_millis(110)));
         assert_eq!(due(&mut pacer, 109), [0_u8; 0]);
         assert_eq!(due(&mut pacer, 110), [1]);
-        pacer.push(Lane::Interface(1), EVERY_10_MS, Kind::Garp, frame(1, 2));
+        pacer.push(Lane::Interface(1), EVERY_10_MS, Kind::Garp, frame(1, 2), 1);
         assert_eq!(due(&mut pacer, 111), [0_u8; 0]);
         assert_eq!(due(&mut pacer, 120), [2]);
     }
@@ -169,9 +173,9 @@ mod tests {
     #[test]
     fn a_group_shares_one_pace_and_others_do_not_wait_for_it() {
         let mut pacer = Pacer::default();
-        pacer.push(Lane::Group(0), EVERY_10_MS, Kind::Garp, frame(1, 1));
-        pacer.push(Lane::Group(0), EVERY_10_MS, Kind::Garp, frame(2, 2));
-        pacer.push(Lane::Interface(3), EVERY_10_MS, Kind::Garp, frame(3, 3));
+        pacer.push(Lane::Group(0), EVERY_10_MS, Kind::Garp, frame(1, 1), 1);
+        pacer.push(Lane::Group(0), EVERY_10_MS, Kind::Garp, frame(2, 2), 1);
+        pacer.push(Lane::Interface(3), EVERY_10_MS, Kind::Garp, frame(3, 3), 1);
         let mut first = due(&mut pacer, 100);
         first.sort_unstable();
         assert_eq!(first, [1, 3]);
@@ -179,10 +183,20 @@ mod tests {
     }
 
     #[test]
+    fn no_address_waits_for_repetitions_of_others_and_none_pile_up() {
+        let mut pacer = Pacer::default();
+        for mark in [1, 1, 1, 2] {
+            pacer.push(Lane::Interface(1), EVERY_10_MS, Kind::Garp, frame(1, mark), 2);
+        }
+        let sent: Vec<u8> = (0..9).flat_map(|turn| due(&mut pacer, turn * 10)).collect();
+        assert_eq!(sent, [1, 2, 1, 2]);
+    }
+
+    #[test]
     fn retracted_frames_never_leave() {
         let mut pacer = Pacer::default();
         for mark in 0..3 {
-            pacer.push(Lane::Interface(1), Gaps::default(), Kind::Na, frame(1, mark));
+            pacer.push(Lane::Interface(1), Gaps::default(), Kind::Na, frame(1, mark), 1);
         }
         pacer.retract(|frame| frame.bytes[0] == 1);
         assert_eq!(due(&mut pacer, 0), [0, 2]);
