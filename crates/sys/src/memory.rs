@@ -71,6 +71,16 @@ fn set_step(bytes: libc::c_int) {
     }
 }
 
+/// Small pieces of memory that are freed join their neighbours at once. The event loop aligns what it keeps for each
+/// connection, and the pieces that this leaves over would stay unused.
+pub fn join_freed_pieces() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: no pointers; glibc takes its own locks.
+    unsafe {
+        libc::mallopt(libc::M_MXFAST, 0);
+    }
+}
+
 /// Returns freed memory to the kernel. Otherwise the allocator would keep the memory that a large
 /// configuration needed. Takes about as long as touching that memory did; without support in the C
 /// library nothing happens.

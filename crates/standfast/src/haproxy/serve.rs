@@ -169,6 +169,7 @@ impl Server {
     pub(super) fn run(mut self, watched: Option<WatchSocket>) -> u8 {
         // Reading a configuration takes much more memory than running it.
         sys::memory::give_back();
+        sys::memory::join_freed_pieces();
         let ended = self.serve();
         self.proxy.flush();
         drop(watched);
