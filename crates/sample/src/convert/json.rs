@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use serde::de::IgnoredAny;
+
 use super::codes::{URL, from_base64};
 use super::digest::hmac;
 use crate::inputs::Inputs;
@@ -109,40 +111,46 @@ pub(super) fn query(
 /// The value of a name in an object. Of several the last one counts, as for most servers.
 fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let (mut parts, mut found) = (parts(object, b'{'), None);
-    while let Some(key) = parts.next() {
-        let value = parts.next();
+    while let (Some(key), Some(value)) = (parts.next(), parts.next()) {
         if serde_json::from_slice::<String>(key).is_ok_and(|key| key == name) {
-            found = value;
+            found = Some(value);
         }
     }
     found
 }
 
-/// The elements of an array, or the names and values of an object, by the bracket that it must begin with.
+/// The elements of an array, or the names and values of an object, by the bracket that it must begin with. They end
+/// with the first that is no JSON: a lenient server may take what follows for a comment or a string.
 fn parts(text: &[u8], bracket: u8) -> impl Iterator<Item = &[u8]> {
     let mut rest = text.trim_ascii_start().strip_prefix(&[bracket]);
+    let mut is_name = false;
     std::iter::from_fn(move || {
         let text = rest.take()?;
-        let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
-        for (at, &byte) in text.iter().enumerate() {
-            match byte {
-                _ if escaped => escaped = false,
-                b'\\' if quoted => escaped = true,
-                b'"' => quoted = !quoted,
-                _ if quoted => {}
-                b'{' | b'[' => depth += 1,
-                b'}' | b']' if depth > 0 => depth -= 1,
-                b'}' | b']' => return Some(&text[..at]),
-                b',' | b':' if depth == 0 => {
-                    rest = Some(&text[at + 1..]);
-                    return Some(&text[..at]);
-                }
-                _ => {}
-            }
-        }
-        // What is cut off may have whole parts; half of a number is another number.
-        (depth > 0).then_some(text)
+        let (part, after) = text.split_at(part_length(text)?);
+        is_name = bracket == b'{' && !is_name;
+        let is_valid = || serde_json::from_slice::<IgnoredAny>(part).is_ok();
+        rest = after.strip_prefix(if is_name { b":" } else { b"," }).filter(|_| is_valid());
+        Some(part)
     })
+}
+
+/// How long the name or value at the beginning of a text is.
+fn part_length(text: &[u8]) -> Option<usize> {
+    let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
+    for (at, &byte) in text.iter().enumerate() {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' if quoted => escaped = true,
+            b'"' => quoted = !quoted,
+            _ if quoted => {}
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' if depth > 0 => depth -= 1,
+            b'}' | b']' | b',' | b':' if depth == 0 => return Some(at),
+            _ => {}
+        }
+    }
+    // What is cut off may have whole parts; half of a number is another number.
+    (depth > 0 || !quoted && !text.last()?.is_ascii_digit()).then_some(text.len())
 }
 
 /// A part of a token: 0 the header, 1 what it says.
