@@ -518,14 +518,18 @@ impl Affinity {
             }
             let (name, id) = table.server(&key, time())?;
             let mut servers = back.servers.iter();
-            let named = name.and_then(|name| {
+            let named = name.as_ref().and_then(|name| {
                 servers.clone().position(|server| match table.settings().by_address {
-                    true => address_in(&table, server).as_ref() == Some(&name),
-                    false => server.config.name == name,
+                    true => address_in(&table, server).as_ref() == Some(name),
+                    false => server.config.name == *name,
                 })
             });
             // Backends and nodes that share a table may have other names and ports for the same machines.
-            let place = named.or_else(|| servers.position(|server| server.config.id == id));
+            let numbered = |server: &Arc<ServerState>| {
+                // But a backup may have got the number of a server that a reload has removed.
+                server.config.id == id && (name.is_none() || !server.config.backup)
+            };
+            let place = named.or_else(|| servers.position(numbered));
             place.filter(|&place| self.can_be(back, place))
         })
     }
