@@ -61,7 +61,6 @@ fn start_lines() {
         "GET /a\rb HTTP/1.1",
         "GET /é HTTP/1.1",
         // HAProxy lets these pass.
-        "18446744073709551615",
         "GET /a\x7fb HTTP/1.1",
     ] {
         assert_eq!(refused(&format!("{line}\r\nHost: a\r\n\r\n")).status, 400);
@@ -160,7 +159,8 @@ fn content_length() {
         "3 3",
         "3.0",
         "9223372036854775808",
-        // HAProxy lets this one pass.
+        // HAProxy lets these pass.
+        "18446744073709551615",
         "18446744073709551619",
     ] {
         refused(&format!("POST / HTTP/1.1\r\nContent-Length: {value}\r\n\r\nabc"));

@@ -233,6 +233,17 @@ fn hear(engine: &mut Engine, packet: &Transmit, millis: u64) -> Option<Rejection
 }
 
 #[test]
+fn a_nodes_own_signed_adverts_do_not_keep_it_waiting() {
+    let config = with_auth(0, Version::V2, 150, hmac(HmacMode::Enforce, &[(1, OLD)], 1));
+    let sent = run_to(&mut single(config.clone()), 6000);
+    let mut engine = single(config);
+    let id = engine.find(V).unwrap();
+    let before = engine.router(id).unwrap().master_down_at;
+    hear(&mut engine, &sent[0], 2000);
+    assert_eq!(engine.router(id).unwrap().master_down_at, before);
+}
+
+#[test]
 fn a_repeated_advert_is_old() {
     for auth in [Auth::Ah(Secret::new("secret")), hmac(HmacMode::Enforce, &[(1, OLD)], 1)] {
         let sent = run_to(&mut single(with_auth(0, Version::V2, 150, auth.clone())), 6000);
