@@ -57,7 +57,10 @@ fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
     let end = length.map_or(target.len(), |length| start + length);
     let authority = &target[start..end];
     // For some servers `http:///a/b` is `/b` of the host `a`, and `http://a?@b/` is for `a`.
-    if authority.is_empty() || authority.split(|&byte| byte == b'@').any(is_ambiguous) {
+    let is_nameless = |host: &[u8]| matches!(host.first(), None | Some(b':'));
+    if authority.rsplit(|&byte| byte == b'@').next().is_none_or(is_nameless)
+        || authority.split(|&byte| byte == b'@').any(is_ambiguous)
+    {
         return Err(AMBIGUOUS);
     }
     let after_user = authority.iter().rposition(|&byte| byte == b'@').map_or(0, |at| at + 1);
