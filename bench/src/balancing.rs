@@ -57,9 +57,9 @@ fn large(subject: &Subject, count: usize) -> Result<Vec<f64>, LabError> {
         at = farm.now();
     }
     let started = seconds(at - last);
-    let used: f64 = farm.daemon().tree().into_iter().map(pss).sum();
-    // Whatever is done after the start is over.
+    // Whatever is done after the start is over, as it was for `little`.
     settle(&farm)?;
+    let used: f64 = farm.daemon().tree().into_iter().map(pss).sum();
     let begin = Instant::now();
     farm.reload(&config(count, 7))?;
     wait(&mut kernel, count, 7)?;

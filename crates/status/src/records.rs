@@ -52,7 +52,9 @@ impl Records {
     pub fn add_under(&mut self, subject: &str, mut record: Record) -> Record {
         self.seq += 1;
         record.seq = self.seq;
-        let kept = self.by_subject.entry(subject.to_owned()).or_default();
+        // Of thousands of virtual servers most never get a second one.
+        let kept = self.by_subject.entry(subject.to_owned());
+        let kept = kept.or_insert_with(|| VecDeque::with_capacity(1));
         while kept.len() >= self.most.max(1) {
             kept.pop_front();
         }

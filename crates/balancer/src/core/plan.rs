@@ -279,8 +279,10 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
         }
         let mut servers: Vec<RsPlan> = Vec::with_capacity(reals.len());
         let mut seen = HashSet::new();
+        let previous = self.plan.virtual_servers.last().cloned();
         for real in reals {
-            let real = self.real_server(real, &server, servers.last());
+            let before = servers.last().or_else(|| previous.as_ref()?.servers.last());
+            let real = self.real_server(real, &server, before);
             // If ports are ignored (DR by a mark), two servers can be the same.
             if !marks_only || seen.insert(real.key.clone()) {
                 servers.push(real);
