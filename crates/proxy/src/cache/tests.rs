@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use haproxy_cfg::{Memory, Options};
 use http::Version;
 
 use super::policy::digest;
 use super::*;
+use crate::build::Cause;
+use crate::state::{Process, World};
 
 const NOW: u64 = 784_111_777;
 
@@ -47,6 +50,20 @@ fn find(cache: &Cache, url: &str) -> Option<Arc<Object>> {
 
 fn taken(cache: &Cache) -> usize {
     cache.room.taken.load(Ordering::Relaxed)
+}
+
+#[test]
+fn a_configuration_that_a_client_holds_after_a_reload_has_no_objects() {
+    let files = Memory::new().with("h.cfg", "cache small\n total-max-size 1\n");
+    let config = || haproxy_cfg::load(&["h.cfg".into()], &Options::default(), &files).config;
+    clock::tick();
+    let before = World::new(Arc::new(config().unwrap()), Arc::new(Process::new()), None, 1);
+    let cache = &before.caches["small"];
+    put(cache, "a", 3000);
+    before.close_what_is_not_in(&before);
+    assert_ne!(taken(cache), 0);
+    before.close_what_is_not_in(&before.next(config().unwrap(), Cause::Reload));
+    assert_eq!(taken(cache), 0);
 }
 
 #[test]
