@@ -128,7 +128,7 @@ pub(crate) fn authenticate(txn: &mut Transaction, realm: &str) -> Option<Body> {
         false => (401, b"www-authenticate"),
     };
     let body = error(txn, status)?;
-    txn.response.add(name, &sample::raw::show(format!("Basic realm=\"{realm}\"").as_bytes()));
+    txn.response.set(name, &sample::raw::show(format!("Basic realm=\"{realm}\"").as_bytes()));
     Some(body)
 }
 
