@@ -16,13 +16,12 @@ pub(crate) type Body = Vec<u8>;
 /// `None`: the connection closes without a word.
 pub(crate) fn error(txn: &mut Transaction, status: u16) -> Option<Body> {
     let own = |errors: &[(u16, Reply)]| {
-        errors.iter().rev().find(|(of, _)| *of == status).map(|(_, reply)| reply.clone())
+        let (_, reply) = errors.iter().rev().find(|(of, _)| *of == status)?;
+        (!matches!(reply.content, Content::Default)).then(|| reply.clone())
     };
     let back = txn.back.as_ref().and_then(|back| own(&back.config.errors));
     match back.or_else(|| own(&txn.front.config.errors)) {
-        Some(Reply { content: Content::Default, .. }) | None => {
-            Some(page(&mut txn.response, status))
-        }
+        None => Some(page(&mut txn.response, status)),
         Some(custom) => {
             // The log tells what happened, and not where the client was sent.
             txn.record.status = status;
