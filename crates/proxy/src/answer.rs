@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use haproxy_cfg::model::action::{Content, Redirect, RedirectTo, Reply};
 use http::{Head, Version, h1};
+use sample::Format;
 
 use crate::pages;
 use crate::rules::{self, Received};
@@ -70,21 +71,13 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
             return Some(Body::new());
         }
         Content::Body(body) => Cow::Borrowed(body),
-        Content::Format(format) => {
-            let mut body = Vec::new();
-            format.render(&txn.plain(), &mut body);
-            Cow::Owned(body)
-        }
+        Content::Format(format) => Cow::Owned(text(txn, format, reply.status)),
         Content::Empty => Cow::Borrowed(b""),
     };
     let fields: Vec<_> = reply
         .headers
         .iter()
-        .map(|(name, format)| {
-            let mut value = Vec::new();
-            format.render(&txn.plain(), &mut value);
-            (name, value)
-        })
+        .map(|(name, format)| (name, text(txn, format, reply.status)))
         .collect();
     let head = &mut txn.response;
     head.begin_response(reply.status, http::reason(reply.status).as_bytes(), Version::Http11);
@@ -98,6 +91,15 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
         head.add(b"content-type", kind.as_bytes());
     }
     Some(body.into_owned())
+}
+
+/// A part of an answer whose head is not there yet: `%ST` is the status that it will have.
+fn text(txn: &mut Transaction, format: &Format, status: u16) -> Vec<u8> {
+    let logged = std::mem::replace(&mut txn.record.status, status);
+    let mut text = Vec::new();
+    format.render(&txn.plain(), &mut text);
+    txn.record.status = logged;
+    text
 }
 
 /// A whole answer that was read from a file.

@@ -125,7 +125,11 @@ impl Alias {
             }
             Self::DataTime => decimal(record.data, out),
             Self::UserTime => marked(record, record.total - record.idle, out),
-            Self::Status if now && let Some(response) = inputs.response => {
+            Self::Status
+                if now
+                    && record.status == 0
+                    && let Some(response) = inputs.response =>
+            {
                 decimal(response.status().into(), out);
             }
             Self::Status if record.status == 0 && record.http => put!(out, "-1"),
