@@ -102,7 +102,12 @@ static ALGORITHMS: &[Row] = &[
     ("static-rr", Parentheses::None, |_, _, _| Ok(Algorithm::StaticRoundRobin.into())),
     ("leastconn", Parentheses::None, |_, _, _| Ok(Algorithm::LeastConnections.into())),
     ("source", Parentheses::None, |_, _, _| {
-        hashed(|inputs, hash| Some(hash.hash_address(inputs.client.source?.ip())))
+        hashed(|inputs, hash| {
+            let address = inputs.client.source?.ip();
+            // HAProxy hashes `::ffff:192.0.2.1`, unless a PROXY header or a rule names another client.
+            let mapped = inputs.client.mapped.filter(|own| address == *own);
+            Some(hash.hash_address(mapped.map_or(address, |own| own.to_ipv6_mapped().into())))
+        })
     }),
     ("uri", Parentheses::None, uri),
     ("url_param", Parentheses::None, |_, args, _| {

@@ -471,6 +471,10 @@ fn connection(
     Connection {
         source: source.map(plain),
         destination: destination.map(plain),
+        mapped: match source {
+            Some(SocketAddr::V6(source)) => source.ip().to_ipv4_mapped(),
+            _ => None,
+        },
         listener: (context.bound.listening.id, Arc::clone(&context.bound.listening.name)),
         since: Some(clock::date(clock::now())),
         socket: id,

@@ -5,7 +5,7 @@
 use std::any::Any;
 use std::cell::RefCell;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -159,6 +159,8 @@ pub struct Connection {
     pub source: Option<SocketAddr>,
     /// Where it leads to; likewise.
     pub destination: Option<SocketAddr>,
+    /// The address of a client of IPv4 that came to a socket of IPv6.
+    pub mapped: Option<Ipv4Addr>,
     /// What the connection itself and its PROXY header say; `None`: nothing but the above.
     pub origin: Option<Box<Origin>>,
     /// `id` and name of the `bind` line that it came through; the name is empty where none is given.
