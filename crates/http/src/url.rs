@@ -72,6 +72,7 @@ pub fn is_foreign(request: &Head) -> bool {
 /// The target with another path and query.
 pub fn with_path_and_query(request: &Head, new: &[u8]) -> Vec<u8> {
     let mut target = authority(request);
+    target.extend(new.starts_with(b"?").then_some(b'/'));
     target.extend_from_slice(new);
     target
 }
@@ -86,6 +87,8 @@ pub fn with_path(request: &Head, path: Option<&[u8]>, query: Option<&[u8]>) -> V
     }
     let before = request.query();
     if let Some(query) = query.or(before).filter(|it| before.is_some() || !it.is_empty()) {
+        // Servers get the URL of HTTP/2 without its host, and a query alone is no target.
+        target.extend(path.is_some_and(<[u8]>::is_empty).then_some(b'/'));
         target.push(b'?');
         target.extend_from_slice(query.strip_prefix(b"?").unwrap_or(query));
     }
