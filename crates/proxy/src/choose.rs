@@ -476,16 +476,17 @@ impl Affinity {
         let mut affinity = Self { rule, server: None };
         let named = config.use_server.iter().find_map(|(choice, when)| {
             let place = match choice {
-                _ if !counts(when) => None,
+                _ if !counts(when) => return None,
                 ServerChoice::Known(place) => Some(*place),
                 ServerChoice::Named(name) => {
                     let name = text(name, txn, Received::default());
                     config.servers.iter().position(|server| server.name.as_bytes() == name)
                 }
             };
-            place.filter(|&place| affinity.can_be(back, place))
+            // A server that cannot be used leaves it to the next rule, a name that none has to `balance`.
+            place.is_none_or(|place| affinity.can_be(back, place)).then_some(place)
         });
-        affinity.server = named.map(|place| (place, AffinityReason::UseServer));
+        affinity.server = named.flatten().map(|place| (place, AffinityReason::UseServer));
         affinity
     }
 
