@@ -194,7 +194,8 @@ pub(crate) fn balance(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<
     };
     let fits = |wanted: Parentheses| match inside {
         None => wanted != Parentheses::Required,
-        Some(inside) => wanted != Parentheses::None && !inside.is_empty(),
+        Some("") => wanted == Parentheses::Optional,
+        Some(_) => wanted != Parentheses::None,
     };
     let row = ALGORITHMS.iter().find(|(known, wanted, _)| *known == name && fits(*wanted));
     let Some((name, _, read)) = row else {

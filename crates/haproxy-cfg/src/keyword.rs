@@ -268,6 +268,7 @@ const OPEN: &[&str] = &[
     "email-alert from",
     "email-alert level",
     "email-alert mailers",
+    "email-alert myhostname",
     "email-alert to",
     "errorfile",
     "errorloc",

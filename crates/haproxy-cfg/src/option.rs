@@ -159,7 +159,12 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
         draft.proxy.redispatch = match (args.on(), args.peek()) {
             (false, _) => 0,
             (true, None) => -1,
-            (true, Some(_)) => args.number(i32::MIN..=i32::MAX)?,
+            // To HAProxy a word such as `yes` is 0: no retry leaves by its number, but the option is on.
+            (true, Some(text)) if text.starts_with(char::is_alphabetic) => i32::MAX,
+            (true, Some(_)) => match args.number(i32::MIN..=i32::MAX)? {
+                0 => i32::MAX,
+                every => every,
+            },
         };
         Ok(())
     })

@@ -383,7 +383,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             Some(name) => (name.to_owned(), false),
             None => (name, true),
         };
-        draft.proxy.captured_cookie = Some((name, prefix, args.number(1..=1 << 20)?));
+        draft.proxy.captured_cookie = Some((name, prefix, args.number(0..=1 << 20)?));
         Ok(())
     }),
     field_in("unique-id-format", FRONT, text("<format>", "an argument"), |it| &mut it.unique_id.0),
@@ -582,7 +582,7 @@ fn captured(args: &mut Args<'_>) -> Result<Capture, Fault> {
     args.choice(&[("header", ())])?;
     let header = args.text("'header' <header_name> 'len' <len>")?.to_lowercase();
     args.choice(&[("len", ())])?;
-    Ok(Capture { header, length: args.number(1..=1 << 20)? })
+    Ok(Capture { header, length: args.number(0..=1 << 20)? })
 }
 
 fn errorloc(

@@ -112,6 +112,21 @@ fn numbers_end_where_their_digits_do() {
 }
 
 #[test]
+fn odd_arguments_that_haproxy_takes_are_no_error() {
+    for line in [
+        "capture request header Host len 0",
+        "capture response header Server len 0",
+        "capture cookie id len 0",
+        "balance random()",
+        "option redispatch yes",
+        "email-alert myhostname a b",
+    ] {
+        let loaded = read(&format!("listen a\n mode http\n bind :81\n {line}"));
+        assert!(loaded.config.is_some(), "{}", loaded.lines(1));
+    }
+}
+
+#[test]
 fn who_serves_only_logs_or_peers_starts() {
     let peers =
         "peers p\n bind :1024\n server a\n server b 198.51.100.2:1024\n table t type ip size 9";
