@@ -92,17 +92,23 @@ impl Sessions {
     /// Ends a session and tells the neighbour that this says nothing about the path (AdminDown).
     /// No [`Output::Change`] follows.
     pub fn remove(&mut self, id: SessionId, now: Time) {
-        let Some(mut session) = self.sessions.remove(&id) else { return };
-        self.unsaved = true;
-        if let Some(at) = session.queued {
-            self.queue.remove(&(at, id));
-        }
-        self.places.remove(&session.key);
+        let Some(mut session) = self.abandon(id) else { return };
         session.end(now);
         if let Some(packet) = session.transmit(now, &mut self.random) {
             let farewell = transmit(&session, &packet);
             self.outputs.extend(std::iter::repeat_n(farewell, FAREWELLS));
         }
+    }
+
+    /// Ends a session without a word: for the neighbour the path fails.
+    pub fn abandon(&mut self, id: SessionId) -> Option<Session> {
+        let session = self.sessions.remove(&id)?;
+        self.unsaved = true;
+        if let Some(at) = session.queued {
+            self.queue.remove(&(at, id));
+        }
+        self.places.remove(&session.key);
+        Some(session)
     }
 
     // ---- the machine ------------------------------------------------------------------------

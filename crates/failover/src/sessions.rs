@@ -386,9 +386,13 @@ impl Role {
         list.collect()
     }
 
-    /// A planned end: the neighbours are told that this says nothing about the path.
+    /// A planned end. Sessions of the configuration fall silent, as Keepalived's do: after AdminDown a neighbour
+    /// would go on counting on this machine, also when it is switched off.
     pub(crate) fn end_sessions(&mut self) {
         let now = self.now().mono;
+        for &id in self.sessions.names.keys() {
+            self.sessions.bfd.abandon(id);
+        }
         for id in self.sessions.bfd.iter().map(bfd::Session::id).collect::<Vec<_>>() {
             self.sessions.bfd.remove(id, now);
         }

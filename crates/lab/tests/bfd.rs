@@ -141,12 +141,19 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     if (1..=2).any(|number| last(&lab, number, |bfd| bfd.state != UP) > Some(changed)) {
         return Err(format!("the reload ended the session\n{}", lab.story()).into());
     }
-    // A planned end says that it is one, and they find each other again.
-    let again = lab.now();
+    // After a stop the path has failed for the neighbour, and they find each other again.
     lab.daemon(1).stop(LIMIT).ok_or("it does not end when asked")?;
-    last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN).ok_or_else(|| lab.story())?;
+    if last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN).is_some() {
+        return Err(format!("the neighbour counts on a node that is gone\n{}", lab.story()).into());
+    }
+    let again = lab.now();
     lab.start(1, ours, &session(ours, 1))?;
-    both_up(&lab, again)
+    both_up(&lab, again)?;
+    // A session that is taken out of the file says that it ends on purpose.
+    lab.write(1, &ours.config, &router(100, ""))?;
+    lab.daemon(1).reload();
+    let ended = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN));
+    Ok(ended.map(drop).ok_or_else(|| lab.story())?)
 }
 
 /// The first machine has the address as long as its session is up.
