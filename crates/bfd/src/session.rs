@@ -3,7 +3,7 @@
 //! When it sends next and when it gives the neighbour up are functions of what it knows, not timers
 //! that somebody has to set anew: an interval that changes takes effect by itself.
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroU8, NonZeroU32};
 use std::time::Duration;
 
 use vrrp::Time;
@@ -18,6 +18,8 @@ const SLOW: Interval = Interval::from_millis(1000);
 const LATE: Duration = Duration::from_millis(20);
 /// How often a missing packet is asked for.
 const QUESTIONS: u32 = 2;
+/// How long a neighbour is asked to wait while we are busy, as far as a multiplier can say it.
+const BUSY: Duration = Duration::from_secs(2);
 
 /// A session, to look at.
 #[derive(Clone, Debug)]
@@ -48,6 +50,8 @@ pub struct Session {
     /// How often the neighbour was asked for a missing packet, and when last.
     questions: u32,
     questioned_at: Time,
+    /// Nothing is sent or read for a moment.
+    is_busy: bool,
     counters: Counters,
     /// The time for which the set of sessions has it in its queue.
     pub(crate) queued: Option<Time>,
@@ -94,6 +98,7 @@ impl Session {
             asked: false,
             questions: 0,
             questioned_at: now,
+            is_busy: false,
             counters: Counters::default(),
             queued: None,
         };
@@ -279,6 +284,14 @@ impl Session {
         self.negotiate();
     }
 
+    /// See [`Sessions::set_busy`](crate::Sessions::set_busy).
+    pub(crate) fn set_busy(&mut self, is_busy: bool, now: Time) {
+        if self.is_busy {
+            self.heard_at = now;
+        }
+        self.is_busy = is_busy && self.state == State::Up && !self.settings.sparing;
+    }
+
     /// Ends the session on purpose.
     pub(crate) fn end(&mut self, now: Time) {
         self.enter(State::AdminDown, Diagnostic::ADMIN_DOWN, now);
@@ -310,6 +323,14 @@ impl Session {
             _ if self.settings.sparing => self.settings.min_rx.min(SLOW),
             _ => self.settings.min_rx,
         }
+    }
+
+    /// What our packets tell as Detect Mult. The neighbour takes a new one at once (§6.8.12).
+    fn multiplier(&self) -> NonZeroU8 {
+        let usual = self.settings.multiplier;
+        let Some(interval) = self.interval().filter(|_| self.is_busy) else { return usual };
+        let packets = u8::try_from(BUSY.as_micros() / interval.as_micros().max(1));
+        NonZeroU8::new(packets.unwrap_or(u8::MAX)).map_or(usual, |packets| packets.max(usual))
     }
 
     /// Lets our intervals take effect (§6.8.3). While the session is up, what could make the
@@ -402,7 +423,7 @@ impl Session {
             answer: false,
             independent: false,
             demand: false,
-            multiplier: self.settings.multiplier,
+            multiplier: self.multiplier(),
             mine: self.id.0,
             yours: self.neighbor.map(|neighbor| neighbor.discriminator),
             min_tx: self.desired_min_tx(),

@@ -156,6 +156,17 @@ impl Sessions {
         }
     }
 
+    /// Call it before and after work that may take longer than a detection time. Neighbours are asked to wait
+    /// meanwhile, and have a whole detection time afterwards. Not for [sparing](Settings::sparing) sessions.
+    pub fn set_busy(&mut self, is_busy: bool, now: Time) {
+        for id in self.sessions.keys().copied().collect::<Vec<_>>() {
+            self.with(id, now, |session| {
+                session.set_busy(is_busy, now);
+                None
+            });
+        }
+    }
+
     /// Does what is due. Call it at [`Sessions::poll_timeout`]; an earlier call does nothing.
     pub fn handle_timeout(&mut self, now: Time) {
         while let Some(&(at, id)) = self.queue.first()

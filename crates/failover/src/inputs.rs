@@ -47,7 +47,8 @@ impl Role {
             match order {
                 Order::Stop => self.stop(),
                 Order::Reload { generation, configuration } => {
-                    let outcome = self.take_over(generation, &configuration);
+                    let outcome =
+                        self.keeping_sessions(|role| role.take_over(generation, &configuration));
                     self.frame.reloaded(generation, outcome);
                 }
                 Order::ReloadRefused => self.keep(),

@@ -50,7 +50,12 @@ impl Role {
     /// Creates missing interfaces and removes those that are no longer configured.
     pub(crate) fn sync_devices(&mut self) {
         let created = self.devices.create(&self.model, &mut self.kernel);
-        let left = self.devices.retire(&self.model, &mut self.kernel);
+        let left = match self.devices.stale(&self.model).is_empty() {
+            true => Some(0),
+            false => {
+                self.keeping_sessions(|role| role.devices.retire(&role.model, &mut role.kernel))
+            }
+        };
         self.keep_devices();
         let now = self.now().mono;
         match left {

@@ -170,6 +170,20 @@ impl Role {
         }
     }
 
+    /// Does work that may take longer than the detection time of a `bfd_instance`: 50 ms by default.
+    pub(crate) fn keeping_sessions<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.set_busy(true);
+        let result = work(self);
+        self.set_busy(false);
+        result
+    }
+
+    fn set_busy(&mut self, is_busy: bool) {
+        let now = self.now().mono;
+        self.sessions.bfd.set_busy(is_busy, now);
+        self.carry_out_sessions();
+    }
+
     /// Reads packets that do not wake us.
     pub(crate) fn receive_quiet_sessions(&mut self) {
         for token in self.sessions.sockets.quiet() {

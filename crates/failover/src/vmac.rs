@@ -283,12 +283,17 @@ impl Devices {
         self.created.contains(name)
     }
 
+    /// The interfaces that are no longer configured.
+    pub(crate) fn stale(&self, model: &Model) -> Vec<String> {
+        let wanted = wanted(model);
+        let is_stale = |name: &&String| wanted.iter().all(|device| device.name != **name);
+        self.created.iter().filter(is_stale).cloned().collect()
+    }
+
     /// Removes one interface that is no longer configured: the kernel takes some 20 ms for it, in which no packet is
     /// sent. Returns how many are left; `None` if the kernel refuses all.
     pub(crate) fn retire(&mut self, model: &Model, kernel: &mut KernelState) -> Option<usize> {
-        let wanted = wanted(model);
-        let is_stale = |name: &&String| wanted.iter().all(|device| device.name != **name);
-        let stale: Vec<_> = self.created.iter().filter(is_stale).cloned().collect();
+        let stale = self.stale(model);
         let Some(left) = stale.len().checked_sub(1) else { return Some(0) };
         stale.into_iter().any(|name| self.delete_all(kernel, vec![name])).then_some(left)
     }

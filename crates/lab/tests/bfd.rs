@@ -191,10 +191,12 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
     Ok(())
 }
 
-/// The kernel takes longer to remove the interfaces than a backup waits for a master that it watches.
+/// The kernel takes longer to remove the interfaces than a backup waits for a master that it watches, and longer
+/// than the neighbour of a `bfd_instance` waits.
 fn replace_vmacs(ours: &Subject) -> Outcome {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
     let watched = |priority| router(priority, "").replace("int 0.2", "int 0.4");
+    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 10");
     let with_vmacs = |name: &str| {
         let other = |vrid: u8| {
             format!(
@@ -202,19 +204,28 @@ fn replace_vmacs(ours: &Subject) -> Outcome {
                  use_vmac {name}{vrid}\n  virtual_ipaddress {{\n    203.0.113.{vrid}\n  }}\n}}\n"
             )
         };
-        (101..=120).map(other).fold(watched(200), |all, it| all + &it)
+        (101..=120).map(other).fold(path(1) + &watched(200), |all, it| all + &it)
     };
     lab.start(1, ours, &with_vmacs("old"))?;
     lab.wait_address(1, VIP.into(), true, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
-    lab.start(2, ours, &watched(100))?;
+    lab.start(2, ours, &(path(2) + &watched(100)))?;
     let explained = || lab.node(2).command("/run/lab/standfast explain A").ok();
     wait_until(LIMIT, || explained()?.contains("BFD misses it").then_some(()))
+        .ok_or_else(|| lab.story())?;
+    let of_file = |bfd: &Bfd| bfd.multiplier == 10;
+    wait_until(LIMIT, || last(&lab, 1, |bfd| of_file(bfd) && bfd.state == UP))
         .ok_or_else(|| lab.story())?;
     let changed = lab.now();
     lab.write(1, &ours.config, &with_vmacs("new"))?;
     lab.node(1).command("/run/lab/standfast reload")?;
     if !lab.adverts(2, changed).is_empty() {
         return Err(format!("the backup has missed its master\n{}", lab.story()).into());
+    }
+    let done = lab.now();
+    wait_until(LIMIT, || last(&lab, 1, of_file).filter(|at| *at > done))
+        .ok_or_else(|| lab.story())?;
+    if last(&lab, 2, |bfd| of_file(bfd) && bfd.state != UP) > Some(changed) {
+        return Err(format!("the reload ended the session\n{}", lab.story()).into());
     }
     Ok(())
 }
