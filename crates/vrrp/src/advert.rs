@@ -51,6 +51,16 @@ impl Engine {
             self.out(Output::Transmit(transmit));
         }
     }
+
+    /// Sends an advert for the master to answer.
+    pub(crate) fn send_advert_as_backup(&mut self, id: RouterId, priority: u8) {
+        // If this does not arrive, the master's next advert has the same number and must count.
+        let router = &self.routers[id];
+        let ah = (router.ah_sequence, router.ah_stale, router.ah_from);
+        self.send_advert(id, priority);
+        let router = &mut self.routers[id];
+        (router.ah_sequence, router.ah_stale, router.ah_from) = ah;
+    }
 }
 
 /// The nth destination of a router's adverts.

@@ -89,11 +89,23 @@ impl Engine {
         if old != advert.interval {
             self.log_advert(id, EventKind::IntervalLearned { from: old, to: advert.interval });
         }
+        if before.is_none() && advert.priority > 1 && self.was_late_master(id) {
+            // The lowest priority: the master's may have fallen since this advert.
+            self.send_advert_as_backup(id, 1);
+        }
         let before = before.map(|(address, _)| address);
         if before != Some(from) {
             let priority = advert.priority;
             self.log_advert(id, EventKind::MasterChanged { from: before, to: from, priority });
         }
+    }
+
+    /// Whether we stepped down because we stood still. Our kernel may have answered for the addresses meanwhile,
+    /// or we were a second master before. The master must announce them again, which it does when it receives a
+    /// lower priority.
+    fn was_late_master(&self, id: RouterId) -> bool {
+        let last = self.routers[id].last_transition.as_ref();
+        last.is_some_and(|last| matches!(last.cause, Cause::LateMaster { .. }))
     }
 
     /// Whether `preempt_delay` still protects a lower-priority master. Its first advert starts the

@@ -225,11 +225,7 @@ impl Engine {
         alarm.left -= 1;
         let next = self.now.mono + router.patience() / QUESTIONS;
         let lower = router.asking_priority(theirs);
-        // If this does not arrive, the master's next advert has the same number and must count.
-        let ah = (router.ah_sequence, router.ah_stale, router.ah_from);
-        self.send_advert(id, lower);
-        let router = &mut self.routers[id];
-        (router.ah_sequence, router.ah_stale, router.ah_from) = ah;
+        self.send_advert_as_backup(id, lower);
         self.arm(id, Timer::Path, Some(next));
     }
 

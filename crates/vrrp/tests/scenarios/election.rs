@@ -215,6 +215,28 @@ fn a_late_master_with_nopreempt_yields() {
     assert!(lines(&mut lan, 0).iter().any(|line| line.contains("our last advert was")));
 }
 
+/// Clients have learned the hardware address of the second master.
+#[test]
+fn the_master_announces_again_when_a_late_second_one_has_stepped_down() {
+    let mut low = router(V, 1, Version::V2, Family::V4, 100);
+    low.preempt = false;
+    let mut lan = settled(lan(vec![router(V, 0, Version::V2, Family::V4, 150), low]));
+    lan.faults[0].mute = vec![true, true];
+    lan.run(ms(20_000));
+    assert_eq!(states(&lan), [Master, Master]);
+    lan.pause(1, ms(5000));
+    lan.faults[0].mute = vec![false, false];
+    lan.run(ms(4900));
+    lan.nodes[0].announced.clear();
+    lan.run(ms(1000));
+    assert_eq!((states(&lan), lan.broken.clone()), (vec![Master, Backup], None));
+    assert!(!lan.nodes[0].announced.is_empty());
+    lan.run(ms(10_000));
+    lan.nodes[0].announced.clear();
+    lan.run(ms(10_000));
+    assert!(lan.nodes[0].announced.is_empty(), "it is asked once");
+}
+
 #[test]
 fn a_late_master_with_nopreempt_yields_when_it_resumes_or_reloads() {
     let resume: fn(&mut Lan) = |lan| lan.crash_and_resume(0);
