@@ -143,7 +143,7 @@ impl SourceFile {
         &self.path
     }
 
-    /// The text. Bytes that are not UTF-8 have been replaced by U+FFFD.
+    /// The text. Bytes that are not UTF-8 have been replaced by characters.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text

@@ -14,6 +14,7 @@
 
 pub mod adverts;
 mod arguments;
+mod bytes;
 mod checker;
 pub mod checks;
 pub mod diagnostic;

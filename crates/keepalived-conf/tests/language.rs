@@ -282,7 +282,7 @@ fn damaged_files() {
     assert_eq!(said("priority 100#x"), ["glued-comment 100"]);
     let files = MemoryFiles::new().with("/f", b"a \xff\xfe b".to_vec());
     let loaded = load(&files, Path::new("/f"), &options());
-    assert_eq!(findings(&loaded), ["not-utf8 \u{fffd}"]);
+    assert_eq!(findings(&loaded), ["not-utf8 \u{f7ff}"]);
 }
 
 #[test]

@@ -6,12 +6,13 @@ mod addresses;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use findings::files::MemoryFiles;
 use keepalived_conf::diagnostic::{Class, Code, Language};
 use keepalived_conf::lower::{BuiltinNames, Lowered, lower};
 use keepalived_conf::model::track::ParamMatch;
 use keepalived_conf::model::vrrp::{Auth, Transport, Version};
 use keepalived_conf::model::{Family, Instance, Origin, Tracked};
-use keepalived_conf::{Options, load_text};
+use keepalived_conf::{Options, load, load_text};
 
 fn read(text: &str) -> Lowered {
     let loaded = load_text(text, &Options::default());
@@ -288,6 +289,15 @@ fn auth_hmac() {
         (i.settings.auth, said),
         (Auth::None, vec![Language::OutOfRange, Language::Incomplete])
     );
+}
+
+#[test]
+fn a_password_keeps_bytes_that_are_not_utf8() {
+    let block = router("authentication {\n auth_type PASS\n auth_pass $WORD\n }");
+    let text = [b"$WORD=gr\xfc\xdf\xc3\xa4\xe2\x82x\n", block.as_bytes()].concat();
+    let loaded = load(&MemoryFiles::new().with("/f", text), "/f".as_ref(), &Options::default());
+    let auth = &lower(&loaded.tree, &BuiltinNames).model.vrrp[0].settings.auth;
+    assert!(matches!(auth, Auth::Pass(it) if it.bytes() == b"gr\xfc\xdf\xc3\xa4\xe2\x82"));
 }
 
 #[test]

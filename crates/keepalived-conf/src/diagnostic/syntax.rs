@@ -14,7 +14,7 @@ findings::family! {
         UnclosedQuote = "SF0105" "unclosed-quote":
             "A double quote has no partner on its line. Everything up to the end of the line, comment signs included, belongs to the quoted text. Quotes never reach over several lines.";
         NotUtf8 = "SF0106" "not-utf8":
-            "The file holds bytes that are not UTF-8 text. They are shown as the replacement character. Save the file as UTF-8.";
+            "The file holds bytes that are not UTF-8 text. In a password they count as they are, in comments they do no harm. Names and paths that have them are not found. Save the file as UTF-8.";
         ByteOrderMark = "SF0107" "byte-order-mark":
             "The file starts with a byte order mark, as some Windows editors write it. Keepalived takes it for part of the first word; we skip it. Save the file without it.";
         NulByte = "SF0108" "nul-byte":

@@ -9,6 +9,7 @@ use findings::source::Span;
 use super::context::{Context, Written};
 use super::instance::AuthDraft;
 use super::slot::Read;
+use crate::bytes;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword};
 use crate::model::vrrp::{AntiReplay, HmacConfig, HmacKey, HmacMode};
@@ -38,7 +39,7 @@ impl Context<'_> {
     }
 
     fn password(&mut self, token: &Token) -> Secret {
-        let bytes = token.as_bytes();
+        let bytes = bytes::of_text(token);
         if bytes.len() > 8 {
             // It works, so it stops neither a start nor a reload.
             Language::PasswordTruncated
@@ -92,7 +93,7 @@ impl Context<'_> {
         }
         let bytes = match token.strip_prefix("hex:") {
             Some(digits) => hex_bytes(digits),
-            None => Some(token.as_bytes().to_vec()),
+            None => Some(bytes::of_text(token)),
         };
         let Some(bytes) = bytes.filter(|bytes| HmacKey::LENGTHS.contains(&bytes.len())) else {
             Language::OutOfRange

@@ -8,6 +8,7 @@ use findings::source::{FileId, Span, offset};
 
 use super::line::Line;
 use super::{Frame, LONGEST_LINE, Preprocessor, comment, define, is_space, is_space_byte, tidy};
+use crate::bytes;
 use crate::diagnostic::{IntoDiagnostic, Preprocess, Syntax};
 
 /// What a byte is in a line that the preprocessor leaves alone, but for its comment.
@@ -75,7 +76,7 @@ impl Preprocessor<'_> {
             Ok(text) => (text, None),
             Err(error) => {
                 let at = error.utf8_error().valid_up_to();
-                (String::from_utf8_lossy(error.as_bytes()).into_owned(), Some(at))
+                (bytes::to_text(error.as_bytes()), Some(at))
             }
         };
         let id = self.sources.add_file(path, text, included_from);
@@ -88,13 +89,12 @@ impl Preprocessor<'_> {
                 .report_to(self);
         }
         if let Some(at) = wrong {
-            let span =
-                Span::new(id, offset(at), offset(at + char::REPLACEMENT_CHARACTER.len_utf8()));
+            let span = Span::new(id, offset(at), offset(at + bytes::STAND_IN_LENGTH));
             Syntax::NotUtf8
                 .warning("the file is not UTF-8 text")
                 .unnoticed()
                 .at(span, "the first byte that is not")
-                .help("save the file as UTF-8")
+                .help("save the file as UTF-8; a password with such bytes is then another one")
                 .report_to(self);
         }
         let whole = self.files.current_dir().join(path);
