@@ -20,6 +20,8 @@ const LATE: Duration = Duration::from_millis(20);
 const QUESTIONS: u32 = 2;
 /// How long a neighbour is asked to wait while we are busy, as far as a multiplier can say it.
 const BUSY: Duration = Duration::from_secs(2);
+/// Nobody is busy for longer.
+const BUSY_MOST: Duration = Duration::from_secs(30);
 
 /// A session, to look at.
 #[derive(Clone, Debug)]
@@ -50,8 +52,8 @@ pub struct Session {
     /// How often the neighbour was asked for a missing packet, and when last.
     questions: u32,
     questioned_at: Time,
-    /// Nothing is sent or read for a moment.
-    is_busy: bool,
+    /// Until then there may be moments in which nothing is sent or read.
+    busy_until: Option<Time>,
     counters: Counters,
     /// The time for which the set of sessions has it in its queue.
     pub(crate) queued: Option<Time>,
@@ -98,7 +100,7 @@ impl Session {
             asked: false,
             questions: 0,
             questioned_at: now,
-            is_busy: false,
+            busy_until: None,
             counters: Counters::default(),
             queued: None,
         };
@@ -286,10 +288,11 @@ impl Session {
 
     /// See [`Sessions::set_busy`](crate::Sessions::set_busy).
     pub(crate) fn set_busy(&mut self, is_busy: bool, now: Time) {
-        if self.is_busy {
+        if self.busy_until.is_some() {
             self.heard_at = now;
         }
-        self.is_busy = is_busy && self.state == State::Up && !self.settings.sparing;
+        let is_busy = is_busy && self.state == State::Up && !self.settings.sparing;
+        self.busy_until = is_busy.then(|| now + BUSY_MOST);
     }
 
     /// Ends the session on purpose.
@@ -326,9 +329,10 @@ impl Session {
     }
 
     /// What our packets tell as Detect Mult. The neighbour takes a new one at once (§6.8.12).
-    fn multiplier(&self) -> NonZeroU8 {
+    fn multiplier(&self, now: Time) -> NonZeroU8 {
         let usual = self.settings.multiplier;
-        let Some(interval) = self.interval().filter(|_| self.is_busy) else { return usual };
+        let is_busy = self.busy_until.is_some_and(|until| now < until);
+        let Some(interval) = self.interval().filter(|_| is_busy) else { return usual };
         let packets = u8::try_from(BUSY.as_micros() / interval.as_micros().max(1));
         NonZeroU8::new(packets.unwrap_or(u8::MAX)).map_or(usual, |packets| packets.max(usual))
     }
@@ -423,7 +427,7 @@ impl Session {
             answer: false,
             independent: false,
             demand: false,
-            multiplier: self.multiplier(),
+            multiplier: self.multiplier(now),
             mine: self.id.0,
             yours: self.neighbor.map(|neighbor| neighbor.discriminator),
             min_tx: self.desired_min_tx(),

@@ -158,6 +158,7 @@ impl Sessions {
 
     /// Call it before and after work that may take longer than a detection time. Neighbours are asked to wait
     /// meanwhile, and have a whole detection time afterwards. Not for [sparing](Settings::sparing) sessions.
+    /// Without the second call, the usual multiplier is told again after 30 s.
     pub fn set_busy(&mut self, is_busy: bool, now: Time) {
         for id in self.sessions.keys().copied().collect::<Vec<_>>() {
             self.with(id, now, |session| {

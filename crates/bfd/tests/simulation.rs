@@ -237,6 +237,29 @@ fn a_cut_path_is_noticed_within_the_detection_time() {
     }
 }
 
+#[test]
+fn a_neighbour_waits_for_who_is_busy_and_no_longer() {
+    let mut world = World::new(1);
+    (0..2).for_each(|node| world.start(node, fast(5)));
+    world.run(SECOND);
+    let set_busy = |world: &mut World, is_busy| {
+        world.nodes[0].sessions.set_busy(is_busy, world.now);
+        world.carry(0);
+    };
+    set_busy(&mut world, true);
+    let away = std::mem::replace(&mut world.nodes[0].sessions, Sessions::new(2));
+    world.run(SECOND);
+    world.nodes[0].sessions = away;
+    set_busy(&mut world, false);
+    world.run(SECOND);
+    assert_eq!(world.session(1).detection_time(), Some(50 * MS));
+    // An upgrade that does not come.
+    set_busy(&mut world, true);
+    world.run(31 * SECOND);
+    assert_eq!(world.session(1).detection_time(), Some(50 * MS));
+    assert!((0..2).all(|node| world.session(node).counters().failures == 0));
+}
+
 /// Node 0 is watched by node 1.
 fn sparing(node: usize) -> Settings {
     let interval = Interval::from_millis(125);

@@ -52,7 +52,10 @@ impl Role {
                     self.frame.reloaded(generation, outcome);
                 }
                 Order::ReloadRefused => self.keep(),
-                Order::Replaced => self.dismiss_watchers(),
+                Order::Replaced => {
+                    self.dismiss_watchers();
+                    self.tell_sessions_busy(true);
+                }
                 Order::Dump(what) => self.dump(what),
                 // The supervisor tells other roles what this one has said.
                 Order::Session { .. } => {}

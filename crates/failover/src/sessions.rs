@@ -172,13 +172,14 @@ impl Role {
 
     /// Does work that may take longer than the detection time of a `bfd_instance`: 50 ms by default.
     pub(crate) fn keeping_sessions<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        self.set_busy(true);
+        self.tell_sessions_busy(true);
         let result = work(self);
-        self.set_busy(false);
+        self.tell_sessions_busy(false);
         result
     }
 
-    fn set_busy(&mut self, is_busy: bool) {
+    /// See [`bfd::Sessions::set_busy`].
+    pub(crate) fn tell_sessions_busy(&mut self, is_busy: bool) {
         let now = self.now().mono;
         self.sessions.bfd.set_busy(is_busy, now);
         self.carry_out_sessions();

@@ -141,6 +141,14 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     if (1..=2).any(|number| last(&lab, number, |bfd| bfd.state != UP) > Some(changed)) {
         return Err(format!("the reload ended the session\n{}", lab.story()).into());
     }
+    // Nor does an upgrade end it, for which the neighbour is asked to wait.
+    let upgraded = lab.now();
+    lab.node(1).command("/run/lab/standfast upgrade")?;
+    told("every 20ms, down after 60ms")?;
+    let asked = last(&lab, 1, |bfd| bfd.multiplier == 100) > Some(upgraded);
+    if !asked || last(&lab, 2, |bfd| bfd.state != UP) > Some(upgraded) {
+        return Err(format!("the neighbour has not waited\n{}", lab.story()).into());
+    }
     // After a stop the path has failed for the neighbour, and they find each other again.
     lab.daemon(1).stop(LIMIT).ok_or("it does not end when asked")?;
     if last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN).is_some() {
