@@ -2,12 +2,13 @@
 //! more than allowed stays in the system's queue.
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::AsRawFd as _;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
@@ -89,7 +90,7 @@ impl Arrival {
 #[derive(Debug)]
 pub(crate) struct Admitted {
     process: Arc<Process>,
-    bind_state: Arc<BindState>,
+    socket: Arc<AtomicU32>,
     worker: Arc<AtomicU32>,
     pub(crate) served: Arc<Served>,
     /// At its socket.
@@ -99,11 +100,25 @@ pub(crate) struct Admitted {
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.process.connections.fetch_sub(1, Ordering::Relaxed);
-        self.bind_state.connections.fetch_sub(1, Ordering::Relaxed);
+        self.socket.fetch_sub(1, Ordering::Relaxed);
         self.worker.fetch_sub(1, Ordering::Relaxed);
         self.process.clients.leave(&self.served);
         self.process.room.notify_waiters();
         upstream::leave(self.served.number);
+    }
+}
+
+/// How many clients each socket has whose line has a `maxconn`, by its address: a reload forgets none of them.
+#[derive(Debug, Default)]
+pub(crate) struct SocketCounters(Mutex<HashMap<Endpoint, Arc<AtomicU32>>>);
+
+impl SocketCounters {
+    /// The counter for one address of a line.
+    pub(crate) fn of(&self, bind: &Bind, endpoint: &Endpoint) -> Arc<AtomicU32> {
+        match bind.maxconn {
+            Some(_) => Arc::clone(lock(&self.0).entry(endpoint.clone()).or_default()),
+            None => Arc::default(),
+        }
     }
 }
 
@@ -297,7 +312,7 @@ fn is_of_client(error: &io::Error) -> bool {
     ) || matches!(error.raw_os_error(), Some(EPROTO | EPERM | ENETDOWN | ENOPROTOOPT))
 }
 
-/// Waits until process, frontend and line may have another connection.
+/// Waits until process, frontend and socket may have another connection.
 async fn room(shared: &SharedContext) {
     loop {
         let context = current(shared);
@@ -353,12 +368,12 @@ fn tell_limit(context: &ListenerContext) {
     }
 }
 
-/// Process, frontend or line may have no other client now.
+/// Process, frontend or socket may have no other client now.
 pub(crate) fn is_full(context: &ListenerContext) -> bool {
     free_places(context) == 0
 }
 
-/// How many more clients process, frontend and line may have now.
+/// How many more clients process, frontend and socket may have now.
 pub(crate) fn free_places(context: &ListenerContext) -> u32 {
     let ListenerContext { bound, world, .. } = context;
     let (process, front) = (&world.process, &bound.front);
@@ -375,7 +390,7 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
         (&process.connections, process.maxconn.load(Ordering::Relaxed)),
         (&stream::SECURED, secured.unwrap_or(0)),
         (&front.front.sessions, front.maxconn.load(Ordering::Relaxed)),
-        (&*bound.bind_state.connections, bound.bind_state.bind.maxconn.unwrap_or(0)),
+        (&*bound.connections, bound.bind_state.bind.maxconn.unwrap_or(0)),
     ]
     .into_iter()
     .filter(|(_, most)| *most > 0)
@@ -420,7 +435,7 @@ pub(crate) fn admit(
     }
     bound.front.front.connection_rate.count();
     count(&bound.front.front.connections_total);
-    bound.bind_state.connections.fetch_add(1, Ordering::Relaxed);
+    bound.connections.fetch_add(1, Ordering::Relaxed);
     // Among equals this thread itself: nobody needs to be woken.
     let load =
         |worker: &Worker| (worker.connections.load(Ordering::Relaxed), worker.number != here());
@@ -433,7 +448,7 @@ pub(crate) fn admit(
     let connection = self::connection(context, (source, destination), id);
     let admitted = Admitted {
         process: Arc::clone(process),
-        bind_state: Arc::clone(&bound.bind_state),
+        socket: Arc::clone(&bound.connections),
         worker: Arc::clone(&worker.connections),
         served: Arc::clone(&served),
         _counted: counted,
@@ -505,4 +520,31 @@ pub(crate) fn refuse(
 /// Serves a connection on this thread.
 pub(crate) fn serve(arrived: Box<(Arrival, Admitted)>) {
     tokio::task::spawn_local(session::serve(arrived));
+}
+
+#[cfg(test)]
+mod tests {
+    use haproxy_cfg::Memory;
+
+    use super::*;
+
+    #[test]
+    fn a_socket_with_a_limit_counts_its_clients_over_a_reload() {
+        let file = std::path::PathBuf::from("/haproxy.cfg");
+        let here = Memory::new().with(&file, "frontend f\n bind :80-81 maxconn 3\n bind :82\n");
+        let options = haproxy_cfg::Options::default();
+        let counters = SocketCounters::default();
+        let counts = || {
+            let loaded = haproxy_cfg::load(std::slice::from_ref(&file), &options, &here);
+            let config = loaded.config.unwrap();
+            let mut counts = Vec::new();
+            for bind in config.proxies.iter().flat_map(|proxy| &proxy.binds) {
+                for endpoint in &bind.endpoints {
+                    counts.push(counters.of(bind, endpoint).fetch_add(1, Ordering::Relaxed));
+                }
+            }
+            counts
+        };
+        assert_eq!((counts(), counts()), (vec![0, 0, 0], vec![1, 1, 0]));
+    }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -13,13 +13,14 @@ use haproxy_cfg::model::bind::Endpoint;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use crate::accept::SocketCounters;
 use crate::acme::{Authorities, Keeper};
 pub use crate::build::Cause;
 use crate::events::Keep;
 use crate::listen::{Listener, Listeners, address};
 use crate::log::forward;
 use crate::session::BindState;
-use crate::state::{LineCounters, Process, World, lock};
+use crate::state::{Process, World, lock};
 use crate::worker::{self, BoundSocket, Order, Worker, runtime, threads};
 use crate::{accept, api, clock, guarded, health, peers, restore, script, tls, unheeded, watchers};
 
@@ -106,7 +107,7 @@ impl Proxy {
         process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
         haproxy_cfg::restore_tls(&mut config, options.states.as_deref());
         let config = Arc::new(config);
-        let openings = openings(&config, &listeners, &process.lines).map_err(StartError)?;
+        let openings = openings(&config, &listeners, &process.sockets).map_err(StartError)?;
         let world = Arc::new(World::new(Arc::clone(&config), Arc::clone(&process), None, 1));
         restore::restore(&world, options.states.as_deref());
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
@@ -346,7 +347,7 @@ impl Shared {
         // The same sockets: who accepts on them goes on.
         let listeners = listeners.as_known(&lock(&self.listeners));
         // Everything that can be refused comes before the first change.
-        let openings = openings(&config, &listeners, &self.process.lines)?;
+        let openings = openings(&config, &listeners, &self.process.sockets)?;
         let before = self.world();
         let world = Arc::new(before.next(config, cause));
         let other = |scripts: &Arc<lua::Scripts>| {
@@ -569,16 +570,17 @@ struct Opening {
     socket: Arc<OwnedFd>,
     endpoint: Endpoint,
     bind_state: Arc<BindState>,
+    connections: Arc<AtomicU32>,
     /// The place of the proxy in the configuration.
     place: usize,
 }
 
 impl Opening {
     fn belongs_to(self, world: &World) -> Option<BoundSocket> {
-        let Self { socket, endpoint, bind_state, place } = self;
+        let Self { socket, endpoint, bind_state, connections, place } = self;
         let front = Arc::clone(&world.proxies[place]);
         let listening = front.listening.iter().find(|it| it.endpoint == endpoint).cloned();
-        Some(BoundSocket { socket, listening: listening?, bind_state, front })
+        Some(BoundSocket { socket, listening: listening?, bind_state, connections, front })
     }
 }
 
@@ -587,16 +589,13 @@ impl Opening {
 /// # Errors
 /// The first that cannot.
 pub fn check(config: &Config) -> Result<(), String> {
-    let checked = entrances(config, &LineCounters::default()).map(drop);
+    let checked = entrances(config).map(drop);
     tls::forget_unused();
     checked
 }
 
 /// What `bind` lines with their certificates do, each with the place of its proxy.
-fn entrances(
-    config: &Config,
-    lines: &LineCounters,
-) -> Result<Vec<(usize, Arc<BindState>)>, String> {
+fn entrances(config: &Config) -> Result<Vec<(usize, Arc<BindState>)>, String> {
     check_sections(config)?;
     let mut all = Vec::new();
     for (place, proxy) in config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
@@ -611,10 +610,7 @@ fn entrances(
             let tls = bind.tls.as_ref().map(|settings| tls::Acceptor::new(settings)).transpose();
             let tls = tls.map_err(|error| format!("proxy {}: bind: {error}", proxy.name))?;
             let (bind, tls) = (bind.clone(), tls.map(Arc::new));
-            let first = bind.endpoints.first().filter(|_| bind.maxconn.is_some());
-            let known = first.map(|it| Arc::clone(lock(lines).entry(it.clone()).or_default()));
-            let connections = known.unwrap_or_default();
-            all.push((place, Arc::new(BindState { bind, tls, connections })));
+            all.push((place, Arc::new(BindState { bind, tls })));
         }
     }
     Ok(all)
@@ -647,7 +643,7 @@ fn check_sections(config: &Config) -> Result<(), String> {
 fn openings(
     config: &Config,
     listeners: &Listeners,
-    lines: &LineCounters,
+    counters: &SocketCounters,
 ) -> Result<Vec<Opening>, String> {
     let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);
     if servers.filter_map(|server| server.tls.as_ref()).next().is_some() {
@@ -655,7 +651,7 @@ fn openings(
     }
     let mut left = listeners.clone();
     let mut openings = Vec::new();
-    for (place, bind_state) in entrances(config, lines)? {
+    for (place, bind_state) in entrances(config)? {
         for endpoint in &bind_state.bind.endpoints {
             let found = left.take(endpoint, &bind_state.bind.network);
             let Some(Listener { socket, .. }) = found else {
@@ -663,30 +659,10 @@ fn openings(
                 return Err(format!("proxy {name}: nobody listens on {}", address(endpoint)));
             };
             let bind_state = Arc::clone(&bind_state);
-            openings.push(Opening { socket, endpoint: endpoint.clone(), bind_state, place });
+            let connections = counters.of(&bind_state.bind, endpoint);
+            let endpoint = endpoint.clone();
+            openings.push(Opening { socket, endpoint, bind_state, connections, place });
         }
     }
     Ok(openings)
-}
-
-#[cfg(test)]
-mod tests {
-    use haproxy_cfg::Memory;
-
-    use super::*;
-
-    #[test]
-    fn a_line_with_a_limit_counts_its_clients_over_a_reload() {
-        let file = std::path::PathBuf::from("/haproxy.cfg");
-        let here = Memory::new().with(&file, "frontend f\n bind :80 maxconn 3\n bind :81\n");
-        let options = haproxy_cfg::Options::default();
-        let load = || haproxy_cfg::load(std::slice::from_ref(&file), &options, &here);
-        let lines = LineCounters::default();
-        let counts = || {
-            let all = entrances(&load().config.unwrap(), &lines).unwrap();
-            let counts = all.iter().map(|(_, it)| it.connections.fetch_add(1, Ordering::Relaxed));
-            counts.collect::<Vec<_>>()
-        };
-        assert_eq!((counts(), counts()), (vec![0, 0], vec![1, 0]));
-    }
 }

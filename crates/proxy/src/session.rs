@@ -47,8 +47,6 @@ pub(crate) struct BindState {
     pub bind: Bind,
     /// How TLS is spoken.
     pub tls: Option<Arc<tls::Acceptor>>,
-    /// Its connections now.
-    pub connections: Arc<std::sync::atomic::AtomicU32>,
 }
 
 /// A connection that was just accepted.

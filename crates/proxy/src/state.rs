@@ -180,12 +180,9 @@ pub struct Process {
     pub(crate) refusal: Mutex<Option<String>>,
     /// What happens, for the journal.
     pub events: crate::events::Events,
-    /// See [`LineCounters`].
-    pub(crate) lines: LineCounters,
+    /// The clients of sockets that have a limit.
+    pub(crate) sockets: crate::accept::SocketCounters,
 }
-
-/// How many clients each `bind` line with `maxconn` has, by its first address: a reload forgets none of them.
-pub(crate) type LineCounters = Mutex<HashMap<Endpoint, Arc<AtomicU32>>>;
 
 impl Process {
     /// One that has just started, without a limit for its connections.

@@ -192,7 +192,7 @@ async fn follow(world: Arc<World>, question: &Question) -> Result<Course, Error>
     };
     let http = front.config.mode == Mode::Http;
     let counted = Counted::begin(&front.front);
-    let bind_state = BindState { bind, tls: None, connections: Arc::default() };
+    let bind_state = BindState { bind, tls: None };
     let mut txn = Transaction::new(world, front, client, http);
     let trace = Rc::<Trace>::default();
     trace.rest(&txn);

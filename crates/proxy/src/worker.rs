@@ -55,6 +55,8 @@ pub(crate) struct BoundSocket {
     pub(crate) socket: Arc<OwnedFd>,
     pub(crate) listening: Arc<Listening>,
     pub(crate) bind_state: Arc<BindState>,
+    /// Its connections now.
+    pub(crate) connections: Arc<AtomicU32>,
     pub(crate) front: Arc<ProxyState>,
 }
 
