@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use haproxy_cfg::model::log::Sink;
 use haproxy_cfg::model::server::ClientTls;
-use nix::sys::socket::{MsgFlags, MultiHeaders, sendmmsg};
+use nix::errno::Errno;
+use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, sendmmsg};
 use tokio::sync::Notify;
 
 use super::stream::Stream;
@@ -244,13 +245,13 @@ impl Way {
                 }
                 let Some(socket) = socket else { return all };
                 let lines: Vec<_> = batch.lines().map(|line| [IoSlice::new(line)]).collect();
-                let (mut next, mut lost, mut failed) = (0, 0, false);
+                let (mut next, mut lost) = (0, 0);
                 while next < lines.len() {
-                    match send_together(socket, &lines[next..lines.len().min(next + TOGETHER)]) {
-                        Ok(sent) => (next, failed) = (next + sent.max(1), false),
-                        // It may be an ICMP answer to an earlier line: this one may get through.
-                        Err(_) if !failed => failed = true,
-                        Err(_) => (next, lost, failed) = (next + 1, lost + 1, false),
+                    let some = &lines[next..lines.len().min(next + TOGETHER)];
+                    match send_together(socket, some, *to) {
+                        Ok(sent) => next += sent.max(1),
+                        Err(Errno::EINTR) => {}
+                        Err(_) => (next, lost) = (next + 1, lost + 1),
                     }
                 }
                 lost
@@ -291,20 +292,26 @@ impl Way {
 }
 
 /// Sends each as a datagram; returns how many have left.
-fn send_together(socket: &UdpSocket, lines: &[[IoSlice<'_>; 1]]) -> nix::Result<usize> {
-    let mut headers = MultiHeaders::<()>::preallocate(lines.len(), None);
-    let nowhere_else = vec![None; lines.len()];
+fn send_together(
+    socket: &UdpSocket,
+    lines: &[[IoSlice<'_>; 1]],
+    to: SocketAddr,
+) -> nix::Result<usize> {
+    let mut headers = MultiHeaders::<SockaddrStorage>::preallocate(lines.len(), None);
+    let to = vec![Some(SockaddrStorage::from(to)); lines.len()];
     let flags = MsgFlags::MSG_NOSIGNAL;
-    sendmmsg(socket.as_raw_fd(), &mut headers, lines, nowhere_else, [], flags).map(Iterator::count)
+    sendmmsg(socket.as_raw_fd(), &mut headers, lines, to, [], flags).map(Iterator::count)
 }
 
+/// It is not connected: that would fix its own address, which may go away or stop fitting the route.
 fn udp(to: SocketAddr) -> io::Result<UdpSocket> {
     let socket = match to {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)),
         SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)),
     }?;
     socket.set_write_timeout(Some(PATIENCE))?;
-    socket.connect(to)?;
+    // Nobody reads what comes back.
+    socket2::SockRef::from(&socket).set_recv_buffer_size(0)?;
     Ok(socket)
 }
 
