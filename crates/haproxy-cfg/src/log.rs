@@ -38,9 +38,7 @@ pub(crate) fn settle(targets: &mut [Target], rings: &[Ring]) {
     for target in targets {
         let Sink::Ring(name) = &target.sink else { continue };
         let Some(ring) = rings.iter().find(|ring| ring.name == *name) else { continue };
-        if target.format == LineFormat::default() {
-            target.format = ring.format;
-        }
+        target.format = ring.format.unwrap_or(LineFormat::Raw);
         target.length = target.length.min(ring.length);
     }
 }

@@ -139,8 +139,8 @@ pub struct Ring {
     pub name: String,
     /// `size` in bytes.
     pub size: usize,
-    /// `format`: for `log` lines that give none.
-    pub format: LineFormat,
+    /// `format`; without one it is `raw`. That of a `log` line does not count.
+    pub format: Option<LineFormat>,
     /// `maxlen`
     pub length: usize,
     /// `server` lines, which get all lines by TCP.
