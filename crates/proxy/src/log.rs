@@ -214,6 +214,8 @@ impl Logger {
             message.clear();
             structured.clear();
             write(message, structured);
+            // Each line gets one below.
+            while message.pop_if(|last| *last == b'\n').is_some() {}
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             let identity = self.0.identity.read().unwrap_or_else(PoisonError::into_inner);
             for target in logging.targets.iter().filter(wanted) {
