@@ -652,6 +652,10 @@ impl Session {
     pub(crate) fn log_early(&mut self) {
         self.txn.take_times();
         self.txn.record.early = true;
+        // It may fail yet, and is logged at its end then.
+        if self.txn.front.config.options.dont_log_normal && !self.txn.record.has_failed() {
+            return;
+        }
         self.txn.see_connections();
         self.log();
         self.txn.overrides.log_level = Some(None);
