@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use balance::stick::Data;
 use haproxy_cfg::model::action::Content;
@@ -33,8 +32,7 @@ impl Session {
             self.txn.overrides.log_level = Some(None);
         }
         if !ignored {
-            self.txn.record.number =
-                self.txn.world.process.requests.fetch_add(1, Ordering::Relaxed);
+            self.txn.take_number();
             self.txn.count_front(|counters| &counters.request_errors);
             self.txn.count(Data::RequestCount, 1);
             // Who is slow makes no error: browsers open connections that they may need.

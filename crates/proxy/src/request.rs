@@ -11,7 +11,6 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use balance::stick::Data;
 use haproxy_cfg::model::proxy::Mode;
@@ -330,8 +329,11 @@ impl Session {
     /// Keeps what logs tell of the request as it came.
     fn note_request(&mut self) {
         let txn = &mut self.txn;
+        // One that began in `mode tcp` has its number.
+        if !txn.inspected {
+            txn.take_number();
+        }
         let front = &txn.front;
-        txn.record.number = txn.world.process.requests.fetch_add(1, Ordering::Relaxed);
         let request = &txn.request;
         let most = txn.world.config.global.tune.logged_uri;
         let mut line = Text::default();

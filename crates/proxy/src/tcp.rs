@@ -25,6 +25,7 @@ const OPENING: Millis = 10;
 impl Session {
     /// Serves the connection. Returns it if it is HTTP.
     pub(crate) async fn tcp(mut self: Box<Self>) -> Option<Box<Self>> {
+        self.txn.take_number();
         self.log_arrival();
         let (mut up, mut down) = (Flow::tunnel(), Flow::tunnel());
         let mut refused = false;

@@ -244,6 +244,11 @@ impl Transaction {
         own.or_else(|| self.world.tables.get(name)).cloned()
     }
 
+    /// Counts it among those of the process, which gives it its number (`%rt`).
+    pub(crate) fn take_number(&mut self) {
+        self.record.number = self.world.process.requests.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Notes for the log how long everything took until now.
     pub(crate) fn take_times(&mut self) {
         let total = (clock::now() - self.accepted) as i64;
