@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
-use haproxy_cfg::model::log::{LineFormat, Target};
+use haproxy_cfg::model::log::Target;
 use haproxy_cfg::model::section::LogForward;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::{Logger, level, line};
+use super::message::Message;
+use super::{Logger, level};
 use crate::api::Running;
 use crate::buffer::Buffer;
 use crate::listen::Listener;
@@ -139,61 +140,10 @@ fn first(input: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&input[..end], &input[end + 1..]))
 }
 
-/// A line of somebody else. What it does not say is empty.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Message<'a> {
-    priority: Option<u8>,
-    host: &'a str,
-    tag: &'a str,
-    process: &'a str,
-    text: &'a str,
-    /// It came in the newer form (RFC 5424), but without structured data: the older one says as much.
-    plain: bool,
-}
-
-impl<'a> Message<'a> {
-    fn read(line: &'a str) -> Self {
-        let mut found = Self { text: line, ..Self::default() };
-        let Some((priority, rest)) = line.strip_prefix('<').and_then(|it| it.split_once('>'))
-        else {
-            return found;
-        };
-        found.priority = priority.parse().ok();
-        found.text = rest;
-        let told = |word: &'a str| if word == "-" { "" } else { word };
-        if let Some(rest) = rest.strip_prefix("1 ") {
-            // Time, host, program, process, kind; then structured data.
-            let words: Vec<&str> = rest.splitn(6, ' ').collect();
-            if let [_, host, tag, process, _, text] = words[..] {
-                (found.host, found.tag, found.process) = (told(host), told(tag), told(process));
-                let end =
-                    if text.starts_with('[') { text.find("] ").map(|at| at + 1) } else { None };
-                let end = end.or_else(|| text.find(' ')).unwrap_or(text.len());
-                found.text = text[end..].trim_start();
-                found.plain = !text.starts_with('[');
-            }
-            return found;
-        }
-        // `Dec 17 09:57:46 [host ]tag[pid]: `
-        let has_time =
-            rest.get(..16).is_some_and(|it| it.ends_with(' ') && it.as_bytes()[9] == b':');
-        let after_time = if has_time { &rest[16..] } else { rest };
-        let Some((head, text)) = after_time.split_once(": ") else {
-            found.text = after_time;
-            return found;
-        };
-        let (host, tag) = head.rsplit_once(' ').unwrap_or(("", head));
-        let (tag, process) = tag.trim_end_matches(']').split_once('[').unwrap_or((tag, ""));
-        Self { host, tag, process, text, ..found }
-    }
-}
-
 impl Logger {
     /// Sends a line of somebody else on: as it came, or in the format that a target wants.
-    fn forward(&self, targets: &[Target], message: &[u8]) {
-        let text = String::from_utf8_lossy(message);
-        let text = text.trim_end_matches(['\n', '\r', '\0']);
-        let message = Message::read(text);
+    fn forward(&self, targets: &[Target], line: &[u8]) {
+        let message = Message::read(line);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         for target in targets.iter().filter(|target| self.is_sampled(target)) {
             let priority = message.priority.unwrap_or(target.facility * 8 + level::INFO);
@@ -201,29 +151,11 @@ impl Logger {
                 continue;
             }
             let priority = priority / 8 * 8 + (priority % 8).max(target.least_level);
-            let mut line = match target.format {
-                LineFormat::Usual | LineFormat::Local
-                    if message.priority.is_some() && !message.plain =>
-                {
-                    let rest = text.split_once('>').map_or(text, |(_, rest)| rest);
-                    format!("<{priority}>{rest}")
-                }
-                LineFormat::Usual | LineFormat::Local if !message.host.is_empty() => {
-                    line::of_others(LineFormat::Rfc3164, priority, now, &message.parts())
-                        + message.text
-                }
-                format => line::of_others(format, priority, now, &message.parts()) + message.text,
-            };
-            line.truncate(line.floor_char_boundary(target.length));
-            line.push('\n');
-            self.send(&target.sink, line.as_bytes());
+            let mut line = message.write(target.format, priority, now);
+            line.truncate(target.length);
+            line.push(b'\n');
+            self.send(&target.sink, &line);
         }
-    }
-}
-
-impl Message<'_> {
-    fn parts(&self) -> [&str; 3] {
-        [self.host, self.tag, self.process]
     }
 }
 
@@ -237,19 +169,5 @@ mod tests {
         assert_eq!(first(b"<14>a\n"), Some((&b"<14>a"[..], &b""[..])));
         assert_eq!(first(b"10 short"), None);
         assert_eq!(first(b"<14>a"), None);
-    }
-
-    #[test]
-    fn both_forms_of_syslog_are_understood() {
-        let priority = Some(14);
-        let all =
-            Message { priority, host: "h", tag: "p", process: "7", text: "a: b", plain: false };
-        assert_eq!(Message::read("<14>Dec 17 09:57:46 h p[7]: a: b"), all);
-        assert_eq!(Message::read("<14>1 2026-12-17T09:57:46Z h p 7 - [x y=\"z\"] a: b"), all);
-        let plain = Message { plain: true, ..all };
-        assert_eq!(Message::read("<14>1 2026-12-17T09:57:46Z h p 7 - - a: b"), plain);
-        let plain = Message { priority: Some(14), text: "just text", ..Message::default() };
-        assert_eq!(Message::read("<14>just text"), plain);
-        assert_eq!(Message::read("text"), Message { text: "text", ..Message::default() });
     }
 }

@@ -86,37 +86,8 @@ impl Identity {
     }
 }
 
-/// What stands before the message of somebody else: with its host, program and process.
-pub(super) fn of_others(
-    format: LineFormat,
-    priority: u8,
-    now: Duration,
-    [host, tag, process]: &[&str; 3],
-) -> String {
-    let known = |word: &str| if word.is_empty() { "-".to_owned() } else { word.to_owned() };
-    match format {
-        LineFormat::Raw => String::new(),
-        LineFormat::Short => format!("<{}>", priority % 8),
-        LineFormat::Priority => format!("<{priority}>"),
-        LineFormat::Timed => format!("<{}>{} ", priority % 8, iso(now)),
-        LineFormat::Iso => format!("{} ", iso(now)),
-        LineFormat::Usual | LineFormat::Local | LineFormat::Rfc3164 => {
-            let host = if host.is_empty() { "localhost" } else { host };
-            let host = if format == LineFormat::Rfc3164 { host } else { "" };
-            let space = if host.is_empty() { "" } else { " " };
-            let process = if process.is_empty() { String::new() } else { format!("[{process}]") };
-            let end = if tag.is_empty() { "" } else { ": " };
-            format!("<{priority}>{} {host}{space}{tag}{process}{end}", stamp(now))
-        }
-        LineFormat::Rfc5424 => {
-            let [host, tag, process] = [host, tag, process].map(|word| known(word));
-            format!("<{priority}>1 {} {host} {tag} {process} - - ", iso(now))
-        }
-    }
-}
-
 /// `Dec 17 09:57:46`
-fn stamp(now: Duration) -> String {
+pub(super) fn stamp(now: Duration) -> String {
     let local = Local::of(now.as_secs());
     let Local { day, hour, minute, second, .. } = local;
     let digit = |value: u8| char::from(b'0' + value % 10);
@@ -130,7 +101,7 @@ fn stamp(now: Duration) -> String {
 }
 
 /// `2026-12-17T09:57:46.985566+00:00`
-fn iso(now: Duration) -> String {
+pub(super) fn iso(now: Duration) -> String {
     let Local { year, month, day, hour, minute, second, offset } = Local::of(now.as_secs());
     let micros = now.subsec_micros();
     let sign = if offset < 0 { '-' } else { '+' };

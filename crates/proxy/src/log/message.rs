@@ -1,0 +1,174 @@
+//! Log lines of others: their headers in both forms of syslog, and the same line in another format.
+
+use std::time::Duration;
+
+use haproxy_cfg::model::log::LineFormat;
+use sys::logging::Local;
+
+use super::line::{iso, stamp};
+
+const MONTHS: [&str; 12] =
+    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+
+/// A line of somebody else.
+#[derive(Debug)]
+pub(super) struct Message<'a> {
+    pub(super) priority: Option<u8>,
+    /// All that follows the priority.
+    rest: &'a [u8],
+    header: Header<'a>,
+    /// What follows the header. What is not understood as one belongs to this.
+    text: &'a [u8],
+}
+
+/// What it does not say is empty.
+#[derive(Debug, Default)]
+struct Header<'a> {
+    time: Time<'a>,
+    host: &'a str,
+    tag: &'a str,
+    process: &'a str,
+    /// `MSGID`
+    kind: &'a str,
+    /// Structured data.
+    data: &'a str,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Time<'a> {
+    #[default]
+    Unknown,
+    /// `Dec 17 09:57:46`, and the number of the month.
+    Old(&'a str, u8),
+    /// `2026-12-17T09:57:46Z`
+    Iso(&'a str),
+}
+
+impl<'a> Message<'a> {
+    pub(super) fn read(mut line: &'a [u8]) -> Self {
+        while let [rest @ .., b'\n' | b'\r' | 0] = line {
+            line = rest;
+        }
+        // The text may be in any encoding.
+        let start = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let from = |rest: &str| &line[start.len() - rest.len()..];
+        let found = start.strip_prefix('<').and_then(|it| it.split_once('>'));
+        let Some((Ok(priority), rest)) = found.map(|(number, rest)| (number.parse(), rest)) else {
+            return Self { priority: None, rest: line, header: Header::default(), text: line };
+        };
+        let found = Header::rfc5424(rest).or_else(|| Header::rfc3164(rest));
+        let (header, text) = found.unwrap_or((Header::default(), rest));
+        Self { priority: Some(priority), rest: from(rest), header, text: from(text) }
+    }
+
+    /// The line in this format. `now` is for one that tells no time.
+    pub(super) fn write(&self, format: LineFormat, priority: u8, now: Duration) -> Vec<u8> {
+        let Header { time, host, tag, process, kind, data } = self.header;
+        let old = |host: &str| {
+            let space = if host.is_empty() { "" } else { " " };
+            let name = match (tag, process) {
+                ("", _) => String::new(),
+                (_, "") => format!("{tag}: "),
+                _ => format!("{tag}[{process}]: "),
+            };
+            format!("<{priority}>{} {host}{space}{name}", time.old(now))
+        };
+        let header = match format {
+            LineFormat::Usual if self.priority.is_none() => String::new(),
+            LineFormat::Usual if host.is_empty() && !tag.is_empty() => old(""),
+            LineFormat::Usual => return [format!("<{priority}>").as_bytes(), self.rest].concat(),
+            LineFormat::Raw => String::new(),
+            LineFormat::Short => format!("<{}>", priority % 8),
+            LineFormat::Priority => format!("<{priority}>"),
+            LineFormat::Timed => format!("<{}>{} ", priority % 8, time.iso(now)),
+            LineFormat::Iso => format!("{} ", time.iso(now)),
+            LineFormat::Local => old(""),
+            LineFormat::Rfc3164 => old(if host.is_empty() { "localhost" } else { host }),
+            LineFormat::Rfc5424 => {
+                let words = [host, tag, process, kind, data];
+                let words = words.map(|word| if word.is_empty() { "-" } else { word });
+                format!("<{priority}>1 {} {} ", time.iso(now), words.join(" "))
+            }
+        };
+        [header.as_bytes(), self.text].concat()
+    }
+}
+
+impl<'a> Header<'a> {
+    /// `1 TIME HOST TAG PROCESS KIND DATA `, and what follows it.
+    fn rfc5424(line: &'a str) -> Option<(Self, &'a str)> {
+        let told = |word: &'a str| if word == "-" { "" } else { word };
+        let mut words = line.strip_prefix("1 ")?.splitn(6, ' ');
+        let time = match words.next()? {
+            "-" => Time::Unknown,
+            time if time.is_ascii() && time.get(10..11) == Some("T") && time.len() >= 20 => {
+                Time::Iso(time)
+            }
+            _ => return None,
+        };
+        let mut word = || words.next().map(told);
+        let (host, tag, process, kind) = (word()?, word()?, word()?, word()?);
+        let rest = words.next()?;
+        let (data, text) = rest.split_at(end_of_data(rest)?);
+        let text = if text.is_empty() { text } else { text.strip_prefix(' ')? };
+        Some((Self { time, host, tag, process, kind, data: told(data) }, text))
+    }
+
+    /// `Dec 17 09:57:46 [HOST ][TAG[PROCESS]: ]`, and what follows it.
+    fn rfc3164(line: &'a str) -> Option<(Self, &'a str)> {
+        let (time, rest) = line.split_at_checked(15).filter(|(time, _)| time.is_ascii())?;
+        let month = (1..).zip(MONTHS).find(|(_, name)| time.starts_with(name))?.0;
+        let rest = rest.strip_prefix(' ').filter(|_| &time[9..10] == ":")?;
+        let (host, rest) =
+            rest.split_once(' ').filter(|(host, _)| !host.ends_with(':')).unwrap_or(("", rest));
+        let named = rest
+            .split_once(": ")
+            .filter(|(name, _)| !name.is_empty() && !name.contains([' ', ':']));
+        let (name, text) = named.unwrap_or(("", rest));
+        let (tag, process) =
+            name.strip_suffix(']').and_then(|it| it.split_once('[')).unwrap_or((name, ""));
+        Some((Self { time: Time::Old(time, month), host, tag, process, ..Self::default() }, text))
+    }
+}
+
+/// How long structured data is: `-`, or elements in brackets, in which `\` hides the next character.
+fn end_of_data(text: &str) -> Option<usize> {
+    if !text.starts_with('[') {
+        return text.starts_with('-').then_some(1);
+    }
+    let mut bytes = text.bytes().enumerate();
+    loop {
+        match bytes.next()? {
+            (_, b'\\') => _ = bytes.next(),
+            (at, b']') if !text[at + 1..].starts_with('[') => return Some(at + 1),
+            _ => {}
+        }
+    }
+}
+
+impl Time<'_> {
+    fn old(self, now: Duration) -> String {
+        let of_iso = |time: &str| {
+            let month = MONTHS.get(time[5..7].parse::<usize>().ok()?.checked_sub(1)?)?;
+            Some(format!("{month} {:>2} {}", time[8..10].trim_start_matches('0'), &time[11..19]))
+        };
+        match self {
+            Self::Unknown => stamp(now),
+            Self::Old(time, _) => time.to_owned(),
+            Self::Iso(time) => of_iso(time).unwrap_or_else(|| stamp(now)),
+        }
+    }
+
+    fn iso(self, now: Duration) -> String {
+        match self {
+            Self::Unknown => iso(now),
+            Self::Iso(time) => time.to_owned(),
+            Self::Old(time, month) => {
+                let today = Local::of(now.as_secs());
+                let year = today.year - i32::from(month > today.month);
+                // The zone is not known.
+                format!("{year}-{month:02}-{:0>2}T{}-00:00", time[4..6].trim_start(), &time[7..])
+            }
+        }
+    }
+}
