@@ -17,7 +17,8 @@ use crate::model::bind::{
 };
 use crate::tls;
 use crate::value::{
-    CHOICE, COUNT, FILE, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME, put, range, set, text, words,
+    CHOICE, COUNT, FILE, LIMIT, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME, put, range, set, text,
+    words,
 };
 
 /// A line while it is read.
@@ -49,7 +50,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("v4v6", OFF, |it| &mut it.bind.v6_only),
     field("v6only", ON, |it| &mut it.bind.v6_only),
     field("maxconn", NUMBER, |it| &mut it.bind.maxconn),
-    field("backlog", NUMBER, |it| &mut it.bind.backlog),
+    field("backlog", LIMIT, |it| &mut it.bind.backlog),
     field("accept-proxy", ON, |it| &mut it.bind.accept_proxy),
     field("accept-netscaler-cip", COUNT, |it| &mut it.bind.accept_netscaler),
     field("defer-accept", ON, |it| &mut it.bind.defer_accept),

@@ -15,8 +15,8 @@ use crate::model::action::Set;
 use crate::model::bind::Versions;
 use crate::overlay::Origin;
 use crate::value::{
-    COUNT, FILE, FOLDER, NAME, NUMBER, ON, ON_OFF, SECONDS, SIZE, SWITCH, TIME, TIMEOUT, push, put,
-    range, set, text, words,
+    COUNT, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS, SIZE, SWITCH, TIME, TIMEOUT,
+    push, put, range, set, text, words,
 };
 use crate::{address, bind, log, tls};
 
@@ -31,7 +31,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     .negatable(),
     key("maxconn", "<number>", ANY, |_, it: &mut Global, args| {
         it.maxconn_place = Some(args.place);
-        set(&mut it.maxconn, args.number(0..=u32::MAX))
+        put(&mut it.maxconn, Some(args.number(0..=u32::MAX)?).filter(|most| *most > 0))
     }),
     field("maxconnrate", NUMBER, |it| &mut it.max_connection_rate),
     field("maxsessrate", NUMBER, |it| &mut it.max_session_rate),
@@ -46,7 +46,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         context.findings.push(if number == 1 { finding.help("remove this line") } else { finding });
         Ok(())
     }),
-    field("ulimit-n", NUMBER, |it| &mut it.descriptors),
+    field("ulimit-n", LIMIT, |it| &mut it.descriptors),
     field("uid", NUMBER, |it| &mut it.uid),
     field("gid", NUMBER, |it| &mut it.gid),
     key("user", "<name>", ANY, |context, it, args| set(&mut it.uid, context.user(args))),
@@ -111,7 +111,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     key("http-err-codes", CODES, ANY, |_, it, args| codes(&mut it.counted_codes[0], args)),
     key("http-fail-codes", CODES, ANY, |_, it, args| codes(&mut it.counted_codes[1], args)),
-    field("fd-hard-limit", COUNT, |it| &mut it.most_descriptors),
+    field("fd-hard-limit", LIMIT, |it| &mut it.most_descriptors),
     field("pp2-never-send-local", ON, |it| &mut it.checks_as_clients),
     field("h2-workaround-bogus-websocket-clients", SWITCH, |it| &mut it.tune.h2_no_websockets),
     field("httpclient.ssl.verify", words(&[("none", true), ("required", false)]), |it| {

@@ -420,7 +420,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         put(&mut draft.proxy.description, Some(joined(args)))
     }),
     field_in("maxconn", FRONT, LIMIT, |it| &mut it.proxy.maxconn),
-    field_in("backlog", FRONT, NUMBER, |it| &mut it.proxy.backlog),
+    field_in("backlog", FRONT, LIMIT, |it| &mut it.proxy.backlog),
     field_in("rate-limit sessions", FRONT, LIMIT, |it| &mut it.proxy.session_rate),
     field_in("clitcpka-cnt", FRONT, NUMBER, |it| &mut it.proxy.options.probes_client.count),
     field_in("clitcpka-idle", FRONT, SECONDS, |it| &mut it.proxy.options.probes_client.idle),
