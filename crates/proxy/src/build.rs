@@ -42,14 +42,14 @@ impl World {
         before: Option<&Self>,
         generation: u64,
     ) -> Self {
-        Self::build(config, process, before, generation, false)
+        Self::build(config, process, before, generation, false, None)
     }
 
-    /// The next state.
-    pub(crate) fn next(&self, config: Config, cause: Cause) -> Self {
+    /// The next state. `maxconn`: that of the process from then on, if it changes.
+    pub(crate) fn next(&self, config: Config, cause: Cause, maxconn: Option<u32>) -> Self {
         let is_reload = cause == Cause::Reload;
         let process = Arc::clone(&self.process);
-        Self::build(Arc::new(config), process, Some(self), self.generation + 1, is_reload)
+        Self::build(Arc::new(config), process, Some(self), self.generation + 1, is_reload, maxconn)
     }
 
     fn build(
@@ -58,8 +58,10 @@ impl World {
         before: Option<&Self>,
         generation: u64,
         is_reload: bool,
+        maxconn: Option<u32>,
     ) -> Self {
-        let fullconns = fullconns(&config, process.maxconn.load(Ordering::Relaxed));
+        let maxconn = maxconn.unwrap_or_else(|| process.maxconn.load(Ordering::Relaxed));
+        let fullconns = fullconns(&config, maxconn);
         let stuck_to = stuck_to(&config);
         let proxies: Vec<_> = config
             .proxies

@@ -158,7 +158,7 @@ impl Proxy {
         unheeded::warn_anew(&before.config, &config);
         let running = (!States::of(&config).is_empty()).then(|| api::states(&before));
         let alone = lock(&self.0.changing);
-        self.0.go_over(config, listeners, cause)?;
+        self.0.go_over(config, listeners, cause, maxconn)?;
         *lock(&self.0.process.pem_files) = api::pem_files::Shelves::default();
         drop(alone);
         if let Some(running) = running {
@@ -335,7 +335,7 @@ impl Shared {
         let mut config = (*self.world().config).clone();
         change(&mut config);
         let listeners = lock(&self.listeners).clone();
-        self.go_over(config, listeners, Cause::Order)
+        self.go_over(config, listeners, Cause::Order, None)
     }
 
     fn go_over(
@@ -343,13 +343,14 @@ impl Shared {
         config: Config,
         listeners: Listeners,
         cause: Cause,
+        maxconn: Option<u32>,
     ) -> Result<(), String> {
         // The same sockets: who accepts on them goes on.
         let listeners = listeners.as_known(&lock(&self.listeners));
         // Everything that can be refused comes before the first change.
         let openings = openings(&config, &listeners, &self.process.sockets)?;
         let before = self.world();
-        let world = Arc::new(before.next(config, cause));
+        let world = Arc::new(before.next(config, cause, maxconn));
         let other = |scripts: &Arc<lua::Scripts>| {
             before.config.global.scripts.as_ref().is_none_or(|old| !Arc::ptr_eq(old, scripts))
         };
@@ -384,7 +385,7 @@ impl Shared {
         if before.generation != from {
             return false;
         }
-        let world = Arc::new(before.next(config, Cause::Order));
+        let world = Arc::new(before.next(config, Cause::Order, None));
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
         self.process.put_in_force(&world);
         before.close_what_is_not_in(&world);

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use haproxy_cfg::model::Config;
+use haproxy_cfg::model::{Config, Global};
 use proxy::listen::Listeners;
 use proxy::run::{self, Cause, Proxy};
 use status::proxy::RELEASE_WITHIN;
@@ -357,7 +357,8 @@ impl Server {
         {
             return Err(format!("{}; restart it", start::NO_PRIVILEGE));
         }
-        let maxconn = match self.proxy.world().config.global.maxconn == config.global.maxconn {
+        let limits = |it: &Global| (it.maxconn, it.descriptors, it.most_descriptors);
+        let maxconn = match limits(&self.proxy.world().config.global) == limits(&config.global) {
             true => None,
             false => Some(start::connections(&generation.options, &config)?),
         };
