@@ -62,7 +62,7 @@ fn a_configuration_that_a_client_holds_after_a_reload_has_no_objects() {
     put(cache, "a", 3000);
     before.close_what_is_not_in(&before);
     assert_ne!(taken(cache), 0);
-    before.close_what_is_not_in(&before.next(config().unwrap(), Cause::Reload));
+    before.close_what_is_not_in(&before.next(config().unwrap(), Cause::Reload, None));
     assert_eq!(taken(cache), 0);
 }
 
