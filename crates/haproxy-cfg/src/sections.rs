@@ -55,6 +55,8 @@ pub(crate) fn configuration(
         enter(section);
         small_sections::lines(GLOBAL, section, &mut context, &mut config.global);
     }
+    let tune = &mut config.global.tune;
+    tune.rewrite = tune.rewrite.min(tune.buffer / 2);
     config.global.own_ports |= options.own_ports;
     config.global.only_ipv4 = options.only_ipv4.then_some(true).or(config.global.only_ipv4);
     lua_files::load(&mut context, &mut config.global);

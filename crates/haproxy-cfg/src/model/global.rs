@@ -135,7 +135,7 @@ pub struct Global {
 pub struct Tune {
     /// `tune.bufsize`: a head and what is inspected must fit.
     pub buffer: usize,
-    /// `tune.maxrewrite`: kept free for what rules add.
+    /// `tune.maxrewrite`: kept free for what rules add; at most half of the buffer.
     pub rewrite: usize,
     /// `tune.http.maxhdr`
     pub header_fields: usize,
