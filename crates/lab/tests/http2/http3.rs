@@ -1,6 +1,8 @@
 //! The same over QUIC: the rules of RFC 9114 and 9204 that a client can break, somebody else's client of HTTP/3 with
 //! somebody else's server of HTTP/2 behind the proxy, floods, and the end of the process.
 
+mod flow;
+
 use std::collections::HashSet;
 use std::fs;
 use std::future::poll_fn;
@@ -553,36 +555,6 @@ fn a_soft_stop_ends_connections_when_their_requests_are_answered() {
     assert_eq!(answered.ok().as_deref(), Some("200"));
     assert_eq!(ended.as_deref(), Ok("NO_ERROR"));
     assert!(subject.ends());
-}
-
-#[test]
-fn who_is_slow_gets_everything() {
-    if is_other() {
-        return;
-    }
-    let times = "timeout client 10s\n  timeout http-keep-alive 100ms";
-    let config = CONFIG.replace("timeout client 10s", times).replace("SERVER proto h2", "SERVER");
-    let subject = start_with("http3-slow", &config, crate::floods::origin());
-    let length = run(async {
-        let mut endpoint = endpoint();
-        let mut config = client_config();
-        let mut transport = quinn::TransportConfig::default();
-        transport.receive_window(VarInt::from_u32(65_536));
-        config.transport_config(Arc::new(transport));
-        endpoint.set_default_client_config(config);
-        let connection = connect(&endpoint, subject.port).await;
-        let (mut sending, mut hearing) = connection.open_bi().await.expect("a stream");
-        let get = [GET[0], GET[1], (":path", "/1"), GET[3]];
-        sending.write_all(&fields(&get)).await.expect("it reads");
-        sending.finish().expect("the end");
-        let mut length = 0;
-        while let Ok(Some(data)) = hearing.read_chunk(65_536, true).await {
-            length += data.bytes.len();
-            tokio::time::sleep(Duration::from_millis(data.bytes.len() as u64 / 1000)).await;
-        }
-        length
-    });
-    assert!(length > crate::floods::LARGE, "{length} bytes");
 }
 
 #[test]

@@ -32,6 +32,8 @@ struct Exchange {
     begun: bool,
     /// What the connection had no room for.
     out: Vec<u8>,
+    /// Its place among those that wait for room.
+    turn: u64,
     /// We have said everything.
     said: bool,
     /// It is over before its end.
@@ -54,6 +56,10 @@ pub(crate) struct Client {
     control: Option<StreamId>,
     fresh: Vec<u32>,
     changed: Vec<u32>,
+    /// Streams for which there may be room again, with their turns.
+    writable: Vec<(u64, u32)>,
+    /// How often a stream has begun to wait for room.
+    turns: u64,
     last: u32,
     parting: bool,
     ended: bool,
@@ -86,6 +92,8 @@ impl Client {
             control: None,
             fresh: Vec::new(),
             changed: Vec::new(),
+            writable: Vec::new(),
+            turns: 0,
             last: 0,
             parting: false,
             ended: false,
@@ -129,6 +137,7 @@ impl Client {
                 _ => {}
             }
         }
+        self.share_room();
         self.nuisance += std::mem::take(&mut self.reader.nuisance);
         self.nuisance += std::mem::take(&mut self.seen.nuisance);
         if self.nuisance > PATIENCE {
@@ -279,6 +288,7 @@ impl Client {
                         request: Request::default(),
                         begun: false,
                         out: Vec::new(),
+                        turn: 0,
                         said: false,
                         reset: false,
                         left: false,
@@ -313,8 +323,7 @@ impl Client {
             }
             StreamEvent::Writable { id } => {
                 if let Some(at) = self.place_of(id) {
-                    self.changed.push(self.exchanges[at].id);
-                    self.flush(at);
+                    self.writable.push((self.exchanges[at].turn, self.exchanges[at].id));
                 }
             }
             // Nobody waits for the response.
@@ -573,10 +582,24 @@ impl Client {
             {
                 sent += more;
             }
+            self.turns += 1;
+            exchange.turn = self.turns;
         }
         exchange.out.extend_from_slice(&bytes[sent..]);
         self.speaks = true;
         self.finish(at);
+    }
+
+    /// Who has waited longest is the first to send. The library names the last one first: over a slow way some
+    /// responses would get all the room, and the others none until `timeout client`.
+    fn share_room(&mut self) {
+        let mut writable = std::mem::take(&mut self.writable);
+        writable.sort_unstable();
+        for (_, id) in writable {
+            if let Some(at) = self.place(id) {
+                self.flush(at);
+            }
+        }
     }
 
     /// Sends what had no room before.
@@ -594,6 +617,7 @@ impl Client {
         exchange.out.drain(..sent);
         if exchange.out.is_empty() {
             exchange.out = Vec::new();
+            self.changed.push(exchange.id);
         }
         self.speaks |= sent > 0;
         self.finish(at);

@@ -1,0 +1,80 @@
+//! Bodies over QUIC where one side takes them slowly, or not at all.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn::{Connection, Endpoint, VarInt};
+
+use super::{CONFIG, GET, client_config, connect, endpoint, fields, run, start_with};
+use crate::subject::is_other;
+
+/// A client to which no more than `window` bytes may be under way.
+fn narrow_endpoint(window: u32) -> Endpoint {
+    let (mut endpoint, mut config) = (endpoint(), client_config());
+    let mut transport = quinn::TransportConfig::default();
+    transport.receive_window(VarInt::from_u32(window));
+    config.transport_config(Arc::new(transport));
+    endpoint.set_default_client_config(config);
+    endpoint
+}
+
+/// Asks the server.
+async fn download(connection: &Connection) -> quinn::RecvStream {
+    let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
+    let get = [GET[0], GET[1], (":path", "/1"), GET[3]];
+    sending.write_all(&fields(&get)).await.expect("it reads");
+    sending.finish().expect("the end");
+    hearing
+}
+
+#[test]
+fn who_is_slow_gets_everything() {
+    if is_other() {
+        return;
+    }
+    let times = "timeout client 10s\n  timeout http-keep-alive 100ms";
+    let config = CONFIG.replace("timeout client 10s", times).replace("SERVER proto h2", "SERVER");
+    let subject = start_with("http3-slow", &config, crate::floods::origin());
+    let length = run(async {
+        let endpoint = narrow_endpoint(65_536);
+        let connection = connect(&endpoint, subject.port).await;
+        let mut hearing = download(&connection).await;
+        let mut length = 0;
+        while let Ok(Some(data)) = hearing.read_chunk(65_536, true).await {
+            length += data.bytes.len();
+            tokio::time::sleep(Duration::from_millis(data.bytes.len() as u64 / 1000)).await;
+        }
+        length
+    });
+    assert!(length > crate::floods::LARGE, "{length} bytes");
+}
+
+#[test]
+fn responses_share_a_narrow_way() {
+    if is_other() {
+        return;
+    }
+    let config = CONFIG.replace("SERVER proto h2", "SERVER");
+    let subject = start_with("http3-narrow", &config, crate::floods::origin());
+    let lengths = run(async {
+        let endpoint = narrow_endpoint(4096);
+        let connection = connect(&endpoint, subject.port).await;
+        let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
+        let mut lengths = [0; 8];
+        for at in 0..lengths.len() {
+            let (mut hearing, tell) = (download(&connection).await, tell.clone());
+            tokio::spawn(async move {
+                while let Ok(Some(data)) = hearing.read_chunk(4096, true).await {
+                    let _ = tell.send((at, data.bytes.len()));
+                }
+            });
+        }
+        drop(tell);
+        while lengths.iter().all(|length| *length < crate::floods::LARGE / 2) {
+            let (at, length) = told.recv().await.expect("more");
+            lengths[at] += length;
+        }
+        lengths
+    });
+    assert!(lengths.iter().all(|length| *length > crate::floods::LARGE / 8), "{lengths:?}");
+}
