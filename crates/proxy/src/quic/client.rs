@@ -12,6 +12,7 @@ use http::h3::{self, Code, Failure, Peer, Reader, Request, Seen};
 use quinn_proto::{Dir, Event, ReadError, Side, StreamEvent, StreamId, VarInt, WriteError};
 
 use super::Connection;
+use super::unwanted::Unwanted;
 use crate::h2::User;
 
 /// Data that a stream takes at once.
@@ -50,6 +51,7 @@ pub(crate) struct Client {
     reader: Reader,
     seen: Seen,
     exchanges: Vec<Exchange>,
+    unwanted: Unwanted,
     /// Other streams of the client.
     peers: Vec<(StreamId, Peer)>,
     /// Our control stream.
@@ -88,6 +90,7 @@ impl Client {
             reader: Reader::new(settings.head),
             seen: Seen::default(),
             exchanges: Vec::new(),
+            unwanted: Unwanted::default(),
             peers: Vec::new(),
             control: None,
             fresh: Vec::new(),
@@ -263,6 +266,7 @@ impl Client {
     /// Some time has passed: what was a nuisance is forgotten, and who has not even sent a head by now will not.
     pub(crate) fn calm_down(&mut self) {
         self.nuisance = 0;
+        self.unwanted.stop_old(&mut self.connection.inner);
         for at in (0..self.exchanges.len()).rev() {
             let exchange = &mut self.exchanges[at];
             if !exchange.begun && std::mem::replace(&mut exchange.old, true) {
@@ -309,6 +313,9 @@ impl Client {
                 }
             }
             StreamEvent::Readable { id } => {
+                if self.unwanted.discard(&mut self.connection.inner, id) {
+                    return;
+                }
                 let Some(at) = self.place_of(id) else { return };
                 if !self.exchanges[at].begun {
                     return self.take_in(at);
@@ -652,10 +659,8 @@ impl Client {
             self.reset(id, Reason::Cancel);
         } else if !exchange.reset {
             self.nuisance = self.nuisance.saturating_sub(BROKEN_OFF);
-            // The rest of the request is not needed (RFC 9114, section 4.1).
             if !exchange.request.has_ended() {
-                let mut stream = self.connection.inner.recv_stream(stream(id));
-                let _ = stream.stop(number(Code::NoError));
+                self.unwanted.add(&mut self.connection.inner, stream(id));
                 self.speaks = true;
             }
         }

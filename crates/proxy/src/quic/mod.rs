@@ -13,6 +13,7 @@
 
 mod client;
 mod endpoint;
+mod unwanted;
 
 use std::cell::RefCell;
 use std::fmt;

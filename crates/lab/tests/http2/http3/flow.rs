@@ -78,3 +78,23 @@ fn responses_share_a_narrow_way() {
     });
     assert!(lengths.iter().all(|length| *length > crate::floods::LARGE / 8), "{lengths:?}");
 }
+
+/// Chromium would wait without end.
+#[test]
+fn an_upload_is_not_stopped_by_an_early_answer() {
+    if is_other() {
+        return;
+    }
+    let subject = super::start("http3-early", super::NOWHERE);
+    run(async {
+        let endpoint = endpoint();
+        let connection = connect(&endpoint, subject.port).await;
+        let (mut sending, mut hearing) = connection.open_bi().await.expect("a stream");
+        let post = [(":method", "POST"), GET[1], GET[2], GET[3]];
+        sending.write_all(&fields(&post)).await.expect("it reads");
+        assert!(hearing.read_to_end(1000).await.expect("an answer").ends_with(b"hello"));
+        // More than the windows hold.
+        let data = super::frame(0, &[0; 10_000]).repeat(200);
+        sending.write_all(&data).await.expect("it reads");
+    });
+}
