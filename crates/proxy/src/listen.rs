@@ -399,9 +399,9 @@ fn open(
             bind_device(&socket, bind, endpoint);
             if !is_datagram {
                 set_mss(&socket, bind, endpoint);
-            }
-            if bind.user_timeout.is_some() {
-                socket.set_tcp_user_timeout(bind.user_timeout)?;
+                if bind.user_timeout.is_some() {
+                    socket.set_tcp_user_timeout(bind.user_timeout)?;
+                }
             }
             if is_datagram && address.ip().is_unspecified() {
                 datagrams::tell_addresses(&socket, *address)?;

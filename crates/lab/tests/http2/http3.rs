@@ -558,6 +558,16 @@ fn a_soft_stop_ends_connections_when_their_requests_are_answered() {
 }
 
 #[test]
+fn options_of_tcp_do_no_harm() {
+    if is_other() {
+        return;
+    }
+    let config = CONFIG.replace("PORT crt PEM", "PORT crt PEM tfo defer-accept mss 1400 tcp-ut 3s");
+    let subject = start_with("http3-tcp", &config, NOWHERE);
+    assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
+}
+
+#[test]
 fn nobody_is_refused_for_what_others_ask_in_his_name() {
     if is_other() {
         return;
