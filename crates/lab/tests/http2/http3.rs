@@ -568,6 +568,16 @@ fn options_of_tcp_do_no_harm() {
 }
 
 #[test]
+fn an_idle_timeout_of_0_is_none() {
+    if is_other() {
+        return;
+    }
+    let config = format!("global\n  tune.quic.frontend.max-idle-timeout 0{CONFIG}");
+    let subject = start_with("http3-idle", &config, NOWHERE);
+    assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
+}
+
+#[test]
 fn nobody_is_refused_for_what_others_ask_in_his_name() {
     if is_other() {
         return;

@@ -230,11 +230,14 @@ fn config(context: &ListenerContext) -> Option<Arc<ServerConfig>> {
     let number = |value: usize| VarInt::from_u32(value.min(u32::MAX as usize) as u32);
     let streams = quic.streams as usize;
     let all = quic.receive.unwrap_or(streams * tune.buffer);
+    // 0 is no limit (RFC 9000, section 18.2); for the library every first packet would be too old.
+    let idle = quic.idle.as_millis() as usize;
+    let idle = (idle > 0).then(|| IdleTimeout::from(number(idle)));
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(quic.streams.into())
         .max_concurrent_uni_streams(OTHERS.into())
-        .max_idle_timeout(Some(IdleTimeout::from(number(quic.idle.as_millis() as usize))))
+        .max_idle_timeout(idle)
         .receive_window(number(all))
         .stream_receive_window(number(all.min(WINDOW)))
         .send_window(u64::from(quic.buffers) * tune.buffer as u64)

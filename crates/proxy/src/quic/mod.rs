@@ -167,7 +167,8 @@ impl Connection {
 
     /// A client that waits for an answer may have nothing to say for long: QUIC would take it for gone.
     fn stay_in_touch(&mut self, waits: bool) {
-        let now = Instant::now();
+        // With `max-idle-timeout 0` it never would.
+        let (now, waits) = (Instant::now(), waits && !self.rhythm.is_zero());
         if waits && self.ping.is_some_and(|at| at <= now) {
             self.inner.ping();
             self.ping = None;
