@@ -251,6 +251,17 @@ fn an_answer_keeps_to_the_windows_of_its_client() {
 }
 
 #[test]
+fn a_first_upload_that_nobody_takes_leaves_room_for_others() {
+    let mut server = Server::new();
+    server.asks(1, END_HEADERS, &POST);
+    let heard = server.says(&frame(DATA, 0, 1, &[0; 13_107]).repeat(5));
+    assert!(matches!(heard[..], [(WINDOW_UPDATE, 0, 0, _)]), "{heard:?}");
+    server.asks(3, END_HEADERS, &POST);
+    assert_eq!(server.says(&frame(DATA, END_STREAM, 3, b"abc")), []);
+    assert_eq!(server.0.unread(3), 3);
+}
+
+#[test]
 fn more_streams_than_allowed_are_refused() {
     let mut server = Server::new();
     for stream in 0..100 {

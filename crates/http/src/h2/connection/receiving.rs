@@ -4,7 +4,9 @@ use super::super::frame::{self, PREFACE, Reason, flag, kind, setting};
 use super::super::message::{self, Flaw};
 use super::super::spare;
 use super::super::stream::Stream;
-use super::{BROKEN_OFF, Block, Connection, LARGEST, MOST_HEADS, MOST_OUTPUT, PATIENCE, Role};
+use super::{
+    BROKEN_OFF, Block, Connection, FIRST_WINDOW, LARGEST, MOST_HEADS, MOST_OUTPUT, PATIENCE, Role,
+};
 use crate::h1::{Framing, Limits, Parsed};
 use crate::{Head, Version};
 
@@ -300,7 +302,9 @@ impl<W: Default> Connection<W> {
     /// These bytes of data are out of the way.
     pub(super) fn owe(&mut self, length: usize) {
         self.owed += length as u32;
-        if length > 0 && self.owed > self.most / 4 {
+        // The first data may wait in a queue, and must not use up the window that all streams begin with.
+        let is_due = length > 0 || self.allowed < i64::from(FIRST_WINDOW / 2);
+        if is_due && self.owed > self.most / 4 {
             frame::number(kind::WINDOW_UPDATE, 0, self.owed, &mut self.out);
             self.allowed += i64::from(self.owed);
             self.owed = 0;
