@@ -236,6 +236,7 @@ fn an_answer_keeps_to_the_windows_of_its_client() {
     server.asks(1, WHOLE, &GET);
     let mut answer = Head::response(200, b"OK", http::Version::Http11);
     answer.add(b"connection", b"close");
+    answer.add(b"te", b"chunked");
     answer.add(b"x", b"y");
     server.0.send_head(1, &answer, false, b"");
     assert_eq!(server.hears(), [(HEADERS, END_HEADERS, 1, b"\x88\0\x01x\x01y".to_vec())]);

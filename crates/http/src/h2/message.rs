@@ -108,6 +108,11 @@ fn is_of_connection(name: &[u8]) -> bool {
     )
 }
 
+/// Fields that make a message malformed for who gets it.
+fn is_forbidden(name: &[u8], value: &[u8]) -> bool {
+    is_of_connection(name) || name == b"te" && value != b"trailers"
+}
+
 /// Gives a head that has [their text](Head::take_lines) all fields but those that [`Start`] has read. Cookies become
 /// one field: HTTP/1 has no more.
 fn place(fields: &Fields, head: &mut Head, skip_host: bool) -> Result<(), Flaw> {
@@ -268,7 +273,7 @@ pub(crate) fn write_response(head: &Head, mut put: impl FnMut(&[u8], &[u8])) {
     let status = if upgraded { 200 } else { head.status() };
     put(b":status", &h1::status_digits(status));
     for (name, value) in head.fields() {
-        if !(is_of_connection(name) || upgraded && name == b"sec-websocket-accept") {
+        if !(is_forbidden(name, value) || upgraded && name == b"sec-websocket-accept") {
             put(name, value);
         }
     }
@@ -316,7 +321,7 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     }
     for (name, value) in head.fields() {
         let replaced = name == b"host" || protocol.is_some() && name == b"sec-websocket-key";
-        if !(is_of_connection(name) || replaced) {
+        if !(is_forbidden(name, value) || replaced) {
             put(name, value);
         }
     }
