@@ -263,6 +263,16 @@ fn a_first_upload_that_nobody_takes_leaves_room_for_others() {
 }
 
 #[test]
+fn a_client_may_send_before_it_knows_of_a_smaller_window() {
+    let settings = Settings { window: 4096, ..Settings::default() };
+    let mut server = Server(Connection::new(Role::Server, settings));
+    server.says(&[&PREFACE[..], &frame(SETTINGS, 0, 0, b"")].concat());
+    server.asks(1, END_HEADERS, &POST);
+    assert_eq!(reset(&server.says(&frame(DATA, 0, 1, &[0; 16_384]))), None);
+    assert_eq!(server.0.unread(1), 16_384);
+}
+
+#[test]
 fn more_streams_than_allowed_are_refused() {
     let mut server = Server::new();
     for stream in 0..100 {

@@ -389,7 +389,9 @@ impl<W: Default> Connection<W> {
                 Parsed::default()
             }
         };
-        let mut stream = Box::new(Stream::new(id, self.theirs.window, self.ours.window.into()));
+        // A client may send before it has seen that our window is smaller (RFC 9113, section 6.9.3).
+        let allowed = self.ours.window.max(FIRST_WINDOW);
+        let mut stream = Box::new(Stream::new(id, self.theirs.window, allowed.into()));
         stream.begun = true;
         stream.heard = ends;
         if let Framing::Length(length) = parsed.framing {
