@@ -11,19 +11,21 @@ use http::{Head, cookie};
 use super::portions::portions;
 
 const LIMITS: Limits = Limits { head: 1000, fields: 20 };
+/// For heads that were written anew: they have gained spaces behind colons, and carriage returns.
+const WIDER: Limits = Limits { head: 1100, ..LIMITS };
 
 pub fn run(data: &[u8]) {
     let Some((&[one, two, how], stream)) = data.split_first_chunk() else { return };
     let (responses, lenient) = (how & 1 != 0, how & 2 != 0);
-    let whole = pass(&mut [stream].into_iter(), responses, lenient);
-    let parts = pass(&mut portions(stream, [one, two]), responses, lenient);
+    let whole = pass(&mut [stream].into_iter(), &LIMITS, responses, lenient);
+    let parts = pass(&mut portions(stream, [one, two]), &LIMITS, responses, lenient);
     assert_eq!(parts.messages, whole.messages);
     assert_eq!(parts.refused, whole.refused);
     if !lenient {
         assert_eq!(second_parser(&whole.sent, responses), whole.messages);
         assert_eq!(second_parser(&parts.sent, responses), whole.messages);
         // What went on once is fine: another proxy of ours changes nothing.
-        let again = pass(&mut [whole.sent.as_slice()].into_iter(), responses, false);
+        let again = pass(&mut [whole.sent.as_slice()].into_iter(), &WIDER, responses, false);
         assert_eq!(again.messages, whole.messages);
         assert_eq!((again.refused, again.sent.len()), (None, whole.sent.len()));
     }
@@ -44,7 +46,12 @@ struct Passed {
 }
 
 /// What a proxy does: heads are parsed and written anew, bodies pass.
-fn pass(portions: &mut dyn Iterator<Item = &[u8]>, responses: bool, lenient: bool) -> Passed {
+fn pass(
+    portions: &mut dyn Iterator<Item = &[u8]>,
+    limits: &Limits,
+    responses: bool,
+    lenient: bool,
+) -> Passed {
     let mut passed = Passed::default();
     let mut buffer = Vec::new();
     let mut body: Option<Body> = None;
@@ -79,9 +86,9 @@ fn pass(portions: &mut dyn Iterator<Item = &[u8]>, responses: bool, lenient: boo
                 continue;
             }
             let parsed = if responses {
-                parse_response(input, &mut head, b"GET", &LIMITS, lenient)
+                parse_response(input, &mut head, b"GET", limits, lenient)
             } else {
-                parse_request(input, &mut head, &LIMITS, lenient)
+                parse_request(input, &mut head, limits, lenient)
             };
             match parsed {
                 Ok(None) => break,
