@@ -7,7 +7,7 @@ mod wanted;
 use std::collections::{BTreeSet, HashSet};
 
 use keepalived_conf::model::Model;
-use netlink::{AddMode, Link, LinkKind, Request};
+use netlink::{AddMode, Kernel as _, Link, LinkKind, Netlink, Request};
 use wire::Family;
 
 pub(crate) use self::wanted::wanted;
@@ -248,7 +248,7 @@ impl Devices {
 
     /// Changes a kernel setting; `false` if the kernel refuses.
     fn set(&mut self, key: &str, value: &str, restore: bool) -> bool {
-        match sys::sysctl::swap(key, value) {
+        match swap(key, value) {
             Ok(old) if restore && old != value => {
                 if !self.changed.iter().any(|(known, _)| known == key) {
                     self.changed.push((key.to_owned(), old));
@@ -310,7 +310,7 @@ impl Devices {
         kernel.set_foreign(HashSet::new());
         let all_gone = self.delete_all(kernel, self.names());
         for (key, value) in self.changed.drain(..).rev() {
-            if let Err(error) = sys::sysctl::swap(&key, &value) {
+            if let Err(error) = swap(&key, &value) {
                 log::debug!("kernel setting {key} = {value}: {error}");
             }
         }
@@ -345,6 +345,19 @@ impl Devices {
     }
 }
 
+/// Changes a kernel setting and returns the previous value. In a container /proc/sys is read-only, but netlink takes
+/// the IPv4 settings of an interface.
+fn swap(key: &str, value: &str) -> std::io::Result<String> {
+    let by_netlink = || {
+        let (name, setting) = key.strip_prefix("net/ipv4/conf/")?.split_once('/')?;
+        let (name, setting) = (name.to_owned(), setting.to_owned());
+        let request = Request::SetIpv4 { name, setting, value: value.parse().ok()? };
+        let old = sys::sysctl::read(key).ok()?;
+        Netlink::open().ok()?.apply(&[request]).pop()?.ok().map(|()| old)
+    };
+    sys::sysctl::swap(key, value).or_else(|error| by_netlink().ok_or(error))
+}
+
 /// How many interfaces of the old configuration the new one does not have like this.
 pub(crate) fn gone(old: &Model, new: &Model) -> usize {
     let new = wanted(new);
@@ -359,7 +372,7 @@ fn has_lost_ipv6(link: &Link, parent: &Link) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use netlink::{FakeKernel, Kernel as _};
+    use netlink::FakeKernel;
 
     use super::*;
 

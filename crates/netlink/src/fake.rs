@@ -135,6 +135,7 @@ impl FakeKernel {
                 self.change_link(*ifindex, |link| link.master = Some(*master))
             }
             Request::WithoutLinkLocal { ifindex } => self.has_link(*ifindex),
+            Request::SetIpv4 { .. } => Ok(()),
             Request::DelLink { ifindex } => self.del_link(*ifindex),
         }
     }

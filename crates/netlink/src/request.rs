@@ -61,6 +61,15 @@ pub enum Request {
         /// Its index.
         ifindex: u32,
     },
+    /// Changes an IPv4 setting of an interface, also where /proc/sys is read-only.
+    SetIpv4 {
+        /// The interface.
+        name: String,
+        /// The file in its directory below /proc/sys/net/ipv4/conf; only those that VMACs need are known.
+        setting: String,
+        /// The new value.
+        value: u32,
+    },
     /// Removes an interface.
     DelLink {
         /// Its index.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use netlink::Kernel as _;
 use netlink::nftables::Watch;
+use nix::sched::{CloneFlags, unshare};
 use status::control::{FromRole, ToRole};
 
 use crate::{Ear, Node, PATIENCE, instance, ip, passed, wait};
@@ -126,6 +127,33 @@ pub(crate) fn others_keep_their_rp_filter() {
     node.order(&ToRole::Stop, &[]);
     node.await_end();
     assert_eq!(levels(["all", "default", "near", "far"]), ["1", "0", "0", "2"]);
+}
+
+/// There /proc/sys is read-only. Without `arp_ignore` the VMAC of a BACKUP answers for the machine's own address.
+pub(crate) fn settings_are_made_in_a_container() {
+    let of = |name: &str, keys: &[&str]| -> String {
+        let read = |key| sys::sysctl::read(&format!("net/ipv4/conf/{name}/{key}")).unwrap();
+        keys.iter().map(read).collect()
+    };
+    sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "2").unwrap();
+    let before = of("near", &["arp_ignore", "arp_filter"]);
+    // The mounts are those of this thread, and end with it.
+    let container = move || {
+        unshare(CloneFlags::CLONE_NEWNS).unwrap();
+        for arguments in ["--make-rprivate /", "-o bind,ro /proc/sys /proc/sys"] {
+            assert!(Command::new("mount").args(arguments.split(' ')).status().unwrap().success());
+        }
+        let mut node =
+            Node::start(&instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {"));
+        node.await_address("198.51.100.100", true);
+        let keys = ["arp_ignore", "accept_local", "promote_secondaries", "rp_filter"];
+        assert_eq!(of("vrrp.51", &keys), "1110");
+        assert_eq!(of("near", &["arp_ignore", "arp_filter"]), "11");
+        node.order(&ToRole::Stop, &[]);
+        node.await_end();
+        assert_eq!(of("near", &["arp_ignore", "arp_filter"]), before);
+    };
+    std::thread::spawn(container).join().unwrap();
 }
 
 /// Somebody has taken the VMAC's name, and a killed process has left one in its place.

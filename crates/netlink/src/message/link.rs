@@ -8,6 +8,7 @@ pub(crate) const RTM_DELLINK: u16 = 17;
 pub(crate) const RTM_GETLINK: u16 = 18;
 
 const FIXED: usize = 16;
+const AF_INET: u16 = 2;
 const AF_INET6: u16 = 10;
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
@@ -25,6 +26,7 @@ const IFLA_INFO_DATA: u16 = 2;
 const IFLA_MODE: u16 = 1;
 const IFLA_IPVLAN_FLAGS: u16 = 2;
 const IFLA_VRF_TABLE: u16 = 1;
+const IFLA_INET_CONF: u16 = 1;
 const IFLA_INET6_ADDR_GEN_MODE: u16 = 8;
 const MACVLAN_MODE_PRIVATE: u32 = 1;
 const IPVLAN_MODE_L2: u16 = 0;
@@ -104,6 +106,30 @@ pub(crate) fn put_without_link_local(ifindex: u32, writer: &mut Writer) {
             inet6.attr_u8(IFLA_INET6_ADDR_GEN_MODE, IN6_ADDR_GEN_MODE_NONE);
         });
     });
+}
+
+pub(crate) fn put_ipv4(
+    name: &str,
+    setting: &str,
+    value: u32,
+    writer: &mut Writer,
+) -> Result<(), KernelError> {
+    // `IPV4_DEVCONF_*`
+    let number = match setting {
+        "rp_filter" => 8,
+        "arp_filter" => 13,
+        "arp_ignore" => 19,
+        "promote_secondaries" => 20,
+        "accept_local" => 23,
+        _ => return Err(KernelError::Unsupported("this IPv4 setting of an interface")),
+    };
+    check_name(name)?;
+    put_head(0, LinkFlags::empty(), LinkFlags::empty(), writer);
+    writer.attr_str(IFLA_IFNAME, name);
+    writer.nest(IFLA_AF_SPEC, |spec| {
+        spec.nest(AF_INET, |inet| inet.nest(IFLA_INET_CONF, |all| all.attr_u32(number, value)));
+    });
+    Ok(())
 }
 
 pub(crate) fn put_master(ifindex: u32, master: u32, writer: &mut Writer) {

@@ -49,6 +49,7 @@ fn command(request: &Request) -> (u16, u16) {
         }
         Request::SetLinkUp { .. }
         | Request::SetMaster { .. }
+        | Request::SetIpv4 { .. }
         | Request::WithoutLinkLocal { .. } => (link::RTM_NEWLINK, 0),
         Request::DelLink { .. } => (link::RTM_DELLINK, 0),
     }
@@ -79,6 +80,7 @@ fn put_body(request: &Request, writer: &mut Writer) -> Result<(), KernelError> {
             link::put_without_link_local(*ifindex, writer);
             Ok(())
         }
+        Request::SetIpv4 { name, setting, value } => link::put_ipv4(name, setting, *value, writer),
         Request::DelLink { ifindex } => {
             link::put_head(*ifindex, LinkFlags::empty(), LinkFlags::empty(), writer);
             Ok(())
