@@ -135,6 +135,8 @@ pub(crate) trait Machine {
     fn mtu(&self, interface: &str) -> Option<u32>;
     /// The source address that an interface provides, if any.
     fn source(&self, interface: &str, family: Family) -> Option<IpAddr>;
+    /// The MAC of an interface, if it exists and has one.
+    fn mac(&self, interface: &str) -> Option<[u8; 6]>;
     /// The routing table of a VRF, if this is one.
     fn vrf_table(&self, interface: &str) -> Option<u32>;
     /// Whether the machine has a configured source address.
@@ -308,9 +310,23 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
                 let first = instance.vips.iter().map(Address::ip).find(IpAddr::is_ipv4);
                 first.filter(|_| instance.is_owner() && instance.family == Family::V4)
             };
-            own.or_else(owned)
+            own.or_else(owned).or_else(|| made_of_mac(instance, machine))
         }
     }
+}
+
+/// A VMAC speaks IPv6 also if the interface below has none, as in Keepalived 2.3: from the link-local address that
+/// RFC 4291 (appendix A) makes of that interface's MAC.
+fn made_of_mac(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
+    let is_vmac = matches!(instance.own_device, Some(OwnDevice::Vmac { .. }));
+    if !is_vmac || instance.vmac_xmit_base || instance.family != Family::V6 {
+        return None;
+    }
+    let mac = machine.mac(instance.interface.as_deref()?)?;
+    let mut octets = [0; 16];
+    octets[..2].copy_from_slice(&[0xfe, 0x80]);
+    octets[8..].copy_from_slice(&[mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]]);
+    Some(IpAddr::from(octets))
 }
 
 /// Puts the keys of `auth_hmac` that stand in files into their places.

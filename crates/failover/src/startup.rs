@@ -25,6 +25,10 @@ impl Machine for KernelState {
         self.link(interface).map(|link| link.mtu)
     }
 
+    fn mac(&self, interface: &str) -> Option<[u8; 6]> {
+        self.link(interface)?.hw_address.as_slice().try_into().ok()
+    }
+
     fn vrf_table(&self, interface: &str) -> Option<u32> {
         self.link(interface)?.vrf_table()
     }

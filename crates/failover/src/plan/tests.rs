@@ -18,6 +18,10 @@ impl Machine for Bench {
         (interface == "eth0").then_some(9000)
     }
 
+    fn mac(&self, _: &str) -> Option<[u8; 6]> {
+        None
+    }
+
     fn vrf_table(&self, _: &str) -> Option<u32> {
         None
     }

@@ -112,6 +112,12 @@ pub(crate) fn a_virtual_mac_finds_its_neighbours() {
     }
 }
 
+pub(crate) fn a_virtual_mac_needs_no_ipv6_below() {
+    sys::sysctl::swap("net/ipv6/conf/near/disable_ipv6", "1").unwrap();
+    let mut node = Node::start(&instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {"));
+    node.await_address("fe80::7", true);
+}
+
 /// A VMAC needs `all/rp_filter` to be 0, and other interfaces depend on that setting.
 pub(crate) fn others_keep_their_rp_filter() {
     let key = |name| format!("net/ipv4/conf/{name}/rp_filter");
