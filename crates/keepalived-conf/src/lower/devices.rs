@@ -46,7 +46,7 @@ pub(super) fn settle(
             let Some(parent) = &address.interface else { continue };
             let is_home =
                 family == instance.settings.family && instance.interface.as_deref() == Some(parent);
-            let vmac = if let Some(own) = own.filter(|_| is_home) {
+            let vmac = if let Some(own) = own.filter(|own| is_home || *own == parent) {
                 own.clone()
             } else if use_vmac || (instance.vmac_for_addresses && !is_home) {
                 let mac = mac.unwrap_or_else(|| wire::vrrp::virtual_mac(family, vrid));

@@ -139,6 +139,16 @@ fn vmacs_of_addresses() {
     assert_eq!(held(" use_vmac_addr").join(" "), expected);
 }
 
+/// The VMAC is set up for the families of the addresses that are known to be on it.
+#[test]
+fn an_address_may_name_the_vmac_of_its_instance() {
+    let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 5\n use_vmac vip
+ virtual_ipaddress {\n 192.0.2.1 dev vip\n }\n virtual_ipaddress_excluded {\n 2001:db8::1 dev vip\n }\n}\n";
+    let model = read(text).model;
+    let vmacs: Vec<_> = model.vrrp[0].all_addresses().map(|it| it.vmac.as_deref()).collect();
+    assert_eq!(vmacs, [Some("vip"); 2]);
+}
+
 /// The kernel takes a MAC once on each interface.
 #[test]
 fn routers_share_a_vmac_with_the_same_mac() {
