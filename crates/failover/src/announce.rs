@@ -157,6 +157,7 @@ mod tests {
             kind: netlink::LinkKind::Other,
             parent: None,
             master: None,
+            group: 0,
         }
     }
 

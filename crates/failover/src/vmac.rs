@@ -142,7 +142,7 @@ impl Devices {
             self.delete(kernel, &old)?;
         }
         let text = |error: netlink::KernelError| error.to_string();
-        let answer = kernel.kernel().apply(&[device.request(parent.index)]).pop();
+        let answer = kernel.kernel().apply(&[device.request(&parent)]).pop();
         answer.unwrap_or(Ok(())).map_err(text)?;
         self.created.insert(device.name.to_owned());
         self.settings(device, kernel);

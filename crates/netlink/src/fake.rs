@@ -498,5 +498,6 @@ fn ethernet(index: u32, name: String) -> Link {
         kind: LinkKind::Other,
         parent: None,
         master: None,
+        group: 0,
     }
 }

@@ -22,6 +22,8 @@ pub struct Link {
     pub parent: Option<u32>,
     /// Index of the bridge, bond or VRF that it belongs to.
     pub master: Option<u32>,
+    /// Its group, which rules can name; 0 by default.
+    pub group: u32,
 }
 
 impl Link {

@@ -92,9 +92,10 @@ impl Device<'_> {
         matches!(self.kind, Kind::Vmac(_))
     }
 
-    /// The request that creates it.
-    pub(super) fn request(&self, parent: u32) -> Request {
-        let (name, group) = (self.name.to_owned(), self.group);
+    /// The request that creates it, by default in the group of the interface below.
+    pub(super) fn request(&self, parent: &Link) -> Request {
+        let (name, group) = (self.name.to_owned(), self.group.or(Some(parent.group)));
+        let parent = parent.index;
         match self.kind {
             Kind::Vmac(mac) => Request::CreateMacvlan { parent, name, mac, group },
             Kind::Ipvlan { flags, .. } => Request::CreateIpvlan { parent, name, flags, group },

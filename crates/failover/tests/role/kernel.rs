@@ -118,6 +118,16 @@ pub(crate) fn a_virtual_mac_needs_no_ipv6_below() {
     node.await_address("fe80::7", true);
 }
 
+/// Firewalls choose their rules by it.
+pub(crate) fn a_virtual_mac_is_in_the_group_below() {
+    ip("link set near group 7");
+    let mut node =
+        Node::start(&instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {"));
+    node.await_address("198.51.100.100", true);
+    let group = Command::new("ip").args(["link", "show", "group", "7"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&group.stdout).contains("vrrp.51"));
+}
+
 /// A VMAC needs `all/rp_filter` to be 0, and other interfaces depend on that setting.
 pub(crate) fn others_keep_their_rp_filter() {
     let key = |name| format!("net/ipv4/conf/{name}/rp_filter");

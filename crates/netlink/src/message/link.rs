@@ -153,6 +153,7 @@ pub(crate) fn parse(message: &Message<'_>) -> Option<Link> {
         kind: LinkKind::Other,
         parent: None,
         master: None,
+        group: 0,
     };
     for attribute in attributes {
         match attribute.kind {
@@ -161,6 +162,7 @@ pub(crate) fn parse(message: &Message<'_>) -> Option<Link> {
             IFLA_MTU => link.mtu = attribute.u32().unwrap_or(0),
             IFLA_LINK => link.parent = attribute.u32().filter(|index| *index != 0),
             IFLA_MASTER => link.master = attribute.u32(),
+            IFLA_GROUP => link.group = attribute.u32().unwrap_or(0),
             IFLA_WIRELESS => return None,
             IFLA_LINKINFO => {
                 let kind = attribute.nested().find(|it| it.kind == IFLA_INFO_KIND);
