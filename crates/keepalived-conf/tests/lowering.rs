@@ -273,6 +273,8 @@ fn authentication() {
     );
     let (i, _) = instance(&format!("state MASTER\npriority 100\n{}", block("AH", "x")));
     assert!(!i.state_master, "sequence numbers are learnt first");
+    let (i, _) = instance(&format!("state MASTER\npriority 100\nnopreempt\n{}", block("AH", "x")));
+    assert!(!i.preempt, "it begins as BACKUP");
 }
 
 #[test]

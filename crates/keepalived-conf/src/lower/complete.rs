@@ -58,8 +58,8 @@ impl Context<'_> {
         self.device_of(i, device);
         self.vrf_of(i);
         self.strict(i);
-        self.preemption(i);
         self.ah_start(i);
+        self.preemption(i);
         self.addresses(i);
         self.own_tracks(i);
         if let Some(script) = i.notify.of_takeover() {
