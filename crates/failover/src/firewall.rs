@@ -7,8 +7,9 @@
 use keepalived_conf::model::{Family, Instance, Model};
 use netlink::KernelError;
 use netlink::nftables::{Closed, Firewall as Wanted, Nftables, NftablesOptions, Vmac, Watch};
+use vrrp::Time;
 
-use crate::kernel::KernelState;
+use crate::kernel::{Budget, KernelState};
 use crate::vmac;
 
 /// The installed rules.
@@ -24,6 +25,9 @@ pub(crate) struct Firewall {
     closes: bool,
     /// Rules of an earlier process were removed or replaced.
     has_begun: bool,
+    /// How many more removals by others are repaired at once.
+    budget: Budget,
+    told_rival: bool,
 }
 
 impl Firewall {
@@ -107,6 +111,25 @@ impl Firewall {
             }
             _ => false,
         }
+    }
+
+    /// Tells of a removal, and returns whether it is to be repaired at once. Two daemons with the same table would
+    /// replace each other's without end.
+    pub(crate) fn repairs_at_once(&mut self, now: Time) -> bool {
+        let at_once = self.budget.take(now);
+        if at_once {
+            log::warn!(
+                "somebody removed the packet filter's rules for virtual addresses; they are put back"
+            );
+        } else if !std::mem::replace(&mut self.told_rival, true) {
+            log::warn!(
+                "the packet filter's rules are removed again and again; they are put back once a second"
+            );
+            log::warn!(
+                "  hint: daemons side by side need a table each: `nftables NAME` in global_defs"
+            );
+        }
+        at_once
     }
 
     /// Takes over the rules of an earlier process, in order to remove them.

@@ -37,6 +37,7 @@ pub(crate) use self::goals::Goal;
 use self::goals::Goals;
 use self::holdings::Slot;
 use self::order::Subnet;
+pub(crate) use self::repair::Budget;
 use self::repair::Disrupted;
 use self::sending::{Job, Removal};
 

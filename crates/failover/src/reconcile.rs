@@ -78,11 +78,14 @@ impl Role {
 
     /// The firewall was changed by others: `nft flush ruleset` also removes our rules.
     pub(crate) fn handle_firewall_change(&mut self) {
-        if self.firewall.was_removed() {
-            log::warn!(
-                "somebody removed the packet filter's rules for virtual addresses; they are put back"
-            );
+        if !self.firewall.was_removed() {
+            return;
+        }
+        let now = self.now().mono;
+        if self.firewall.repairs_at_once(now) {
             self.sync_firewall();
+        } else {
+            self.kernel.repair_later(Goal::Firewall, now);
         }
     }
 

@@ -27,7 +27,7 @@ const NOTIFICATION_DELAY: Duration = Duration::from_secs(5);
 
 /// Token bucket for repairs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     left: u32,
     filled: Time,
 }
@@ -51,7 +51,7 @@ impl Default for Budget {
 
 impl Budget {
     /// Takes a token; `false` if there is none.
-    fn take(&mut self, now: Time) -> bool {
+    pub(crate) fn take(&mut self, now: Time) -> bool {
         let fills = now.since(self.filled).as_secs() / REFILL.as_secs();
         if fills > 0 {
             self.left = u32::try_from(fills).unwrap_or(AT_ONCE).saturating_add(self.left);
@@ -291,6 +291,13 @@ impl KernelState {
     /// The role has done a part, and does the next one after packets and timers had their turn.
     pub(crate) fn go_on_with(&mut self, goal: Goal, now: Time) {
         self.goals.put_off(goal, now, BREATH);
+    }
+
+    /// The role has used up its [`Budget`] for a repair, which is done after a pause.
+    pub(crate) fn repair_later(&mut self, goal: Goal, now: Time) {
+        if !self.goals.is_unmet(goal) {
+            self.goals.put_off(goal, now, PAUSE);
+        }
     }
 
     /// Reports the result of a retry by the role; if it failed, it is repeated later.

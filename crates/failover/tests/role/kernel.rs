@@ -228,6 +228,14 @@ pub(crate) fn a_flushed_packet_filter_is_put_back() {
         nft(&["flush", "ruleset"]);
         await_rules();
     }
+    // Another daemon with a table of this name answers each repair at once: they must become fewer.
+    let is_slow = |_| {
+        let flushed = Instant::now();
+        nft(&["flush", "ruleset"]);
+        await_rules();
+        flushed.elapsed() >= Duration::from_secs(1)
+    };
+    assert!((0..20).any(is_slow));
 }
 
 /// A real server of direct routing has the address on `lo`, and serves it as a BACKUP.
