@@ -80,6 +80,7 @@ impl Context<'_> {
         let family = family
             .or(destination.or(route.source).map(|network| network.family()))
             .or_else(|| hints.next().map(|ip| Family::of(&ip)))
+            .or((route.pref.is_some() || route.expires.is_some()).then_some(Family::V6))
             .unwrap_or(Family::V4);
         let Some(destination) = destination.or(default.then(|| Network::everything(family))) else {
             Language::BadSyntax

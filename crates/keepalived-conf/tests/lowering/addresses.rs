@@ -200,6 +200,10 @@ fn routes() {
     assert!(r[5].metrics.locked.contains(&Metric::Mtu));
     assert_eq!(r[5].metrics.values, [(Metric::Mtu, 1400)].into());
     assert_eq!((r[6].hops.len(), r[6].hops[0].weight, r[6].hops[1].onlink), (2, 2, true));
+    // Only IPv6 has these options.
+    let text = "static_routes {\n default dev eth0 pref high\n default dev eth0 expires 9\n}\n";
+    let families: Vec<_> = read(text).model.static_routes.iter().map(|it| it.family()).collect();
+    assert_eq!(families, [Family::V6; 2]);
 }
 
 #[test]
