@@ -53,14 +53,12 @@ fn metrics(stage: &mut Stage) {
     wait_routes(stage, are(2));
 }
 
-/// A new label takes the first address away for a moment. In a container `promote_secondaries` cannot be set, so the
-/// kernel removes the second one and the route with it.
+/// A new label takes the only address away for a moment, and the kernel removes the route with it.
 fn last_address(stage: &mut Stage) {
-    let line = "ip link add wan up type veth peer name far && ip link set far up && \
-                mount --bind -o ro /proc/sys /proc/sys";
+    let line = "ip link add wan up type veth peer name far && ip link set far up";
     stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
     let config = with(
-        "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan label wan:1\n 203.0.113.101/24 dev wan\n}\n\
+        "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan label wan:1\n}\n\
          virtual_routes {\n default via 203.0.113.9 dev wan\n}",
     );
     stage.start(&config);

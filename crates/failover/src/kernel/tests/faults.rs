@@ -21,6 +21,21 @@ fn add(address: Address) -> Request {
 }
 
 #[test]
+fn a_route_comes_back_although_we_added_an_address_before_we_heard_that_the_last_one_went() {
+    let mut bench = Bench::new();
+    bench.add_others("198.51.100.1", 24, at(1));
+    bench.state.define(A, holding("virtual_routes {\n 203.0.113.0/24 dev eth0\n}"));
+    bench.state.define(B, vips(&["198.51.100.7/24"]));
+    bench.state.hold(A);
+    bench.settle(at(1));
+    bench.other_hand(Request::DelAddress(foreign(1, [198, 51, 100, 1])));
+    assert_eq!(bench.routes(), 0);
+    bench.state.hold(B);
+    bench.pursue(at(2));
+    assert_eq!(bench.routes(), 1);
+}
+
+#[test]
 fn what_is_refused_comes_when_it_can() {
     let mut bench = Bench::new();
     bench.state.define(A, holding(" virtual_ipaddress_excluded {\n 2001:db8::7/64\n }"));
