@@ -195,6 +195,10 @@ impl inputs::World for World {
         self.config.global.written_for.is_at_least(version)
     }
 
+    fn table_time(&self) -> balance::Time {
+        crate::transaction::time()
+    }
+
     fn process(&self) -> ProcessStatus {
         ProcessStatus {
             stopping: self.process.told_to_stop.load(Relaxed),

@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use balance::Time;
 use balance::stick::Table;
 use findings::source::Span;
 use http::Head;
@@ -329,6 +330,8 @@ pub trait World {
     fn server(&self, backend: &str, server: &str) -> Option<ServerStatus>;
     /// A stick table by the name of its proxy, `peers` section or `section/name`.
     fn table(&self, name: &str) -> Option<Arc<Table>>;
+    /// The time as stick tables count it: without that in which the process stood still.
+    fn table_time(&self) -> Time;
     /// Variables of scope `proc`.
     fn process_variables(&self) -> &std::sync::Mutex<Variables>;
     /// How much variables may take.

@@ -184,7 +184,7 @@ fn server(inputs: &Inputs<'_>, args: &[Arg]) -> Option<ServerStatus> {
 
 /// The time as stick tables count it.
 pub(crate) fn clock(inputs: &Inputs<'_>) -> Time {
-    inputs.world.process().uptime.into()
+    inputs.world.table_time()
 }
 
 /// The value of a variable.

@@ -49,6 +49,10 @@ impl World for Process {
     fn process_variables(&self) -> &Mutex<Variables> {
         &self.variables
     }
+    fn table_time(&self) -> balance::Time {
+        self.process().uptime.into()
+    }
+
     fn process(&self) -> ProcessStatus {
         ProcessStatus { host: "vm".into(), uptime: Duration::from_secs(5), ..Default::default() }
     }
