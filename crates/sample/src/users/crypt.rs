@@ -4,10 +4,15 @@ use md5::Md5;
 use sha2::{Digest, Sha256, Sha512};
 
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+/// The longest password that crypt(3) takes. The work grows with the square of the length, which a client chooses.
+const LONGEST: usize = 511;
 
 /// The hash of a password with the method, the salt and the rounds of another hash. `None`: the method
-/// is not known.
+/// is not known, or the password is too long.
 pub(super) fn crypt(password: &[u8], like: &str) -> Option<String> {
+    if password.len() > LONGEST {
+        return None;
+    }
     let (method, rest) =
         like.strip_prefix('$').and_then(|it| it.split_once('$')).unwrap_or_default();
     match method {
