@@ -74,9 +74,9 @@ pub(crate) fn configuration(
         crt_store::section(section, &mut context);
     }
     twice(sections, &mut context);
-    for section in sections {
+    for (place, section) in sections.iter().enumerate() {
         enter(section);
-        small(section, &mut context, &mut config);
+        small(section, &sections[place + 1..], &mut context, &mut config);
     }
     // Their conditions name users and maps.
     for section in sections.iter().filter(|it| kind(it) == "fcgi-app") {
@@ -142,7 +142,7 @@ fn twice(sections: &[Section], context: &mut Context<'_>) {
 }
 
 /// Sections that others name.
-fn small(section: &Section, context: &mut Context<'_>, config: &mut Config) {
+fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config: &mut Config) {
     let head = &section.head.words[0];
     let name = section.head.words.get(1).map_or("", |word| word.text.as_str());
     let needs_name = !matches!(
@@ -162,7 +162,7 @@ fn small(section: &Section, context: &mut Context<'_>, config: &mut Config) {
                 .push(Finding::warning(Consistency::Duplicate, message).at(head.place, ""));
         }
         "userlist" => {
-            let list = Arc::new(users::list(section, context));
+            let list = Arc::new(users::list(section, later, context));
             context.compiler.add_users(Arc::clone(&list));
             config.users.push(list);
         }

@@ -16,19 +16,33 @@ struct Draft {
     groups: Vec<(String, Vec<String>)>,
 }
 
+impl Draft {
+    /// Tells that a line does not count.
+    fn duplicate(&self, kind: &str, name: &str, args: &mut Args<'_>) {
+        let list = &self.list.name;
+        let message = format!("ignoring duplicated {kind} '{name}' in userlist '{list}'");
+        args.warnings.push(Finding::warning(Consistency::Duplicate, message).at(args.place, ""));
+    }
+}
+
 static KEYWORDS: &[&[Keyword<Draft>]] = &[&[
     key("user", "<name> [password|insecure-password <p>] [groups <g>,…]", ANY, user),
     key("group", "<name> [users <u>,…]", ANY, |_, it, args| {
         let name = args.text("a name")?;
-        let users = if args.flag("users") { parts(args, "users")? } else { Vec::new() };
-        it.groups.push((name, users));
+        let users = if args.flag("users") { parts(args) } else { Vec::new() };
+        if it.groups.iter().any(|(known, _)| *known == name) {
+            it.duplicate("group", &name, args);
+        } else {
+            it.groups.push((name, users));
+        }
         Ok(())
     }),
 ]];
 
-fn parts(args: &mut Args<'_>, what: &str) -> Result<Vec<String>, Fault> {
-    let word = args.need(&format!("{what}, separated by commas"))?;
-    Ok(word.text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect())
+/// Names between commas. Templates write the keyword also where there are none.
+fn parts(args: &mut Args<'_>) -> Vec<String> {
+    let names = args.word().map_or("", |word| word.text.as_str());
+    names.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
 fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
@@ -51,7 +65,7 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
                 let password = args.word().map(|word| word.text.clone());
                 user.password = Password::Plain(password.unwrap_or_default());
             }
-            "groups" => user.groups = parts(args, "groups")?,
+            "groups" => user.groups = parts(args),
             _ => {
                 let known = ["password", "insecure-password", "groups"];
                 let message = format!("'user' only supports {} options", listed(&known));
@@ -60,20 +74,23 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
         }
     }
     if it.list.users.iter().any(|known| known.name == user.name) {
-        let message =
-            format!("ignoring duplicated user '{}' in userlist '{}'", user.name, it.list.name);
-        args.warnings.push(Finding::warning(Consistency::Duplicate, message).at(args.place, ""));
+        it.duplicate("user", &user.name, args);
     } else {
         it.list.users.push(user);
     }
     Ok(())
 }
 
-/// Reads the section.
-pub(crate) fn list(section: &Section, context: &mut Context<'_>) -> UserList {
-    let name = section.head.words.get(1).map_or_else(String::new, |word| word.text.clone());
-    let mut draft = Draft { list: UserList { name, users: Vec::new() }, groups: Vec::new() };
-    small_sections::lines(KEYWORDS, section, context, &mut draft);
+/// Reads a section, and those of the same name that follow it before any other list: HAProxy ignores only their heads.
+pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'_>) -> UserList {
+    let name = section.head.words.get(1).map_or("", |word| word.text.as_str());
+    let list = UserList { name: name.to_owned(), users: Vec::new() };
+    let mut draft = Draft { list, groups: Vec::new() };
+    let lists = later.iter().filter(|it| it.head.words[0].text == "userlist");
+    let more = lists.take_while(|it| it.head.words.get(1).is_some_and(|word| word.text == name));
+    for section in std::iter::once(section).chain(more) {
+        small_sections::lines(KEYWORDS, section, context, &mut draft);
+    }
     let list = &draft.list;
     let groups =
         list.users.iter().flat_map(|user| user.groups.iter().map(move |it| (&user.name, it)));
