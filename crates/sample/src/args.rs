@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::convert::json::PublicKeys;
 use crate::error::{Error, Result};
 use crate::pattern::{Method, Regex};
 use crate::users::UserList;
@@ -67,8 +68,8 @@ pub(crate) enum Arg {
     /// It was left out.
     None,
     Text(Box<[u8]>),
-    /// A secret, and the public key in the file that it may name: in DER.
-    Secret(Box<[u8]>, Option<Box<[u8]>>),
+    /// Follows the arguments where one is a [`Kind::Secret`].
+    Keys(PublicKeys),
     Int(i64),
     Variable(Name),
     /// The name of a proxy or a table.

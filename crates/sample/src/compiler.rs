@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::condition::{Acl, Condition, Inner, Term, Test};
+use crate::convert::json::PublicKeys;
 use crate::error::{Error, Result};
 use crate::expression::{Expression, Needs};
 use crate::format::{Format, Makes};
@@ -58,6 +59,7 @@ pub enum Mention {
 pub struct Compiler<'a> {
     pub(crate) files: &'a dyn Files,
     pub(crate) users: Vec<Arc<UserList>>,
+    pub(crate) keys: PublicKeys,
     pub(crate) proxy: Arc<str>,
     acls: BTreeMap<String, Arc<Acl>>,
     /// Those of [`PREDEFINED`] that the proxy has used.
@@ -116,6 +118,7 @@ impl<'a> Compiler<'a> {
         Self {
             files,
             users,
+            keys: PublicKeys::default(),
             proxy: "".into(),
             acls,
             predefined: BTreeMap::new(),

@@ -12,7 +12,6 @@ use crate::pattern::{Method, Patterns, Regex, mask4, mask6};
 use crate::raw::show;
 use crate::script;
 use crate::variables::Name;
-use crate::x509;
 
 /// Fetches of which ACLs know names with a method behind them, such as `hdr_beg`.
 const WITH_METHODS: &[&str] = &[
@@ -212,6 +211,9 @@ impl Compiler<'_> {
                 _ => {}
             }
         }
+        if kinds.contains(&Kind::Secret) {
+            args.push(Arg::Keys(self.keys.clone()));
+        }
         Ok((args, end))
     }
 
@@ -241,9 +243,11 @@ impl Compiler<'_> {
                 Some(name) => Arg::Variable(name),
                 // It may be the path of a public key.
                 None => {
-                    let pem = self.files.read(text).ok();
-                    let key = pem.and_then(|pem| x509::public_key(pem.as_bytes()));
-                    Arg::Secret(show(text.as_bytes()).into(), key.map(Into::into))
+                    let secret = show(text.as_bytes());
+                    if let Ok(pem) = self.files.read(text) {
+                        self.keys.add(&secret, pem.as_bytes());
+                    }
+                    Arg::Text(secret.into())
                 }
             },
             Kind::Table | Kind::OtherTable | Kind::Proxy => Arg::Name(text.into()),

@@ -1,6 +1,8 @@
 //! JSON: escapes for texts, questions about documents and tokens.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use serde::de::IgnoredAny;
 
@@ -162,6 +164,28 @@ pub(super) fn token_part(token: &[u8], part: usize) -> Option<Vec<u8>> {
 pub(super) const SIGNATURES: &str =
     "HS256 HS384 HS512 RS256 RS384 RS512 ES256 ES384 ES512 PS256 PS384 PS512";
 
+/// The public keys that any `jwt_verify` of a configuration names, by their paths: a variable may name each of them.
+/// Copies share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PublicKeys(Arc<RwLock<ByPath>>);
+
+type ByPath = BTreeMap<Box<[u8]>, Arc<[u8]>>;
+
+impl PublicKeys {
+    /// Keeps the key of a PEM file, if it has one.
+    pub(crate) fn add(&self, path: &[u8], pem: &[u8]) {
+        let bits = x509::public_key(pem).and_then(|key| Some(x509::key_parts(&key)?.1.to_vec()));
+        if let Some(bits) = bits.or_else(|| x509::block(pem, "RSA PUBLIC KEY")) {
+            self.0.write().unwrap_or_else(PoisonError::into_inner).insert(path.into(), bits.into());
+        }
+    }
+
+    /// The bits of a key.
+    pub(super) fn find(&self, path: &[u8]) -> Option<Arc<[u8]>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).get(path).cloned()
+    }
+}
+
 /// Whether a token is signed: 1, 0, or less than 0 if nobody can tell: HAProxy's numbers. `key`: a secret, and
 /// the public key that it names.
 pub(super) fn verify(
@@ -197,7 +221,9 @@ pub(super) fn verify(
         return -3;
     }
     let is_good = match (number, key) {
-        (..3, (secret, _)) => same(&hmac(number as i64 + 3, secret, signed), &signature),
+        // The token chooses the algorithm, and the path of a public key is no secret.
+        (..3, (_, Some(_))) => false,
+        (..3, (secret, None)) => same(&hmac(number as i64 + 3, secret, signed), &signature),
         (_, (_, key)) => key.is_some_and(|key| is_signed(number, key, signed, &signature)),
     };
     is_good.into()
@@ -206,9 +232,9 @@ pub(super) fn verify(
 fn is_signed(number: usize, key: &[u8], signed: &[u8], signature: &[u8]) -> bool {
     use aws_lc_rs::signature as known;
     let algorithm: &dyn known::VerificationAlgorithm = match number {
-        3 => &known::RSA_PKCS1_2048_8192_SHA256,
+        3 => &known::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY,
         4 => &known::RSA_PKCS1_2048_8192_SHA384,
-        5 => &known::RSA_PKCS1_2048_8192_SHA512,
+        5 => &known::RSA_PKCS1_1024_8192_SHA512_FOR_LEGACY_USE_ONLY,
         6 => &known::ECDSA_P256_SHA256_FIXED,
         7 => &known::ECDSA_P384_SHA384_FIXED,
         8 => &known::ECDSA_P521_SHA512_FIXED,
@@ -216,6 +242,5 @@ fn is_signed(number: usize, key: &[u8], signed: &[u8], signature: &[u8]) -> bool
         10 => &known::RSA_PSS_2048_8192_SHA384,
         _ => &known::RSA_PSS_2048_8192_SHA512,
     };
-    let Some((_, bits)) = x509::key_parts(key) else { return false };
-    known::UnparsedPublicKey::new(algorithm, bits).verify(signed, signature).is_ok()
+    known::UnparsedPublicKey::new(algorithm, key).verify(signed, signature).is_ok()
 }

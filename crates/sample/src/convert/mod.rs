@@ -4,7 +4,7 @@ pub(crate) mod codes;
 pub(crate) mod digest;
 mod fix;
 mod forwarded;
-mod json;
+pub(crate) mod json;
 mod mqtt;
 mod protobuf;
 mod rows;
@@ -243,7 +243,7 @@ fn is_occasion(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
 /// A text that is written or that a variable has.
 fn text_or_variable<'a>(args: &'a [Arg], at: usize, inputs: &Inputs<'_>) -> Option<Cow<'a, [u8]>> {
     match args.get(at)? {
-        Arg::Text(text) | Arg::Secret(text, _) => Some(Cow::Borrowed(text)),
+        Arg::Text(text) => Some(Cow::Borrowed(text)),
         Arg::Variable(name) => variable(inputs, name).map(Value::into_bytes),
         _ => None,
     }

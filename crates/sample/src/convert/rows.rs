@@ -396,10 +396,9 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["jwt_verify"], Some(Text), Some(Int), |value, args, inputs| {
         let algorithm = text_or_variable(args, 0, inputs)?;
         let secret = text_or_variable(args, 1, inputs)?;
-        let key = match args.get(1) {
-            Some(Arg::Secret(_, key)) => key.as_deref(),
-            _ => None,
-        };
+        let Some(Arg::Keys(keys)) = args.last() else { return None };
+        let key = keys.find(&secret);
+        let key = key.as_deref();
         Some(Value::Int(json::verify(&value.bytes(), &algorithm, (&secret, key), inputs)))
     })
     .args(2, &[Kind::TextOrVariable, Kind::Secret]),
