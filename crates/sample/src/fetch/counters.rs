@@ -101,7 +101,8 @@ impl What {
                 let value = value.or_else(|| (!table.contains(key, now)).then_some(0))?;
                 if matches!(self, Self::Kilo(_)) { value / 1024 } else { value }
             }
-            Self::Increment(data) => table.add(key, data, index, 1, now)?,
+            // A rule that refuses and counts (`… ge 0`) refuses also where nothing can be counted.
+            Self::Increment(data) => table.add(key, data, index, 1, now).unwrap_or(0),
             Self::Connection => table.count(key, Data::ConnectionCount, now)?,
             Self::Clear(data) => {
                 let before = table.get(key, data, index, now)?;
@@ -190,7 +191,15 @@ impl Counter {
         }
         let tracked = tracked?;
         let table = match args.last() {
-            Some(Arg::Name(other)) => inputs.world.table(other)?,
+            Some(Arg::Name(other)) => {
+                let other = inputs.world.table(other)?;
+                // Only `src_…` makes an entry. This key may even be of another type.
+                let changes = matches!(self.what, What::Increment(_) | What::Clear(_));
+                if changes && !other.contains(&tracked.key, now) {
+                    return Some(Value::Int(0));
+                }
+                other
+            }
             _ => Arc::clone(&tracked.table),
         };
         self.value(&table, &tracked.key, index, now)
