@@ -28,7 +28,8 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
             "nopurge" => settings.no_purge = true,
             "peers" => peers = Some(args.text("a 'peers' section")?),
             "store" => {
-                let word = args.need("a list of data")?;
+                // Templates write it also where their list is empty.
+                let Some(word) = args.word() else { break };
                 for part in split(&word.text) {
                     let store = store(&word.with_text(part), &mut args.warnings)
                         .map_err(|message| bad(word, format!("stick-table: {message}")))?;

@@ -72,8 +72,9 @@ data! {
 }
 
 impl Data {
-    /// The one of this word.
+    /// The one of this word. `server_name` is the older word for `server_key`.
     pub fn from_word(word: &str) -> Option<Self> {
+        let word = if word == "server_name" { Self::ServerKey.word() } else { word };
         Self::ALL.iter().copied().find(|data| data.word() == word)
     }
 
