@@ -36,7 +36,9 @@ impl Rate {
         let period = millis(period);
         let now = now.as_millis() as u32;
         let began = self.began.load(Relaxed);
-        let over = age(began, now) >= period;
+        // The first period begins with the first event, not with the clock.
+        let is_new = began == 0 && self.now.load(Relaxed) == 0;
+        let over = is_new || age(began, now) >= period;
         // Who finds the page being turned adds to either side: that is exact enough.
         if !over
             || began & 1 == 1
@@ -46,7 +48,7 @@ impl Rate {
         }
         let last = self.now.swap(events, Relaxed);
         let mut next = began.wrapping_add(period);
-        if now.wrapping_sub(next) >= period {
+        if is_new || now.wrapping_sub(next) >= period {
             // At least a whole period without events.
             self.before.store(0, Relaxed);
             next = now;
@@ -123,6 +125,18 @@ mod tests {
         assert_eq!(rate.read(second, at(999)), 501);
         rate.add(1, second, at(999));
         assert_eq!(rate.read(second, at(1000)), 502);
+    }
+
+    #[test]
+    fn the_first_period_begins_with_the_first_event() {
+        let day = Duration::from_secs(24 * 3600);
+        let at = |hours: u64| Time::from_millis(hours * 3_600_000);
+        for first in [0, 23, 47, 49] {
+            let rate = Rate::default();
+            rate.add(100, day, at(first));
+            assert_eq!(rate.read(day, at(first + 23)), 100, "{first}");
+            assert_eq!(rate.read(day, at(first + 36)), 50, "{first}");
+        }
     }
 
     #[test]
