@@ -151,7 +151,6 @@ impl Session {
         if wish.server.is_none() && wish.hash.is_none() {
             wish.server = self.last_server(back);
         }
-        let began = clock::now();
         let queue = clock::span(config.timeouts.queue.or(config.timeouts.connect));
         let mut slot: Option<Slot> = None;
         loop {
@@ -167,7 +166,8 @@ impl Session {
                     None => {}
                 }
                 let queued = &mut self.txn.record.queued;
-                let deadline = began.saturating_add(queue);
+                // Each wait has the whole time: a try that timed out has not used it up.
+                let deadline = clock::now().saturating_add(queue);
                 let client = config.options.abort_on_close.then_some(&mut self.client);
                 let turn = Slot::take(back, &wish, &mut self.timer, deadline, queued);
                 // Who leaves the queue is not served, whatever it said.
