@@ -198,8 +198,7 @@ impl Session {
         let (front, back) = (&self.txn.front.config.timeouts, &back.config.timeouts);
         let overrides = &self.txn.overrides.timeouts;
         let span = clock::span;
-        let both = match (tunnel, overrides.1.unwrap_or_else(|| span(back.tunnel.or(front.tunnel))))
-        {
+        let both = match (tunnel, overrides.1.unwrap_or_else(|| span(back.tunnel))) {
             (true, both) if both < NEVER => Some(both),
             _ => None,
         };
