@@ -388,7 +388,11 @@ async fn open(
     if back.config.options.keep_alive_server {
         stream::probe(&raw, &back.config.options.probes_server)?;
     }
-    if server.is_some_and(|server| server.config.fast_open) {
+    // With `tfo` nothing leaves before the first write, and only the first read tells whether anybody is there.
+    let retry = &back.config.retry_on;
+    let may_defer =
+        spec.tls.is_some() || back.config.mode == Mode::Http && retry.empty && retry.timeout;
+    if server.is_some_and(|server| server.config.fast_open) && may_defer {
         // The system may not allow it.
         let _ = sys::accept::set(&socket, Choice::FastConnect);
     }
