@@ -386,7 +386,8 @@ async fn open(
         raw.set_tcp_user_timeout(server.config.user_timeout)?;
     }
     if back.config.options.keep_alive_server {
-        stream::probe(&raw, &back.config.options.probes_server)?;
+        // As in HAProxy, a value that the system refuses keeps nobody from the server.
+        let _ = stream::probe(&raw, &back.config.options.probes_server);
     }
     // With `tfo` nothing leaves before the first write, and only the first read tells whether anybody is there.
     let retry = &back.config.retry_on;
