@@ -161,7 +161,7 @@ impl ConnectSpec {
                 _ => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             });
             spec.interface.clone_from(&source.interface);
-            spec.last_port = source.last_port;
+            spec.last_port = source.last_port.filter(|_| source.as_client.is_none());
             spec.transparent = source.as_client.is_some();
             spec.from = match &source.as_client {
                 None => source.address,

@@ -31,6 +31,11 @@ use crate::timer::Timer;
 use crate::tls;
 use crate::transaction::Transaction;
 
+/// Whose turn it is in a range of `source`.
+static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
+/// So many other ports of a range are tried, spread over all of it.
+const PORT_TRIES: u16 = 256;
+
 /// A connection that goes from hand to hand, without its bytes being moved.
 pub(crate) type Held = Box<Link>;
 
@@ -305,12 +310,11 @@ pub(crate) fn bind(
     from: SocketAddr,
     last_port: Option<u16>,
 ) -> io::Result<()> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
     let Some(last) = last_port.filter(|last| *last > from.port()) else { return socket(from) };
     let ports = last - from.port() + 1;
     let mut bound = Ok(());
     for _ in 0..ports {
-        let port = from.port() + NEXT.fetch_add(1, Ordering::Relaxed) % ports;
+        let port = from.port() + NEXT_PORT.fetch_add(1, Ordering::Relaxed) % ports;
         bound = socket(SocketAddr::new(from.ip(), port));
         if !matches!(&bound, Err(error) if error.kind() == io::ErrorKind::AddrInUse) {
             break;
@@ -370,6 +374,40 @@ async fn open(
         return Ok((socket.into(), local));
     }
     let next = spec.via.unwrap_or(to);
+    let range = spec.from.zip(spec.last_port);
+    let ports = range.map_or(0, |(from, last)| last.saturating_sub(from.port()));
+    let mut further = ports.min(PORT_TRIES);
+    let stream = loop {
+        match tcp_socket(spec, world, back, server, to)?.connect(next).await {
+            // Servers share a range, so that only this tells that a port leads to this one already. Connections that
+            // last have neighbouring ports.
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && further > 0 => {
+                further -= 1;
+                NEXT_PORT.fetch_add(ports / PORT_TRIES, Ordering::Relaxed);
+            }
+            made => break made?,
+        }
+    };
+    if back.config.options.smart.1 {
+        let _ = SockRef::from(&stream).set_tcp_quickack(false);
+    }
+    let local = stream.local_addr().ok();
+    let mut stream = Socket::from(stream);
+    if next != to {
+        socks::ask(&mut stream, to).await?;
+    }
+    Ok((stream, local))
+}
+
+/// A socket that is ready to connect.
+fn tcp_socket(
+    spec: &ConnectSpec,
+    world: &World,
+    back: &ProxyState,
+    server: Option<&ServerState>,
+    to: SocketAddr,
+) -> io::Result<TcpSocket> {
+    let next = spec.via.unwrap_or(to);
     let new = || if next.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     let socket = sys::netns::within(spec.namespace.as_deref(), new)?;
     world.process.reserve.taken(socket.as_raw_fd(), world);
@@ -397,14 +435,5 @@ async fn open(
         // The system may not allow it.
         let _ = sys::accept::set(&socket, Choice::FastConnect);
     }
-    let stream = socket.connect(next).await?;
-    if back.config.options.smart.1 {
-        let _ = SockRef::from(&stream).set_tcp_quickack(false);
-    }
-    let local = stream.local_addr().ok();
-    let mut stream = Socket::from(stream);
-    if next != to {
-        socks::ask(&mut stream, to).await?;
-    }
-    Ok((stream, local))
+    Ok(socket)
 }
