@@ -65,6 +65,10 @@ pub(crate) fn begin_tcp(target: &Target, then: AfterConnect) -> Result<socket2::
     let kind = Type::STREAM.nonblocking().cloexec();
     let socket = socket2::Socket::new(Domain::for_address(target.to), kind, Some(Protocol::TCP))
         .map_err(failed(Socket::Make))?;
+    if target.bind_address.is_some() {
+        // A port that leads to another server will do: traffic may have all of them.
+        let _ = setsockopt(&socket, sockopt::IpBindAddressNoPort, &true);
+    }
     prepare(&SockRef::from(&socket), target)?;
     if target.bind_port.is_some() {
         // The port must be free for the next probe. A regular close would block it for a minute

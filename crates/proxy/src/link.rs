@@ -12,6 +12,7 @@ use std::sync::{Arc, Once};
 use std::task::{Context, Waker};
 
 use haproxy_cfg::model::proxy::{Mode, Reuse};
+use nix::sys::socket::{setsockopt, sockopt::IpBindAddressNoPort};
 use sample::inputs::Connection;
 use socket2::SockRef;
 use sys::accept::Choice;
@@ -416,6 +417,8 @@ fn tcp_socket(
     prepare(&raw, spec, to)?;
     if let Some(from) = spec.from {
         socket.set_reuseaddr(true)?;
+        // A port that is chosen only when the server is known can lead to each server once.
+        let _ = setsockopt(&socket, IpBindAddressNoPort, &true);
         bind(|from| socket.bind(from), from, spec.last_port)?;
     }
     if let Some(server) = server
