@@ -248,8 +248,8 @@ static COOKIE_OPTIONS: Table<Cookie> = &[&[
     field("httponly", ON, |it| &mut it.http_only),
     field("secure", ON, |it| &mut it.secure),
     option("domain", "<domain>", |_, it, args| push(&mut it.domains, args.text("a domain"))),
-    field("maxidle", SECONDS, |it| &mut it.max_idle),
-    field("maxlife", SECONDS, |it| &mut it.max_life),
+    field("maxidle", SECONDS.or_none(), |it| &mut it.max_idle),
+    field("maxlife", SECONDS.or_none(), |it| &mut it.max_life),
     option("dynamic", "", |_, it, _| put(&mut it.dynamic, Some(String::new()))),
     option("attr", "<text>", |_, it, args| push(&mut it.attributes, args.text("an attribute"))),
 ]];
