@@ -133,7 +133,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     field("grace", TIME, |it| &mut it.grace),
     field("spread-checks", range(0, 50), |it| &mut it.spread_checks),
-    field("max-spread-checks", TIME, |it| &mut it.max_spread_checks),
+    field("max-spread-checks", TIMEOUT, |it| &mut it.max_spread_checks),
     key("external-check", "[preserve-env]", ANY, |_, it, args| {
         it.external_check = true;
         args.flag("preserve-env");
@@ -366,10 +366,10 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.vars.txn-max-size", SIZE.or_none(), |it| &mut it.tune.variables.transaction),
     field("tune.vars.reqres-max-size", SIZE.or_none(), |it| &mut it.tune.variables.message),
     field("tune.vars.check-max-size", SIZE.or_none(), |it| &mut it.tune.variables.check),
-    field("tune.rcvbuf.client", SIZE, |it| &mut it.tune.client_receive),
-    field("tune.sndbuf.client", SIZE, |it| &mut it.tune.client_send),
-    field("tune.rcvbuf.server", SIZE, |it| &mut it.tune.server_receive),
-    field("tune.sndbuf.server", SIZE, |it| &mut it.tune.server_send),
+    field("tune.rcvbuf.client", SIZE.or_none(), |it| &mut it.tune.client_receive),
+    field("tune.sndbuf.client", SIZE.or_none(), |it| &mut it.tune.client_send),
+    field("tune.rcvbuf.server", SIZE.or_none(), |it| &mut it.tune.server_receive),
+    field("tune.sndbuf.server", SIZE.or_none(), |it| &mut it.tune.server_send),
     field("tune.idle-pool.shared", ON_OFF, |it| &mut it.tune.shared_idle),
     // ---- scripts ------------------------------------------------------------------------------
     key("lua-load", "<file>", ANY, |_, it, args| script(it, args, true)),

@@ -112,6 +112,18 @@ fn numbers_end_where_their_digits_do() {
 }
 
 #[test]
+fn buffers_of_size_0_are_those_of_the_system() {
+    let loaded = read(
+        "global\n tune.rcvbuf.client 0\n tune.sndbuf.client 0\n tune.rcvbuf.server 0\n tune.sndbuf.server 0\n \
+         max-spread-checks 0\nlisten a\n bind :81\n",
+    );
+    let config = loaded.config.expect("a configuration");
+    let tune = &config.global.tune;
+    let sizes = [tune.client_receive, tune.client_send, tune.server_receive, tune.server_send];
+    assert_eq!((sizes, config.global.max_spread_checks), ([None; 4], None));
+}
+
+#[test]
 fn odd_arguments_that_haproxy_takes_are_no_error() {
     for line in [
         "capture request header Host len 0",
