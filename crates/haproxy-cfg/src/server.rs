@@ -34,6 +34,8 @@ pub(crate) struct Draft {
     verify: Option<Verify>,
     /// `ca-file` was there, perhaps for the system's authorities.
     authorities: bool,
+    /// The port in `addr`, which counts without `port`.
+    address_port: Option<u16>,
     /// `agent-check`
     agent: bool,
     agent_port: Option<u16>,
@@ -94,7 +96,12 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("rise", COUNT, |it| &mut it.server.check.rise),
     field("fall", COUNT, |it| &mut it.server.check.fall),
     field("port", NUMBER.or_none(), |it| &mut it.server.check.port),
-    field("addr", ADDRESS, |it| &mut it.server.check.address),
+    option("addr", "<address>", |context, it, args| {
+        let address = crate::global::socket(context, args, Some(0))?;
+        it.server.check.address = Some(address.ip()).filter(|ip| !ip.is_unspecified());
+        it.address_port = it.server.check.address.and(Some(address.port())).filter(|it| *it > 0);
+        Ok(())
+    }),
     field("check-ssl", ON, |it| &mut it.server.check.tls),
     field("no-check-ssl", OFF, |it| &mut it.server.check.tls),
     field("check-sni", NAME, |it| &mut it.server.check.sni),
@@ -421,11 +428,15 @@ impl Draft {
             };
             server.check.agent = Some(Agent {
                 port,
-                address: self.agent_address.or(server.check.address),
+                address: self
+                    .agent_address
+                    .or(server.check.address)
+                    .filter(|ip| !ip.is_unspecified()),
                 interval: self.agent_interval.unwrap_or(Duration::from_secs(2)),
                 send: self.agent_send,
             });
         }
+        server.check.port = server.check.port.or(self.address_port);
         let used = self.tls.traffic || server.check.tls == Some(true);
         // Checks may speak TLS where traffic does not.
         if used || server.had_tls || self.verify.is_some() || self.authorities {
