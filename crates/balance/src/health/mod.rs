@@ -228,9 +228,10 @@ impl Health {
         if self.agent.count(up) {
             changes.push(Change::Counted);
         }
+        let is_tracked_up = self.tracked.is_none_or(|view| view.state != State::Stopped);
         if !up {
             self.set_state(State::Stopped, Cause::Agent, now, changes);
-        } else if self.check.allows() && self.state != State::Stopping {
+        } else if is_tracked_up && self.check.allows() && self.state != State::Stopping {
             self.set_state(State::Running, Cause::Agent, now, changes);
         }
     }
