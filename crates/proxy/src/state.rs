@@ -16,7 +16,7 @@ use balance::health::Health;
 use balance::select::{Pool, Ticket};
 use balance::stick::Table;
 use haproxy_cfg::model::bind::Endpoint;
-use haproxy_cfg::model::server::{Cookie, HashKey, Server};
+use haproxy_cfg::model::server::{Cookie, HashKey, Host, Server};
 use haproxy_cfg::model::{Config, Proxy};
 use sample::{xxh32, xxh64};
 use tokio::sync::oneshot;
@@ -365,6 +365,13 @@ impl ServerState {
         *self.address.read().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The same where no client is asked, as by checks. A server without a host (`*:80`) is at 0.0.0.0, which leads to this
+    /// machine.
+    pub(crate) fn own_address(&self) -> Option<SocketAddr> {
+        let any = || SocketAddr::from(([0; 4], self.port()));
+        self.address().or_else(|| (self.config.address.host == Host::AsAsked).then(any))
+    }
+
     /// Its port, which stays when its name leads elsewhere or nowhere: an operator may have set it. 0: the one that the
     /// client asks.
     pub(crate) fn port(&self) -> u16 {
@@ -378,7 +385,7 @@ impl ServerState {
             return Some(Cow::Borrowed(own));
         }
         let key = settings.dynamic.as_ref().filter(|key| !key.is_empty())?;
-        let at = self.address()?;
+        let at = self.own_address()?;
         let ip = match at.ip() {
             IpAddr::V4(ip) => ip.octets().to_vec(),
             IpAddr::V6(ip) => ip.octets().to_vec(),

@@ -361,7 +361,7 @@ fn by_hand(object: &Object<'_>) -> Option<String> {
         StepAction::Request(request) => Some(request),
         _ => None,
     })?;
-    let (check, known) = (&server.config.check, server.address()?);
+    let (check, known) = (&server.config.check, server.own_address()?);
     let to =
         SocketAddr::new(check.address.unwrap_or(known.ip()), check.port.unwrap_or(known.port()));
     let scheme = if server.config.is_checked_by_tls() { "https" } else { "http" };

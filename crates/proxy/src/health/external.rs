@@ -47,7 +47,7 @@ fn prepared(command: ScriptCommand, subject: &Subject, path: Option<&str>) -> Sc
         _ => None,
     });
     let (proxy_address, proxy_port) = listener.unwrap_or_default();
-    let (server_address, server_port) = match (&server.address.host, subject.server.address()) {
+    let (server_address, server_port) = match (&server.address.host, subject.server.own_address()) {
         (Host::Unix(path), _) => (path.display().to_string(), String::new()),
         (_, Some(address)) => (address.ip().to_string(), address.port().to_string()),
         _ => Default::default(),

@@ -2,7 +2,7 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,15 +120,14 @@ impl<'a> ConnectSpec<'a> {
         let server = &*subject.server.config;
         let check = &server.check;
         let default = line.is_none_or(|line| line.default);
-        let known = subject.server.address();
+        let known = subject.server.own_address();
         let own = line.and_then(|line| line.address);
         let port = port.or(own.map(|it| it.port()).filter(|port| *port > 0));
         let to = match (&server.address.host, own.map(|it| it.ip()).or(check.address)) {
             (Host::Unix(path), None) => To::Unix(path),
             (Host::Abstract(name), None) => To::Abstract(name),
-            (host, address) => {
-                let any = || (*host == Host::AsAsked).then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
-                let ip = address.or(known.map(|it| it.ip())).or_else(any).ok_or_else(no_address)?;
+            (_, address) => {
+                let ip = address.or(known.map(|it| it.ip())).ok_or_else(no_address)?;
                 let port = port.or(check.port).or(known.map(|it| it.port()));
                 let port = port.filter(|port| *port != 0).ok_or_else(no_address)?;
                 To::Ip(SocketAddr::new(ip, port))
@@ -171,8 +170,10 @@ impl<'a> ConnectSpec<'a> {
 
     /// To the server's agent.
     pub(super) fn to_agent(subject: &'a Subject, agent: &Agent) -> Result<Self, Verdict> {
-        let ip =
-            agent.address.or(subject.server.address().map(|it| it.ip())).ok_or_else(no_address)?;
+        let ip = agent
+            .address
+            .or(subject.server.own_address().map(|it| it.ip()))
+            .ok_or_else(no_address)?;
         Ok(Self::plain(subject, To::Ip((ip, agent.port).into())))
     }
 

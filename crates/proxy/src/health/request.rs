@@ -75,7 +75,7 @@ fn fields(
 fn state(subject: &Subject) -> String {
     let server = &*subject.server;
     let load = |counters: &crate::state::Counters| counters.sessions.load(Ordering::Relaxed);
-    let (address, port) = match (&server.config.address.host, subject.server.address()) {
+    let (address, port) = match (&server.config.address.host, subject.server.own_address()) {
         (Host::Unix(_) | Host::Abstract(_), _) => ("unix".to_owned(), "unix".to_owned()),
         (_, Some(address)) => (address.ip().to_string(), address.port().to_string()),
         _ => ("0.0.0.0".to_owned(), "0".to_owned()),

@@ -35,7 +35,7 @@ pub(super) fn transaction(subject: &Subject, http: bool) -> Transaction {
     txn.back = Some(Arc::clone(proxy));
     txn.server = Some(Arc::clone(&subject.server));
     txn.record.server = Some(Arc::clone(&subject.server.config.name));
-    txn.record.server_address = subject.server.address();
+    txn.record.server_address = subject.server.own_address();
     txn
 }
 
