@@ -196,6 +196,18 @@ fn checkers_inherit() {
 }
 
 #[test]
+fn a_script_that_runs_more_often_has_no_less_time() {
+    for (lines, server, check, wanted) in
+        [("delay_loop 7", "", "delay_loop 1", 7), ("", "delay_loop 1", "", 60)]
+    {
+        let (vs, _) =
+            service(lines, &format!("{server}\nMISC_CHECK {{\n misc_path /bin/x\n {check}\n }}"));
+        let CheckerKind::Misc(misc) = &vs.real_servers[0].checkers[0].kind else { panic!("MISC") };
+        assert_eq!(misc.timeout, Duration::from_secs(wanted));
+    }
+}
+
+#[test]
 fn the_checks_of_a_server_that_is_left_out_go_with_it() {
     let lowered = read(
         "virtual_server 192.0.2.1 80 {\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \

@@ -22,7 +22,7 @@ pub struct Misc {
     /// The same as it is run: whoever runs it looks up the program and the user.
     #[serde(skip)]
     pub script: Option<ScriptCommand>,
-    /// `misc_timeout`; default: the delay loop.
+    /// `misc_timeout`; default: the virtual server's `delay_loop`.
     pub timeout: Duration,
     /// `misc_dynamic`: exit statuses 2 to 255 are weights 0 to 253.
     pub dynamic: bool,
@@ -43,9 +43,14 @@ pub(super) const MISC_CHECK: Block = checker(
         &[
             kw("misc_path", Value::Command, "", "What to run. Without it the checker is void.")
                 .lenient(),
-            kw("misc_timeout", count(1, U32_SECONDS, "s"), "delay_loop", "How long it may run.")
-                .zero(Zero::Default)
-                .fills(&Place(|run: &mut Run| &mut run.timeout)),
+            kw(
+                "misc_timeout",
+                count(1, U32_SECONDS, "s"),
+                "the virtual server's delay_loop",
+                "How long it may run.",
+            )
+            .zero(Zero::Default)
+            .fills(&Place(|run: &mut Run| &mut run.timeout)),
             kw("misc_dynamic", Flag, "", "Exit status 2 to 255 sets the weight to 0 to 253.")
                 .fills(&Place(|run: &mut Run| &mut run.dynamic)),
             kw("user", special("USER [GROUP]", "root root", ""), "script_user", "Who runs it.")
@@ -74,7 +79,7 @@ impl Context<'_> {
         command.user = user;
         // It connects to nothing; this is the time that it may take.
         common.check.connect_timeout = run.timeout;
-        let timeout = run.timeout.map_or(common.check.delay_loop, |(timeout, _)| timeout);
+        let timeout = run.timeout.map_or(common.check.script_timeout, |(timeout, _)| timeout);
         let dynamic = run.dynamic;
         Some(CheckerKind::Misc(Box::new(Misc { command, script: None, timeout, dynamic })))
     }

@@ -75,6 +75,8 @@ pub struct Timing {
 #[derive(Clone)]
 pub(crate) struct CheckSettings {
     pub(crate) delay_loop: Duration,
+    /// The virtual server's `delay_loop`: how long a script may run without `misc_timeout`.
+    pub(crate) script_timeout: Duration,
     /// `None`, here and in the next two: it depends on the check.
     pub(crate) retry: Option<u32>,
     pub(crate) delay_before_retry: Option<Duration>,
@@ -90,8 +92,10 @@ pub(crate) struct CheckSettings {
 impl CheckSettings {
     /// The defaults of a virtual server.
     pub(crate) fn new(global: &Global) -> Self {
+        let delay_loop = Duration::from_secs(60);
         Self {
-            delay_loop: Duration::from_secs(60),
+            delay_loop,
+            script_timeout: delay_loop,
             retry: None,
             delay_before_retry: None,
             warmup: None,

@@ -121,6 +121,7 @@ impl Context<'_> {
             self.useless(&vs, "no real servers");
         }
         vs.delay_loop = defaults.checks.delay_loop;
+        defaults.checks.script_timeout = vs.delay_loop;
         vs.virtualhost.clone_from(&defaults.checks.virtualhost);
         vs.alpha = defaults.checks.alpha;
         defaults.server.forwarding = vs.forwarding;
