@@ -278,13 +278,7 @@ impl Details for CurrentDetails<'_> {
         server.set = !states.is_empty();
         server.connections = connections(states.iter().copied());
         for state in &states {
-            let more = counters(&state.counters);
-            let sum = &mut server.counters;
-            sum.connections += more.connections;
-            sum.packets_in += more.packets_in;
-            sum.packets_out += more.packets_out;
-            sum.bytes_in += more.bytes_in;
-            sum.bytes_out += more.bytes_out;
+            server.counters += counters(&state.counters);
         }
     }
 
