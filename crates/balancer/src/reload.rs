@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::time::Duration;
 
+use keepalived_conf::model::Family;
 use keepalived_conf::model::global::FlushOnStop;
 use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
@@ -128,6 +129,10 @@ impl Balancer {
                 .core
                 .plans()
                 .filter(|plan| *plan.name == *service.name)
+                // A mark has one name in both families.
+                .filter(|plan| {
+                    (plan.model.family == Family::V6) == (service.settings.ip_version == 6)
+                })
                 .map(|plan| plan.key.clone())
                 .collect();
             for key in keys {

@@ -435,6 +435,20 @@ fn orders_for_servers_that_do_not_exist_say_what_there_is() {
 }
 
 #[test]
+fn an_order_is_for_the_family_of_a_mark_that_has_the_server() {
+    let marked = |family: &str, server: &str| {
+        let server = real_server(at(server), "");
+        format!("virtual_server fwmark 5 {{\n ip_family {family}\n {server}\n}}\n")
+    };
+    let text = marked("inet", "203.0.113.2:80") + &marked("inet6", "[2001:db8::2]:80");
+    let stage = Scene::new(&text).start();
+    for server in ["203.0.113.2", "2001:db8::2"] {
+        let reply = stage.server(ServerOrder::Disable, "fwmark:5", server);
+        assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
+    }
+}
+
+#[test]
 fn the_table_stays_when_asked_for_and_goes_with_the_supervisor() {
     let mut scene = Scene::new(&plain());
     scene.keep_services = true;
