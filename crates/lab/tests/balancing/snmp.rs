@@ -46,13 +46,15 @@ fn text() -> String {
         &format!("weight 2\n    inhibit_on_failure\n    {check}"),
     );
     let mark = "lb_algo mh\n  mh-port\n  mh-fallback\n  lb_kind TUN\n  ip_family inet";
-    let group = "virtual_server_group some {\n  198.51.100.30 80\n  198.51.100.31-33 81\n}\n";
+    let group = "virtual_server_group some {\n  198.51.100.31-33 81\n  198.51.100.30 80\n}\n\
+                 virtual_server_group marks {\n  fwmark 7\n  fwmark 8\n}\n";
     let of_group = "lb_algo lc\n  lb_kind DR\n  protocol UDP\n  ops";
     [
         global,
         group.to_owned(),
         server("198.51.100.100 80", web, &reals),
         server("fwmark 3", mark, &real("203.0.113.13 81", "weight 1")),
+        server("group marks", "lb_algo rr\n  lb_kind DR", &real("203.0.113.15", "weight 1")),
         server("group some", of_group, &real("203.0.113.14 80", "weight 1")),
     ]
     .concat()

@@ -96,12 +96,12 @@ impl Table for Members {
     ];
     type Row<'a> = &'a GroupEntry;
 
-    /// Those of one type stand together, as in Keepalived.
+    /// Marks stand before addresses, as in Keepalived.
     fn keys(world: &World) -> Vec<Key> {
         let mut keys = Vec::new();
         for (group, number) in world.model.virtual_server_groups.iter().zip(1_u32..) {
             let mut places: Vec<_> = (0..group.entries.len()).collect();
-            places.sort_by_key(|at| member_type(&group.entries[*at]));
+            places.sort_by_key(|at| addresses(&group.entries[*at]).is_some());
             let places = places.into_iter().zip(1..);
             keys.extend(
                 places.map(|(at, member)| Key::new([number, member], [number as usize - 1, at, 0])),
@@ -132,9 +132,14 @@ impl World {
             Service::Address(address) => {
                 it.settings.address == Some(*address) && it.protocol == model.protocol.word()
             }
-            Service::FwMark(mark) => it.settings.mark == Some(*mark),
+            Service::FwMark(mark) => {
+                it.settings.mark == Some(*mark)
+                    && (it.settings.ip_version == 6) == (model.family == Family::V6)
+            }
             Service::Group(name) => {
-                it.settings.group.as_deref() == Some(name) && it.protocol == model.protocol.word()
+                // A group of marks has no protocol.
+                it.settings.group.as_deref() == Some(name)
+                    && (it.protocol.is_empty() || it.protocol == model.protocol.word())
             }
         };
         // Usually it has the same place there.
@@ -201,6 +206,8 @@ impl Table for VirtualServers {
         // virtualServerProtocol
         column(8, |it| match (&it.model.service, it.model.protocol) {
             (Service::FwMark(_), _) => None,
+            // A group of marks: `other`.
+            _ if it.now.is_some_and(|now| now.protocol.is_empty()) => int(4),
             (_, Protocol::Tcp) => int(1),
             (_, Protocol::Udp) => int(2),
             (_, Protocol::Sctp) => int(3),
