@@ -11,6 +11,7 @@ use keepalived_conf::model::balancer::{GroupEntry, Service};
 use keepalived_conf::model::global::LvsSyncDaemon;
 use keepalived_conf::model::{Family, VirtualServer};
 use netlink::ipvs::{Protocol, SchedulerFlags};
+use status::Record;
 use status::balancing::{self, Counters, Health};
 
 use super::servers::{self, Servers};
@@ -175,6 +176,15 @@ impl Virtual<'_> {
     }
 }
 
+/// `tcp(1), udp(2), sctp(3)`
+fn protocol(protocol: Protocol) -> Shown {
+    match protocol {
+        Protocol::Tcp => int(1),
+        Protocol::Udp => int(2),
+        Protocol::Sctp => int(3),
+    }
+}
+
 /// `virtualServerTable`
 struct VirtualServers;
 
@@ -204,13 +214,11 @@ impl Table for VirtualServers {
         // virtualServerPort
         column(7, |it| gauge(it.address()?.port())),
         // virtualServerProtocol
-        column(8, |it| match (&it.model.service, it.model.protocol) {
-            (Service::FwMark(_), _) => None,
+        column(8, |it| match it.model.service {
+            Service::FwMark(_) => None,
             // A group of marks: `other`.
             _ if it.now.is_some_and(|now| now.protocol.is_empty()) => int(4),
-            (_, Protocol::Tcp) => int(1),
-            (_, Protocol::Udp) => int(2),
-            (_, Protocol::Sctp) => int(3),
+            _ => protocol(it.model.protocol),
         }),
         // virtualServerLoadBalancingAlgo
         column(9, |it| {
@@ -411,17 +419,25 @@ impl Table for TimeOuts {
 
 /// `realServerStateChange`, `virtualServerQuorumStateChange`: what there is to say of an event. It is
 /// about a virtual server, or about `REAL SERVER of VIRTUAL SERVER`.
-pub(super) fn trap(world: &World, subject: &str) -> Option<Trap> {
+///
+/// The state is the event's: it may have changed again before the rest was looked up.
+pub(super) fn trap(world: &World, event: &Record) -> Option<Trap> {
+    let subject = event.subject.as_deref()?;
+    let status = truth(event.to.as_deref() == Some(Health::Up.word()));
     let (server, service) = match subject.split_once(" of ") {
         Some((server, service)) => (Some(server), service),
         None => (None, subject),
     };
-    let mut all = (0..world.model.virtual_servers.len()).filter_map(|at| world.virtual_server(at));
-    let found = all.find(|it| it.now.is_some_and(|now| now.name == service))?;
+    let all = (0..world.model.virtual_servers.len()).filter_map(|at| world.virtual_server(at));
+    // A mark has one name in both families.
+    let mut called = all.filter(|it| it.now.is_some_and(|now| now.name == service));
     let Some(server) = server else {
-        return Some(quorum_changed(world, &found, shown::<VirtualServers>(&found, QUORUM_STATUS)));
+        let found = called.min_by_key(|it| it.now.is_none_or(|now| now.since != event.time))?;
+        return Some(quorum_changed(world, &found, status));
     };
-    let server = servers::objects_of(&found, server, &[3, 4, 5, 6])?;
+    let (found, mut server) =
+        called.find_map(|it| Some((it, servers::objects_of(&it, server, &[3, 4, 5])?)))?;
+    server.push((Oid::from(Servers::ENTRY).with(&[servers::STATUS]), status));
     let values = [server, which(&found), objects_of(&found, &[21, 20])].concat();
     Some(Trap::new(keepalived![3, 5, 0, 1], [values, named(world)].concat()))
 }
@@ -451,14 +467,14 @@ fn objects_of(it: &Virtual<'_>, ids: &[u32]) -> Vec<(Oid, Shown)> {
 
 /// Which virtual server it is.
 fn which(it: &Virtual<'_>) -> Vec<(Oid, Shown)> {
-    objects_of(
-        it,
-        match it.model.service {
-            Service::FwMark(_) => &[2, 4, 8],
-            Service::Address(_) => &[2, 5, 6, 7, 8],
-            Service::Group(_) => &[2, 3, 8],
-        },
-    )
+    let ids: &[u32] = match it.model.service {
+        Service::FwMark(_) => &[2, 4],
+        Service::Address(_) => &[2, 5, 6, 7],
+        Service::Group(_) => &[2, 3],
+    };
+    // Managers count the objects of a trap. In Keepalived's, marks have the protocol `udp`.
+    let protocol = (Oid::from(VirtualServers::ENTRY).with(&[8]), protocol(it.model.protocol));
+    [objects_of(it, ids), vec![protocol]].concat()
 }
 
 fn named(world: &World) -> Vec<(Oid, Shown)> {

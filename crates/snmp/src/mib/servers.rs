@@ -99,7 +99,7 @@ impl Table for Servers {
         // realServerPort
         column(5, |it| gauge(it.address()?.port())),
         // realServerStatus
-        column(6, |it| truth(is_up(it.real()?))),
+        column(STATUS, |it| truth(is_up(it.real()?))),
         // realServerWeight
         column(WEIGHT, |it| match it.real()?.order {
             Some(Order::Weight { weight }) => int(weight),
@@ -246,6 +246,8 @@ pub(super) fn objects_of(of: &Virtual<'_>, name: &str, ids: &[u32]) -> Option<Ve
     Some(ids.iter().map(object).collect())
 }
 
+/// The column that traps tell.
+pub(super) const STATUS: u32 = 6;
 /// The column that can be written.
 const WEIGHT: u32 = 7;
 

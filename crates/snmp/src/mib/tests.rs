@@ -6,8 +6,9 @@ use agentx::{Oid, Range, Value, VarBind};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::Model;
 use keepalived_conf::passing::{Share, decode, encode};
+use status::balancing::{Health, RealServer, Settings, VirtualServer};
 use status::snapshot::{Instance, Interface, Item, Snapshot, State};
-use status::{Record, Severity, Timestamp};
+use status::{Balancing, Record, Severity, Timestamp};
 
 use super::{Mib, Transitions, World, keepalived, rfc2787, rfc6527, subtrees};
 
@@ -47,6 +48,14 @@ virtual_server 198.51.100.9 80 {
     sorry_server 192.0.2.9 80
     real_server 192.0.2.1 80 {
         snmp_name first
+    }
+}
+virtual_server fwmark 5 {
+    real_server 192.0.2.1 80 {
+    }
+}
+virtual_server fwmark 5 {
+    real_server 2001:db8::1 80 {
     }
 }
 ";
@@ -121,21 +130,54 @@ fn ranges_end_and_missing_objects_say_why() {
     assert_eq!(mib.get(&keepalived![2, 3, 1, 99, 1]), Value::NoSuchObject);
 }
 
-#[test]
-fn traps_are_keepalived_s() {
-    let mib = mib();
-    let event = Record {
+fn event(subject: &str, kind: &str, from: &str, to: &str) -> Record {
+    Record {
         seq: 1,
         time: Timestamp::default(),
         severity: Severity::Info,
-        subject: Some("A".to_owned()),
-        kind: "transition".to_owned(),
-        from: Some("BACKUP".to_owned()),
-        to: Some("MASTER".to_owned()),
+        subject: Some(subject.to_owned()),
+        kind: kind.to_owned(),
+        from: Some(from.to_owned()),
+        to: Some(to.to_owned()),
         message: String::new(),
         cause: None,
         hint: None,
+    }
+}
+
+/// Both are up again when the traps are made.
+#[test]
+fn traps_of_servers_tell_what_happened_in_either_family_of_a_mark() {
+    let marked = |ip_version, server: &str| VirtualServer {
+        name: "FWM 5".to_owned(),
+        state: Health::Up,
+        settings: Settings { mark: Some(5), ip_version, ..Settings::default() },
+        real_servers: vec![RealServer {
+            name: server.to_owned(),
+            address: server.parse().ok(),
+            state: Health::Up,
+            ..RealServer::default()
+        }],
+        ..VirtualServer::default()
     };
+    let virtual_servers = vec![marked(4, "192.0.2.1:80"), marked(6, "[2001:db8::1]:80")];
+    let balancing = Some(Balancing { virtual_servers, ..Balancing::default() });
+    let mib = Mib::new(World { balancing, ..mib().world });
+    for (subject, kind, status, count) in [
+        ("[2001:db8::1]:80 of FWM 5", "server-down", keepalived![3, 4, 1, 6], 10),
+        ("FWM 5", "quorum-lost", keepalived![3, 3, 1, 23], 8),
+    ] {
+        let traps = mib.traps(&event(subject, kind, "UP", "DOWN"));
+        let [trap] = &traps[..] else { panic!("{traps:?}") };
+        let down = VarBind { name: status.into(), value: Value::Integer(2) };
+        assert!(trap.values.contains(&down) && trap.values.len() == count, "{trap:?}");
+    }
+}
+
+#[test]
+fn traps_are_keepalived_s() {
+    let mib = mib();
+    let event = event("A", "transition", "BACKUP", "MASTER");
     let traps = Transitions::default().traps(&event, &mib.world.model);
     let [trap, of_group] = &traps[..] else { panic!("{traps:?}") };
     assert_eq!(of_group.name, Oid::from(keepalived![2, 10, 0, 1]));

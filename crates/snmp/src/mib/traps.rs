@@ -137,7 +137,7 @@ impl Mib {
             return Vec::new();
         }
         if !matches!(event.kind.as_str(), "transition" | "rejected") {
-            return checkers::trap(&self.world, subject).into_iter().collect();
+            return checkers::trap(&self.world, event).into_iter().collect();
         }
         let at = self.world.model.vrrp.iter().position(|it| it.name == *subject);
         let Some(router) = at.and_then(|at| self.world.router(at)) else { return Vec::new() };
