@@ -12,7 +12,8 @@ use crate::role::BALANCER;
 pub(crate) struct Weight {
     virtual_server: String,
     real_server: String,
-    weight: u32,
+    /// `None`: its own again.
+    weight: Option<u32>,
     /// What an operator had ordered before.
     before: Option<u32>,
 }
@@ -23,12 +24,15 @@ impl Weight {
             Some(Order::Weight { weight }) => Some(weight),
             _ => None,
         };
+        // A manager has no other way to end the order, and to let checks and the file count again.
+        let is_own = weight == server.own_weight() && (before.is_some() || server.order.is_none());
+        let weight = (!is_own).then_some(weight);
         Self { virtual_server: of.name.clone(), real_server: server.name.clone(), weight, before }
     }
 
     /// Gives the order, or the one before it; whether the balancer carried it out.
     pub(crate) async fn order(&self, link: &Link, undo: bool) -> bool {
-        let weight = if undo { self.before } else { Some(self.weight) };
+        let weight = if undo { self.before } else { self.weight };
         let order = ServerRequest::Server {
             virtual_server: self.virtual_server.clone(),
             real_server: self.real_server.clone(),

@@ -439,6 +439,12 @@ impl Service {
 }
 
 impl RealServer {
+    /// Its weight while it is up and has no order: the configured one, as its checks change it.
+    pub fn own_weight(&self) -> u32 {
+        let weight = i64::from(self.weight.configured).saturating_add(self.weight.checks);
+        weight.clamp(0, i32::MAX.into()) as u32
+    }
+
     /// Whether `text` selects this one: its name, `10.0.0.2:80`, `10.0.0.2` (any port), or its DNS
     /// name, with or without the port.
     pub fn answers_to(&self, text: &str) -> bool {

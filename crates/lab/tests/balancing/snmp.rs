@@ -49,12 +49,14 @@ fn text() -> String {
     let group = "virtual_server_group some {\n  198.51.100.31-33 81\n  198.51.100.30 80\n}\n\
                  virtual_server_group marks {\n  fwmark 7\n  fwmark 8\n}\n";
     let of_group = "lb_algo lc\n  lb_kind DR\n  protocol UDP\n  ops";
+    let file = "weight 1\n    FILE_CHECK {\n      track_file more\n    }";
     [
         global,
+        "track_file more {\n  file /run/more\n}\n".to_owned(),
         group.to_owned(),
         server("198.51.100.100 80", web, &reals),
         server("fwmark 3", mark, &real("203.0.113.13 81", "weight 1")),
-        server("group marks", "lb_algo rr\n  lb_kind DR", &real("203.0.113.15", "weight 1")),
+        server("group marks", "lb_algo rr\n  lb_kind DR", &real("203.0.113.15", file)),
         server("group some", of_group, &real("203.0.113.14 80", "weight 1")),
     ]
     .concat()
@@ -79,6 +81,7 @@ fn servers(play: &mut Play) {
     };
     let (first, _second) = (serve(play, 1), serve(play, 2));
     let director = play.farm().director();
+    director.write("/run/more", "3\n").expect("a file");
     director.write("/run/snmpd.conf", SNMPD).expect("a file");
     director.write("/run/snmptrapd.conf", "disableAuthorization yes\n").expect("a file");
     net_snmp(
@@ -92,6 +95,7 @@ fn servers(play: &mut Play) {
     play.start(&text());
     play.log("Startup complete");
     play.has("203.0.113.14:80");
+    play.has("203.0.113.15:0 -g -w 4");
 
     let walk = || {
         let line = format!("snmpbulkwalk -v2c -cpublic -t60 -r0 -On 127.0.0.1 {CHECK}");
@@ -109,10 +113,18 @@ fn servers(play: &mut Play) {
     });
     play.note_all("objects", objects);
 
-    let weight = format!("snmpset -v2c -cprivate -t60 -r0 -On 127.0.0.1 {CHECK}.4.1.7.1.2 i 7");
-    let answer = net_snmp(play, &weight);
-    play.note(answer.trim());
-    play.has("203.0.113.11:80 -m -w 7");
+    for (server, weight, line) in
+        [("1.2", 7, "11:80 -m"), ("3.1", 0, "15:0 -g"), ("3.1", 4, "15:0 -g")]
+    {
+        let object = format!("{CHECK}.4.1.7.{server} i {weight}");
+        let answer =
+            net_snmp(play, &format!("snmpset -v2c -cprivate -t60 -r0 -On 127.0.0.1 {object}"));
+        play.note(answer.trim());
+        play.has(&format!("203.0.113.{line} -w {weight}"));
+    }
+    // It has the weight that it had: its check counts again.
+    play.farm().director().write("/run/more", "5\n").expect("a file");
+    play.has("203.0.113.15:0 -g -w 6");
 
     let before = told(play).len();
     drop(first);

@@ -103,7 +103,7 @@ impl Table for Servers {
         // realServerWeight
         column(WEIGHT, |it| match it.real()?.order {
             Some(Order::Weight { weight }) => int(weight),
-            _ => int(it.real()?.weight.configured),
+            _ => int(it.real()?.own_weight()),
         }),
         // realServerUpperConnectionLimit
         column(8, |it| gauge(Some(it.real()?.upper_threshold).filter(|it| *it != 0)?)),
