@@ -193,13 +193,15 @@ fn bfd(text: &mut Text, sessions: &[Session]) {
 }
 
 fn balancer(text: &mut Text, balancing: &Balancing) {
-    let all = &balancing.virtual_servers;
+    let all: Vec<_> = balancing.virtual_servers.iter().map(|v| (label(v), v)).collect();
     text.gauge("ipvs_available", "1 if the kernel has IPVS")
         .add(&[], u8::from(balancing.ipvs.available));
     text.counter("ipvs_repairs", "Changes by others that were reverted")
         .add(&[], balancing.ipvs.repaired);
     let virtual_servers: [Metric<VirtualServer>; 4] = [
-        ("virtual_server_up", "1 if a virtual server has its quorum", |v| is_up(v.state)),
+        ("virtual_server_up", "1 if a virtual server has its quorum", |v| {
+            (v.state == Health::Up).into()
+        }),
         ("virtual_server_weight", "Weight of its servers that are up", |v| v.weight),
         ("virtual_server_quorum", "The required weight", |v| v.quorum.into()),
         ("virtual_server_sorry", "1 if the sorry server is in use", |v| {
@@ -208,12 +210,12 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
     ];
     for (name, help, value) in virtual_servers {
         let mut family = text.gauge(name, help);
-        for v in all {
-            family.add(&[("virtual_server", &v.name)], value(v));
+        for (label, v) in &all {
+            family.add(&[("virtual_server", label)], value(v));
         }
     }
     let real_servers: [Metric<RealServer>; 4] = [
-        ("real_server_up", "1 if the checks of a real server succeed", |r| is_up(r.state)),
+        ("real_server_up", "1 if a real server is up by its checks", |r| r.is_up().into()),
         ("real_server_weight", "Its weight in the kernel", |r| r.weight.effective.into()),
         ("real_server_overridden", "1 if an operator has drained, disabled or weighted it", |r| {
             r.order.is_some().into()
@@ -222,11 +224,12 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
             r.checks.iter().map(|check| u64::from(check.failures)).sum()
         }),
     ];
-    let servers = || all.iter().flat_map(|v| v.real_servers.iter().map(move |r| (v, r)));
+    let servers =
+        || all.iter().flat_map(|(label, v)| v.real_servers.iter().map(move |r| (&**label, r)));
     for (name, help, value) in real_servers {
         let mut family = text.gauge(name, help);
         for (v, r) in servers() {
-            family.add(&[("virtual_server", &v.name), ("real_server", &r.name)], value(r));
+            family.add(&[("virtual_server", v), ("real_server", &r.name)], value(r));
         }
     }
     let mut open = text.gauge("ipvs_open_connections", "Connections that the kernel remembers");
@@ -234,8 +237,7 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
         for (state, count) in
             [("active", r.connections.active), ("inactive", r.connections.inactive)]
         {
-            let labels =
-                [("virtual_server", &*v.name), ("real_server", &*r.name), ("state", state)];
+            let labels = [("virtual_server", v), ("real_server", &*r.name), ("state", state)];
             open.add(&labels, count);
         }
     }
@@ -249,14 +251,18 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
     for (name, help, value) in counters {
         let mut family = text.counter(name, help);
         for (v, r) in servers() {
-            let labels = [("virtual_server", &*v.name), ("real_server", &*r.name)];
+            let labels = [("virtual_server", v), ("real_server", &*r.name)];
             family.add(&labels, value(&r.counters));
         }
     }
 }
 
-fn is_up(health: Health) -> u64 {
-    (health == Health::Up).into()
+/// The label of a virtual server. A mark has one name in both families.
+fn label(server: &VirtualServer) -> String {
+    match server.settings.mark.is_some() && server.settings.ip_version == 6 {
+        true => format!("{} IPv6", server.name),
+        false => server.name.clone(),
+    }
 }
 
 fn seconds(time: status::Timestamp) -> f64 {
@@ -331,6 +337,27 @@ mod tests {
                 None if line.starts_with("# HELP ") => {}
                 None => assert!(line.starts_with(family), "{line} after {family}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_mark_has_samples_in_each_family_and_an_unchecked_server_is_up() {
+        let marked = |ip_version| VirtualServer {
+            name: "FWM 5".into(),
+            settings: status::balancing::Settings {
+                mark: Some(5),
+                ip_version,
+                ..Default::default()
+            },
+            real_servers: vec![RealServer { name: "r".into(), ..RealServer::default() }],
+            ..VirtualServer::default()
+        };
+        let virtual_servers = vec![marked(4), marked(6)];
+        let balancing = Some(Balancing { virtual_servers, ..Balancing::default() });
+        let text = text(&Status { balancing, ..Status::default() });
+        for label in ["FWM 5", "FWM 5 IPv6"] {
+            let sample = format!(r#"real_server_up{{virtual_server="{label}",real_server="r"}} 1"#);
+            assert!(text.contains(&sample), "{text}");
         }
     }
 

@@ -439,6 +439,15 @@ impl Service {
 }
 
 impl RealServer {
+    /// Whether clients are sent to it, as far as its checks say.
+    pub fn is_up(&self) -> bool {
+        match self.state {
+            Health::Up => true,
+            Health::Unknown => !self.alpha,
+            Health::Down => false,
+        }
+    }
+
     /// Its weight while it is up and has no order: the configured one, as its checks change it.
     pub fn own_weight(&self) -> u32 {
         let weight = i64::from(self.weight.configured).saturating_add(self.weight.checks);

@@ -168,7 +168,7 @@ impl Virtual<'_> {
 
     fn servers_up(&self) -> usize {
         let servers = self.now.map_or(&[][..], |now| &now.real_servers);
-        servers.iter().filter(|server| servers::is_up(server)).count()
+        servers.iter().filter(|server| server.is_up()).count()
     }
 
     fn has(&self, flag: SchedulerFlags) -> Shown {

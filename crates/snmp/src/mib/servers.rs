@@ -27,15 +27,6 @@ pub(super) enum Server<'a> {
     Real(&'a balancing::RealServer, Option<&'a RealServer>),
 }
 
-/// Whether clients are sent to it, as far as its checks say.
-pub(super) fn is_up(server: &balancing::RealServer) -> bool {
-    match server.state {
-        Health::Up => true,
-        Health::Unknown => !server.alpha,
-        Health::Down => false,
-    }
-}
-
 impl<'a> Server<'a> {
     fn address(&self) -> Option<SocketAddr> {
         match self {
@@ -99,7 +90,7 @@ impl Table for Servers {
         // realServerPort
         column(5, |it| gauge(it.address()?.port())),
         // realServerStatus
-        column(STATUS, |it| truth(is_up(it.real()?))),
+        column(STATUS, |it| truth(it.real()?.is_up())),
         // realServerWeight
         column(WEIGHT, |it| match it.real()?.order {
             Some(Order::Weight { weight }) => int(weight),
