@@ -30,10 +30,13 @@ fn main() -> ExitCode {
     };
     let ours = standfast.clone();
     let same = move || same_as_keepalived(&ours, &keepalived).map_err(|it| it.to_string().into());
+    let ours = standfast.clone();
+    let many = move || many_traps(&ours).map_err(|it| it.to_string().into());
     let away = move || agent_comes_and_goes(&standfast).map_err(|it| it.to_string().into());
     let trials = vec![
         Trial::test("managers_see_and_hear_the_same", same),
         Trial::test("the_master_agent_may_come_and_go", away),
+        Trial::test("many_traps_do_not_stop_the_master_agent", many),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }
@@ -295,4 +298,28 @@ fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
     let lost = log.iter().filter(|line| line.text.contains("Entering BACKUP STATE"));
     assert_eq!(lost.count(), 3, "each of three virtual routers began as BACKUP, and stayed MASTER");
     Ok(())
+}
+
+/// More traps at once, and more answers to them, than the connection holds.
+fn many_traps(standfast: &Subject) -> Outcome {
+    let (snmpd, snmptrapd) = (snmpd(), snmptrapd());
+    let mut cluster = Cluster::wired(1, 1, &[standfast, &snmpd, &snmptrapd])?;
+    cluster.start(1, &snmptrapd, SNMPTRAPD)?;
+    cluster.start(1, &snmpd, SNMPD)?;
+    let mut text = "global_defs {\n router_id lb1\n snmp_socket unix:/run/agentx\n \
+                    enable_snmp_checker\n enable_traps\n}\n"
+        .to_owned();
+    for port in 1..=600 {
+        text += &format!(
+            "virtual_server 198.51.100.100 {port} {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
+             real_server 203.0.113.1 80 {{\n }}\n}}\n"
+        );
+    }
+    cluster.start(1, standfast, &text)?;
+    told(&cluster, ".9586.100.5.3.3.1.23 = INTEGER: 1")?;
+    let found = wait_until(LIMIT, || {
+        let found = walk(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2").ok()?;
+        found.values().any(|value| value == "STRING: \"lb1\"").then_some(())
+    });
+    found.ok_or_else(|| cluster.late("the master agent answers").into())
 }

@@ -134,6 +134,21 @@ async fn read(connection: &mut Option<Connection>, bytes: &mut [u8]) -> io::Resu
     }
 }
 
+/// Writes, and reads while that has to wait. The master answers each notification, and does nothing else
+/// until its answer is taken.
+async fn write(connection: &mut Connection, bytes: &[u8], came: &mut Vec<u8>) -> io::Result<()> {
+    let (mut reader, mut writer) = tokio::io::split(connection);
+    let reading = async {
+        while reader.read_buf(came).await? > 0 {}
+        Err(io::ErrorKind::UnexpectedEof.into())
+    };
+    tokio::select! {
+        biased;
+        written = writer.write_all(bytes) => written,
+        ended = reading => ended,
+    }
+}
+
 impl Agent {
     fn now(&self) -> Duration {
         self.began.elapsed()
@@ -156,9 +171,14 @@ impl Agent {
                 }
                 Output::Send(bytes) => {
                     let Some(connection) = &mut self.connection else { continue };
-                    let written = timeout(WRITING, connection.write_all(&bytes)).await;
-                    if !matches!(written, Ok(Ok(()))) {
-                        let now = self.now();
+                    let mut came = Vec::new();
+                    let written = timeout(WRITING, write(connection, &bytes, &mut came)).await;
+                    let now = self.now();
+                    if matches!(written, Ok(Ok(()))) {
+                        self.session.handle(Input::Received(&came), now);
+                    } else {
+                        // What else is to be sent must not wait as long again.
+                        self.connection = None;
                         self.session.handle(Input::Lost("it takes no messages"), now);
                     }
                 }
