@@ -271,6 +271,9 @@ impl World for Process {
     fn table(&self, name: &str) -> Option<Arc<Table>> {
         (name == "tb").then(|| Arc::clone(&self.table))
     }
+    fn table_time(&self) -> balance::Time {
+        Duration::ZERO.into()
+    }
     fn process_variables(&self) -> &Mutex<Variables> {
         &self.variables
     }
