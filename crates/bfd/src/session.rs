@@ -54,6 +54,8 @@ pub struct Session {
     questioned_at: Time,
     /// Until then there may be moments in which nothing is sent or read.
     busy_until: Option<Time>,
+    /// The neighbour has got another detection time since its last packet, because we were busy.
+    is_excused: bool,
     counters: Counters,
     /// The time for which the set of sessions has it in its queue.
     pub(crate) queued: Option<Time>,
@@ -101,6 +103,7 @@ impl Session {
             questions: 0,
             questioned_at: now,
             busy_until: None,
+            is_excused: false,
             counters: Counters::default(),
             queued: None,
         };
@@ -243,7 +246,7 @@ impl Session {
         });
         self.neighbor_ended = packet.state == State::AdminDown;
         self.heard_at = at.max(self.heard_at);
-        self.questions = 0;
+        (self.questions, self.is_excused) = (0, false);
         if packet.answer {
             self.answered();
         }
@@ -288,7 +291,8 @@ impl Session {
 
     /// See [`Sessions::set_busy`](crate::Sessions::set_busy).
     pub(crate) fn set_busy(&mut self, is_busy: bool, now: Time) {
-        if self.busy_until.is_some() {
+        // Only once: a row of short works must not hide that it is dead.
+        if self.busy_until.is_some() && !is_busy && !std::mem::replace(&mut self.is_excused, true) {
             self.heard_at = now;
         }
         let is_busy = is_busy && self.state == State::Up && !self.settings.sparing;

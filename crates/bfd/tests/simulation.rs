@@ -260,6 +260,19 @@ fn a_neighbour_waits_for_who_is_busy_and_no_longer() {
     assert!((0..2).all(|node| world.session(node).counters().failures == 0));
 }
 
+#[test]
+fn who_is_busy_again_and_again_notices_a_dead_neighbour() {
+    let mut world = World::new(1);
+    (0..2).for_each(|node| world.start(node, fast(5)));
+    world.run(SECOND);
+    world.weather = [CUT; 2];
+    for is_busy in [true, false].repeat(10) {
+        world.nodes[0].sessions.set_busy(is_busy, world.now);
+        world.run(10 * MS);
+    }
+    assert_eq!(world.session(0).counters().failures, 1);
+}
+
 /// Node 0 is watched by node 1.
 fn sparing(node: usize) -> Settings {
     let interval = Interval::from_millis(125);

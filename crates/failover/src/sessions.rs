@@ -57,6 +57,8 @@ pub(crate) struct Sessions {
     refusals: Option<(vrrp::Time, u64)>,
     /// Those of the process before, until ours begin.
     earlier: Vec<SavedSession>,
+    /// We are inside of [`Role::keeping_sessions`].
+    are_kept: bool,
 }
 
 impl Sessions {
@@ -71,6 +73,7 @@ impl Sessions {
             refused: HashSet::new(),
             refusals: None,
             earlier,
+            are_kept: false,
         }
     }
 
@@ -172,8 +175,12 @@ impl Role {
 
     /// Does work that may take longer than the detection time of a `bfd_instance`: 50 ms by default.
     pub(crate) fn keeping_sessions<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        if std::mem::replace(&mut self.sessions.are_kept, true) {
+            return work(self);
+        }
         self.tell_sessions_busy(true);
         let result = work(self);
+        self.sessions.are_kept = false;
         self.tell_sessions_busy(false);
         result
     }

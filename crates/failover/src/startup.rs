@@ -62,7 +62,11 @@ impl Role {
         self.set_up_mail();
         self.frame.listen();
         self.configure_sessions(!self.goes_on());
-        self.tell_sessions_busy(true);
+        self.keeping_sessions(Self::set_up_machine);
+    }
+
+    /// Brings the kernel in line with the configuration, and starts the engine.
+    fn set_up_machine(&mut self) {
         self.sync_daemons.configure(&self.model);
         self.follow_sync_daemon();
         for notice in &self.plan.notices {
@@ -99,7 +103,6 @@ impl Role {
         }
         self.frame.ready();
         sys::memory::give_back();
-        self.tell_sessions_busy(false);
     }
 
     /// Removes what an earlier process has left of routers that do not hold: a backup that has the addresses would
