@@ -102,10 +102,12 @@ impl Engine {
 
     /// Whether we stepped down because we stood still. Our kernel may have answered for the addresses meanwhile,
     /// or we were a second master before. The master must announce them again, which it does when it receives a
-    /// lower priority.
+    /// lower priority. But not in strict mode: there our advert would only draw a virtual MAC to us.
     fn was_late_master(&self, id: RouterId) -> bool {
-        let last = self.routers[id].last_transition.as_ref();
-        last.is_some_and(|last| matches!(last.cause, Cause::LateMaster { .. }))
+        let router = &self.routers[id];
+        let last = router.last_transition.as_ref();
+        router.config.garp.lower_prio_repeat > 0
+            && last.is_some_and(|last| matches!(last.cause, Cause::LateMaster { .. }))
     }
 
     /// Whether `preempt_delay` still protects a lower-priority master. Its first advert starts the
