@@ -155,14 +155,16 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     switch!("option persist", BACK, persist),
     switch!("option checkcache", BACK, check_cache),
     switch!("option prefer-last-server", BACK, prefer_last_server),
-    key("option redispatch", "[<interval>]", BACK, |_, draft: &mut Draft, args| {
+    key("option redispatch", "[<interval>]", BACK, |context, draft: &mut Draft, args| {
+        // Before 3.0 the option is on with 0, although no retry leaves by its number.
+        let zero = if context.global.written_for.is_at_least("3.0") { 0 } else { i32::MAX };
         draft.proxy.redispatch = match (args.on(), args.peek()) {
             (false, _) => 0,
             (true, None) => -1,
-            // To HAProxy a word such as `yes` is 0: no retry leaves by its number, but the option is on.
-            (true, Some(text)) if text.starts_with(char::is_alphabetic) => i32::MAX,
+            // To HAProxy a word such as `yes` is 0.
+            (true, Some(text)) if text.starts_with(char::is_alphabetic) => zero,
             (true, Some(_)) => match args.number(i32::MIN..=i32::MAX)? {
-                0 => i32::MAX,
+                0 => zero,
                 every => every,
             },
         };
