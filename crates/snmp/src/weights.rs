@@ -25,7 +25,10 @@ impl Weight {
             _ => None,
         };
         // A manager has no other way to end the order, and to let checks and the file count again.
-        let is_own = weight == server.own_weight() && (before.is_some() || server.order.is_none());
+        // But 0 must last when a check that has set it recovers.
+        let is_own = weight == server.own_weight()
+            && (weight > 0 || server.weight.configured == 0)
+            && (before.is_some() || server.order.is_none());
         let weight = (!is_own).then_some(weight);
         Self { virtual_server: of.name.clone(), real_server: server.name.clone(), weight, before }
     }
