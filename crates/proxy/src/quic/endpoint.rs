@@ -425,7 +425,12 @@ impl Socket {
             waiting,
             endpoint: self.sender.clone(),
             timer: None,
-            rhythm: tune.quic.idle / 3,
+            // Without a limit of ours the client has its own, usually 30 s.
+            rhythm: if tune.quic.idle.is_zero() {
+                Duration::from_secs(10)
+            } else {
+                tune.quic.idle / 3
+            },
             ping: None,
             unsent: None,
             handshake: Some(handshake),

@@ -167,8 +167,7 @@ impl Connection {
 
     /// A client that waits for an answer may have nothing to say for long: QUIC would take it for gone.
     fn stay_in_touch(&mut self, waits: bool) {
-        // With `max-idle-timeout 0` it never would.
-        let (now, waits) = (Instant::now(), waits && !self.rhythm.is_zero());
+        let now = Instant::now();
         if waits && self.ping.is_some_and(|at| at <= now) {
             self.inner.ping();
             self.ping = None;
