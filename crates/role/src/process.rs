@@ -45,10 +45,10 @@ const COMMON: &[Capability] = &[
     Capability::SysResource,
 ];
 
-/// Drops all capabilities but the common ones and `more`. Scripts that run as root still get root's
-/// capabilities from the kernel. Logs which of the `required` ones are missing, and the consequence.
+/// Drops all capabilities but the common ones and `more`. Scripts that run as our user still get all
+/// that the daemon was given. Logs which of the `required` ones are missing, and the consequence.
 pub fn drop_capabilities(more: &[Capability], required: &[(Capability, &str)]) {
-    if let Err(error) = caps::keep_only(&[COMMON, more].concat()) {
+    if let Err(error) = caps::use_only(&[COMMON, more].concat()) {
         log::warn!("capabilities could not be dropped: {error}");
     }
     for (capability, consequence) in required {

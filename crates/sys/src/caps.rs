@@ -2,7 +2,7 @@
 //!
 //! The bounding set is not changed: a script that we start as root has the same capabilities as
 //! under Keepalived. Only our own code (and anybody who exploits it) loses the dropped
-//! capabilities.
+//! capabilities. Where a script gets no more than we have, they are only switched off.
 
 use std::io;
 
@@ -75,12 +75,31 @@ struct Word {
 /// # Errors
 /// Cannot fail for valid arguments.
 pub fn keep_only(kept: &[Capability]) -> io::Result<()> {
-    let mask = kept.iter().fold(0, |mask, capability| mask | 1 << *capability as u32);
-    let permitted = read()?.permitted & mask;
+    let permitted = read()?.permitted & mask(kept);
     write(Sets { effective: permitted, permitted, inheritable: 0 })?;
     // SAFETY: no pointers. Kernels before 4.3 have no ambient set, and nothing to clear.
     unsafe { libc::prctl(libc::PR_CAP_AMBIENT, libc::PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) };
     Ok(())
+}
+
+/// As [`keep_only`], for a process that starts scripts. The kernel gives nothing back to those of a user other than
+/// root, or under `no_new_privs`: there the other capabilities stay permitted, and are not in effect.
+///
+/// # Errors
+/// Cannot fail for valid arguments.
+pub fn use_only(used: &[Capability]) -> io::Result<()> {
+    let is_root = crate::users::own_ids().0 == 0;
+    if is_root && !nix::sys::prctl::get_no_new_privs()? {
+        return keep_only(used);
+    }
+    let sets = read()?;
+    // Ambient capabilities last as long as they are inheritable. Root needs none.
+    let inheritable = if is_root { 0 } else { sets.inheritable };
+    write(Sets { effective: sets.permitted & mask(used), inheritable, ..sets })
+}
+
+fn mask(capabilities: &[Capability]) -> u64 {
+    capabilities.iter().fold(0, |mask, capability| mask | 1 << *capability as u32)
 }
 
 /// Runs something that changes the user of this process from root, and keeps these capabilities; all others are

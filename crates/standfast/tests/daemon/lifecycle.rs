@@ -22,6 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("what_keepalived_does_not_start_does_not_start", fatal_starts),
     ("an_instance_without_a_name_is_left_out", nameless),
     ("a_missing_permission_has_its_status", no_permission),
+    ("scripts_get_the_capabilities_that_the_daemon_was_given", capabilities),
     ("an_interface_that_is_missing_is_taken_up_later", missing_interface),
     ("a_restarted_network_keeps_the_machines_address", restarted_network),
     ("startup_and_shutdown_scripts_run_and_time_out", scripts),
@@ -174,6 +175,40 @@ fn no_permission(stage: &mut Stage) {
     let output = stage.lab.node(1).feed(&["sh", "-c", &format!("({command}); echo $?")], "");
     assert_eq!(output.expect("a shell").trim(), "4", "{}", stage.lab.read(1, "/run/said"));
     assert!(stage.lab.read(1, "/run/said").contains("CAP_NET_ADMIN"));
+}
+
+/// Starts the daemon with these options of `setpriv`.
+fn confined(stage: &Stage, options: &str, config: &str) -> Reaped {
+    stage.write(CONFIG_PATH, config);
+    let line = format!(
+        "chmod a+rwx /run; chmod a+r {CONFIG_PATH}; \
+         exec setpriv {options} /run/lab/keepalived -n -l -f {CONFIG_PATH} 2>/run/said"
+    );
+    let daemon = stage.lab.node(1).run(move || Command::new("sh").args(["-c", &line]).spawn());
+    Reaped(daemon.expect("a process"))
+}
+
+fn capabilities(stage: &mut Stage) {
+    let given = "-all,+net_admin,+net_raw,+setuid,+setgid,+sys_chroot";
+    let root = format!("--no-new-privs --bounding-set={given}");
+    let user = format!(
+        "--reuid=4242 --regid=4242 --clear-groups --inh-caps={given} --ambient-caps={given}"
+    );
+    for (name, options, runner, expected) in [
+        ("root", &root, "root", "00000000000430c0"),
+        ("user", &user, "", "00000000000430c0"),
+        ("other", &user, "nobody", "0000000000000000"),
+    ] {
+        let script =
+            format!("notify_master \"/bin/sh -c 'grep CapEff /proc/self/status >/run/{name}'\"");
+        let config = CONFIG.replace("priority", &format!("{script} {runner}\n priority"));
+        let mut daemon = confined(stage, options, &config);
+        let told = || Some(stage.lab.read(1, &format!("/run/{name}"))).filter(|it| !it.is_empty());
+        let told = wait_until(LIMIT, told).unwrap_or_else(|| stage.lab.read(1, "/run/said"));
+        assert!(told.contains(expected), "{name}: {told}");
+        send(daemon.0.id().cast_signed(), Signal::SIGTERM);
+        assert!(wait_until(LIMIT, || daemon.0.try_wait().ok().flatten()).is_some());
+    }
 }
 
 fn missing_interface(stage: &mut Stage) {

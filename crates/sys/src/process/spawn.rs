@@ -364,6 +364,8 @@ fn change_groups(credentials: &Credentials) -> Result<(), c_int> {
 }
 
 fn change_user(uid: u32) -> Result<(), c_int> {
+    // SAFETY: no pointers. The kernel takes ambient capabilities away only from those who leave root.
+    unsafe { libc::prctl(libc::PR_CAP_AMBIENT, libc::PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) };
     // SAFETY: no pointers.
     call_errno(unsafe { libc::syscall(number::SETRESUID, uid, uid, uid) })
 }
