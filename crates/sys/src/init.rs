@@ -3,8 +3,18 @@
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::ffi::{check, zeroed};
+
+/// The first process has stayed behind for this one.
+static HAS_FIRST: AtomicBool = AtomicBool::new(false);
+
+/// Whether a pid is that of this process, or of the first one, which stands for it. In a container each start gets the
+/// same numbers, so that a pid file of an earlier one names them.
+pub fn is_own(pid: u32) -> bool {
+    pid == std::process::id() || pid == 1 && HAS_FIRST.load(Ordering::Relaxed)
+}
 
 /// Where this is the first process of a container (PID 1), the program goes on in a child. The first process
 /// passes signals on to it, reaps what scripts leave behind, and ends with it. Elsewhere nothing happens.
@@ -27,6 +37,7 @@ pub fn stay_behind_if_first() -> io::Result<()> {
     // SAFETY: there is one thread only, so that the child has everything that it needs.
     let child = unsafe { check(libc::fork())? };
     if child == 0 {
+        HAS_FIRST.store(true, Ordering::Relaxed);
         // SAFETY: a pointer to a live local.
         unsafe {
             check(libc::sigprocmask(libc::SIG_SETMASK, &raw const before, std::ptr::null_mut()))?

@@ -173,8 +173,11 @@ fn is_same(path: &Path, file: &File) -> bool {
 }
 
 /// Keepalived's processes are named `keepalived`, `Keepalived_vrrp` and so on; `keepalived-exporter`
-/// is none. Zombies do not count, which remain in containers whose first process does not reap them.
+/// is none. Zombies do not count, which remain in containers whose first process does not reap them. Nor do we.
 fn is_keepalived(pid: u32) -> bool {
+    if crate::init::is_own(pid) {
+        return false;
+    }
     let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
     let stat = String::from_utf8_lossy(&stat);
     // `PID (NAME) STATE …`; the name may contain any character.

@@ -385,6 +385,8 @@ fn first_process(stage: &mut Stage) {
 }
 ";
     stage.write(CONFIG_PATH, &format!("{orphan}{CONFIG}"));
+    // What Keepalived leaves when its container is killed.
+    stage.write("/run/keepalived.pid", "1\n");
     let container = stage.lab.node(1).run(|| {
         Command::new("unshare")
             .args(["--pid", "--fork", "--kill-child", "--mount-proc"])
