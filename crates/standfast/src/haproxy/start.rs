@@ -154,6 +154,10 @@ pub(super) fn run(mut options: Options) -> u8 {
             }
         }
     }
+    // `-sf $(cat PIDFILE)` in a container that is started again.
+    for old in [&mut options.finish, &mut options.terminate] {
+        old.retain(|pid| !sys::init::is_own(*pid));
+    }
     sys::process::set_name(PROCESS_NAME);
     proxy::run::heed_panics();
     let signals = match Signals::block(&Signal::HAPROXY) {
