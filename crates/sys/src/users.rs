@@ -108,8 +108,12 @@ pub fn become_ids(uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
     let (own_uid, own_gid) = own_ids();
     let [uid, gid] = [uid, gid].map(|id| id.filter(|id| own_uid == 0 || *id != 0));
     if let Some(gid) = gid.filter(|gid| own_uid == 0 || *gid != own_gid) {
+        match nix::unistd::setgroups(&[]) {
+            // Root of a container without capabilities, who stays what it is.
+            Err(_) if gid == own_gid && uid.is_none_or(|uid| uid == own_uid) => {}
+            cleared => cleared?,
+        }
         let gid = Gid::from_raw(gid);
-        nix::unistd::setgroups(&[])?;
         nix::unistd::setresgid(gid, gid, gid)?;
     }
     if let Some(uid) = uid.filter(|uid| *uid != own_uid) {
