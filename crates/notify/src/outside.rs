@@ -203,6 +203,7 @@ impl<'a> Recorder<'a> {
         let text = |path: PathBuf| PathBuf::from(path.to_string_lossy().into_owned());
         let found = Outside {
             own_ids: system.own_ids(),
+            keeps_user: system.keeps_user(),
             current_dir: text(system.current_dir()),
             search_path: system.search_path().into_iter().map(text).collect(),
             ..Outside::default()
@@ -253,6 +254,10 @@ impl FileSystem for Recorder<'_> {
         self.found.borrow().own_ids
     }
 
+    fn keeps_user(&self) -> bool {
+        self.found.borrow().keeps_user
+    }
+
     fn current_dir(&self) -> PathBuf {
         self.found.borrow().current_dir.clone()
     }
@@ -285,6 +290,10 @@ impl FileSystem for Outside {
 
     fn own_ids(&self) -> (u32, u32) {
         self.own_ids
+    }
+
+    fn keeps_user(&self) -> bool {
+        self.keeps_user
     }
 
     fn current_dir(&self) -> PathBuf {
@@ -368,6 +377,10 @@ impl FileSystem for WithEarlierResults<'_> {
 
     fn own_ids(&self) -> (u32, u32) {
         self.now.own_ids
+    }
+
+    fn keeps_user(&self) -> bool {
+        self.now.keeps_user
     }
 
     fn current_dir(&self) -> PathBuf {

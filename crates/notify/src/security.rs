@@ -12,6 +12,7 @@ use std::path::{Component, Path, PathBuf};
 
 pub use keepalived_conf::model::outside::{Kind, Metadata, UserEntry};
 use serde::{Deserialize, Serialize};
+use sys::caps::{Capability, has};
 
 use crate::settings::{Credentials, ScriptCommand};
 
@@ -41,6 +42,10 @@ pub trait FileSystem {
     fn group(&self, name: &str) -> io::Result<Option<u32>>;
     /// Our user and group id.
     fn own_ids(&self) -> (u32, u32);
+    /// Whether the daemon lacks the capabilities to become another user.
+    fn keeps_user(&self) -> bool {
+        false
+    }
     /// The directory that relative paths start from.
     fn current_dir(&self) -> PathBuf;
     /// The search path for programs without a slash, as in `$PATH`.
@@ -98,6 +103,8 @@ pub enum Finding {
     UnknownUser(String),
     /// The group does not exist. Fatal.
     UnknownGroup(String),
+    /// The daemon may not become this user. Fatal.
+    OtherUser(String),
     /// The user or group could not be looked up. Fatal: the script is not run as root instead.
     NoAnswer {
         /// The user or group.
@@ -194,7 +201,7 @@ impl Finding {
     /// Whether this prevents a script from running but may be temporary: during a package upgrade,
     /// or while a directory service does not respond.
     pub fn may_pass(&self) -> bool {
-        self.is_fatal() && !matches!(self, Self::Empty | Self::Unsafe { .. })
+        self.is_fatal() && !matches!(self, Self::Empty | Self::OtherUser(_) | Self::Unsafe { .. })
     }
 
     /// The remedy, as a sentence or a command.
@@ -205,6 +212,7 @@ impl Finding {
                 format!("create it: useradd --system --no-create-home {name}")
             }
             Self::UnknownGroup(name) => format!("create it: groupadd --system {name}"),
+            Self::OtherUser(_) => "give the daemon CAP_SETUID and CAP_SETGID".to_owned(),
             Self::NoAnswer { name, .. } => {
                 format!("ask for it by hand: getent passwd {name}; getent group {name}")
             }
@@ -242,6 +250,7 @@ impl fmt::Display for Finding {
             Self::Empty => f.write_str("no program is named"),
             Self::UnknownUser(name) => write!(f, "there is no user {name}"),
             Self::UnknownGroup(name) => write!(f, "there is no group {name}"),
+            Self::OtherUser(name) => write!(f, "the daemon may not become user {name}"),
             Self::NoAnswer { name, reason } => write!(f, "{name} cannot be looked up: {reason}"),
             Self::NotInPath { name, searched } => {
                 write!(f, "{name} is not in any of")?;
@@ -395,6 +404,9 @@ fn runner(
         Some(entry) => (entry.uid, entry.gid, entry.groups),
         None => (own_uid, own_gid, Vec::new()),
     };
+    if uid != own_uid && system.keeps_user() {
+        findings.push(Finding::OtherUser(name.to_owned()));
+    }
     if let Some(name) = wanted.and_then(|wanted| wanted.group.as_deref()) {
         match system.group(name) {
             Ok(Some(id)) => gid = id,
@@ -635,6 +647,11 @@ impl FileSystem for RealSystem {
 
     fn own_ids(&self) -> (u32, u32) {
         (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw())
+    }
+
+    fn keeps_user(&self) -> bool {
+        // Who may not set addresses is not the daemon, and only checks its file.
+        has(Capability::NetAdmin) && !(has(Capability::Setuid) && has(Capability::Setgid))
     }
 
     fn current_dir(&self) -> PathBuf {

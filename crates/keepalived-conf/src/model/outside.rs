@@ -23,6 +23,9 @@ pub struct Outside {
     pub groups: BTreeMap<String, Option<u32>>,
     /// The user and group that the daemon runs as.
     pub own_ids: (u32, u32),
+    /// It lacks the capabilities to become another user.
+    #[serde(default)]
+    pub keeps_user: bool,
     /// The daemon's working directory.
     pub current_dir: PathBuf,
     /// The daemon's `$PATH`.

@@ -23,6 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_instance_without_a_name_is_left_out", nameless),
     ("a_missing_permission_has_its_status", no_permission),
     ("scripts_get_the_capabilities_that_the_daemon_was_given", capabilities),
+    ("a_check_whose_user_cannot_be_taken_keeps_no_address_away", other_user),
     ("an_interface_that_is_missing_is_taken_up_later", missing_interface),
     ("a_restarted_network_keeps_the_machines_address", restarted_network),
     ("startup_and_shutdown_scripts_run_and_time_out", scripts),
@@ -209,6 +210,17 @@ fn capabilities(stage: &mut Stage) {
         send(daemon.0.id().cast_signed(), Signal::SIGTERM);
         assert!(wait_until(LIMIT, || daemon.0.try_wait().ok().flatten()).is_some());
     }
+}
+
+fn other_user(stage: &mut Stage) {
+    let config = format!(
+        "vrrp_script c {{\n script /bin/true\n user nobody\n}}\n{}",
+        CONFIG.replace("priority", "track_script {\n c\n }\n priority")
+    );
+    let _daemon = confined(stage, "--bounding-set=-all,+net_admin,+net_raw", &config);
+    stage.wait_vip();
+    let said = stage.lab.read(1, "/run/said");
+    assert!(said.contains("the daemon may not become user nobody"), "{said}");
 }
 
 fn missing_interface(stage: &mut Stage) {
