@@ -200,6 +200,13 @@ impl AsFd for Signals {
     }
 }
 
+/// Keeps the signals for reloads and dumps from ending a daemon that still reads its configuration: they wait for
+/// [`Signals`]. Call it before there are threads.
+pub fn put_off(signals: &[Signal]) {
+    // It fails only for lack of a descriptor, when they are blocked already.
+    let _ = Signals::block(signals);
+}
+
 /// Ignores SIGPIPE in the whole process: writing to a closed pipe returns an error instead.
 ///
 /// # Errors

@@ -98,6 +98,7 @@ pub(super) fn enter_directory(options: &Options) -> bool {
 
 /// Runs until the end; returns the exit status.
 pub(super) fn run(mut options: Options) -> u8 {
+    sys::signals::put_off(&[Signal::Reload, Signal::DumpStats]);
     allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
     let mut predecessor = Predecessor::take();

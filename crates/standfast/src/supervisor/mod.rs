@@ -133,6 +133,7 @@ pub(crate) struct Supervisor {
 
 /// Runs the daemon; returns its exit status.
 pub(crate) fn run(mut options: Options) -> u8 {
+    sys::signals::put_off(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson]);
     sys::limits::remember();
     let predecessor = Predecessor::take();
     if let Some(predecessor) = &predecessor {

@@ -310,6 +310,19 @@ fn startup_signals(stage: &mut Stage) {
     stage.wait_line("Reload complete");
     stage.wait_vip();
     assert_eq!(stage.stop(), 0);
+
+    // Before the script: the file has been read, and is being taken apart.
+    let long = format!("{CONFIG}{}", "# a comment\n".repeat(100_000));
+    let daemon = confined(stage, "", &long);
+    let pid = daemon.0.id();
+    let has_read = || {
+        let counts = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        counts.split_whitespace().nth(1)?.parse().ok().filter(|bytes: &usize| *bytes >= long.len())
+    };
+    assert!(wait_until(LIMIT, has_read).is_some());
+    send(pid.cast_signed(), Signal::SIGHUP);
+    let reloaded = || stage.lab.read(1, "/run/said").contains("Reload complete").then_some(());
+    assert!(wait_until(LIMIT, reloaded).is_some(), "{}", stage.lab.read(1, "/run/said"));
 }
 
 fn process_names(stage: &mut Stage) {
