@@ -13,11 +13,13 @@ use super::wait::Wait;
 use super::{Running, command, handover, show};
 use crate::script;
 
-/// The longest line, and the longest payload.
+/// The longest command or line of a payload, and the longest payload.
 const LONGEST_LINE: usize = 64 << 10;
 const LONGEST_PAYLOAD: usize = 64 << 20;
 /// Bytes that are read at once.
 const PIECE: usize = 16 << 10;
+/// A client that says nothing for so long behind a `;` waits for its answers.
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// A client's connection.
 pub(super) enum Client {
@@ -111,7 +113,7 @@ pub(super) async fn talk(client: Client, bind: &Bind, proxy: &dyn Running) -> io
     match client {
         Client::Unix(mut stream) => {
             let mut input = Input::default();
-            let line = input.line(&mut stream, timeout).await?;
+            let line = input.commands(&mut stream, timeout).await?;
             if line.as_deref() == Some("_getsocks") && bind.expose_listeners {
                 return handover::give(stream, proxy).await;
             }
@@ -119,7 +121,7 @@ pub(super) async fn talk(client: Client, bind: &Bind, proxy: &dyn Running) -> io
         }
         Client::Tcp(mut stream) => {
             let mut input = Input::default();
-            let line = input.line(&mut stream, timeout).await?;
+            let line = input.commands(&mut stream, timeout).await?;
             converse(&mut stream, input, line, session, proxy).await
         }
     }
@@ -189,7 +191,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         } else if !session.interactive && !input.has_more(stream).await {
             break;
         }
-        next = input.line(stream, session.timeout).await?;
+        next = input.commands(stream, session.timeout).await?;
     }
     // Whatever the client still sends would turn the end of our answer into a reset.
     stream.shutdown().await?;
@@ -252,6 +254,12 @@ pub fn split<const N: usize>(text: &str, separators: [char; N]) -> impl Iterator
     })
 }
 
+/// The place of the last `;` that no backslash escapes.
+fn last_border(text: &[u8]) -> Option<usize> {
+    let escapes = |at: usize| text[..at].iter().rev().take_while(|byte| **byte == b'\\').count();
+    (0..text.len()).rfind(|at| text[*at] == b';' && escapes(*at) % 2 == 0)
+}
+
 /// A word without the backslashes that escape.
 fn unescape(word: &str) -> String {
     let mut out = String::with_capacity(word.len());
@@ -270,6 +278,33 @@ struct Input {
 }
 
 impl Input {
+    /// The next line of commands. A `;` ends a command too: of a line that is very long or does not go on, those
+    /// that are whole.
+    async fn commands<S: AsyncRead + Unpin>(
+        &mut self,
+        stream: &mut S,
+        timeout: Duration,
+    ) -> io::Result<Option<String>> {
+        while !self.bytes.contains(&b'\n') {
+            let is_long = self.bytes.len() > LONGEST_LINE;
+            // Something of a long line stays, by which it is known that more is to come.
+            let end = last_border(&self.bytes[..self.bytes.len() - usize::from(is_long)]);
+            if !self.ended && !is_long {
+                let patience = if end.is_some() { PAUSE } else { timeout };
+                if let Ok(filled) = tokio::time::timeout(patience, self.fill(stream)).await {
+                    filled?;
+                    continue;
+                }
+            }
+            let Some(end) = end else {
+                return if is_long { Err(io::ErrorKind::InvalidData.into()) } else { Ok(None) };
+            };
+            let whole: Vec<u8> = self.bytes.drain(..=end).collect();
+            return Ok(Some(String::from_utf8_lossy(&whole[..end]).into_owned()));
+        }
+        self.line(stream, timeout).await
+    }
+
     /// The next line without its end. `None`: the client has ended, or has said nothing for too long.
     async fn line<S: AsyncRead + Unpin>(
         &mut self,
