@@ -134,7 +134,6 @@ pub async fn serve(
         Some(TcpListener::from_std(socket)?)
     };
     loop {
-        let Ok(permit) = Arc::clone(&clients.0).acquire_owned().await else { return Ok(()) };
         let (bind, proxy) = (Arc::clone(&bind), Arc::clone(&proxy));
         let accepted = match (&unix, &tcp) {
             (Some(unix), _) => unix.accept().await.map(|(stream, _)| talk::Client::Unix(stream)),
@@ -143,6 +142,10 @@ pub async fn serve(
         };
         match accepted {
             Ok(client) => {
+                // Not before: a socket that nobody calls would keep a place from the others.
+                let Ok(permit) = Arc::clone(&clients.0).acquire_owned().await else {
+                    return Ok(());
+                };
                 tokio::spawn(async move {
                     // A client that has gone needs no answer.
                     let _ = talk::talk(client, &bind, &*proxy).await;
