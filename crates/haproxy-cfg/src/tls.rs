@@ -137,10 +137,11 @@ pub(crate) fn protocols(args: &mut Args<'_>) -> Result<Vec<Vec<u8>>, Fault> {
     Ok(word.text.split(',').filter(|it| !it.is_empty()).map(|it| it.as_bytes().to_vec()).collect())
 }
 
-/// A path that may be relative to `crt-base` and its siblings.
-pub(crate) fn based(base: Option<&PathBuf>, path: &str) -> PathBuf {
+/// A path that may be relative to `crt-base` and its siblings. It is the file's name in the runtime API too: as with
+/// HAProxy it has two slashes where the base ends with one.
+pub fn based(base: Option<&PathBuf>, path: &str) -> PathBuf {
     match base {
-        Some(base) if !path.starts_with('/') => base.join(path),
+        Some(base) if !path.starts_with('/') => format!("{}/{path}", base.display()).into(),
         _ => PathBuf::from(path),
     }
 }

@@ -84,10 +84,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     }
     let known = lines(config);
     let last = known.iter().filter(|it| *it.0.list == *list).map(|it| it.0.line).max().unwrap_or(0);
-    let path = match &config.global.certificate_folder {
-        Some(folder) if !name.starts_with('/') => folder.join(name),
-        _ => PathBuf::from(name),
-    };
+    let path = haproxy_cfg::based(config.global.certificate_folder.as_ref(), name);
     let shown = path.to_string_lossy().into_owned();
     let mut shelves = lock(&call.world.process.pem_files);
     let pem = used(config, Kind::Certificate).remove(&shown);
