@@ -68,6 +68,10 @@ pub(crate) fn configuration(
         tls.authorities_of_scripts =
             tls.authorities_of_scripts.take().or_else(|| crate::tls::system(&context));
     }
+    // For lines that the runtime API brings.
+    config.global.authority_folder.clone_from(&context.ca_base);
+    config.global.trusts_servers = !context.verify_servers;
+    config.global.server_versions.clone_from(&context.server_versions);
     context.global = config.global.clone();
     for section in sections.iter().filter(|it| kind(it) == "crt-store") {
         enter(section);

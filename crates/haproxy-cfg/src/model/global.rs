@@ -64,6 +64,12 @@ pub struct Global {
     pub description: Option<String>,
     /// `crt-base`
     pub certificate_folder: Option<PathBuf>,
+    /// `ca-base`
+    pub authority_folder: Option<PathBuf>,
+    /// `ssl-server-verify none`
+    pub trusts_servers: bool,
+    /// `ssl-default-server-…`
+    pub server_versions: super::bind::Versions,
     /// `localpeer`
     pub local_peer: Option<String>,
     /// `stats socket` lines.

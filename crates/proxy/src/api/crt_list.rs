@@ -10,7 +10,7 @@ use haproxy_cfg::model::{Config, Proxy};
 use haproxy_cfg::{HaproxyLevel, Options};
 
 use super::command::{Answer, Call};
-use super::pem_files::{Kind, library, used};
+use super::pem_files::{Kind, bases, library, used};
 use crate::state::lock;
 
 /// The names of all lists.
@@ -97,8 +97,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     }
     // The line is read as those of a file are, with the files that are known here.
     let whole = PathBuf::from("runtime API");
-    let text = "frontend f\n    bind :1 ssl crt-list runtime-API-line\n";
-    let line = line.replacen(name, &shown, 1);
+    let text = bases(&config.global) + "frontend f\n    bind :1 ssl crt-list runtime-API-line\n";
     let library = library(config, &mut shelves);
     let here = library.with(&whole, text).with("runtime-API-line", line);
     let options = Options { written_for: Some(config.global.written_for), ..Options::default() };

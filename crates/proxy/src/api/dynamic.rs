@@ -1,12 +1,13 @@
 //! Servers that come and go while the proxy runs: `add server`, `del server`.
 
 use std::collections::HashMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use balance::health::State;
 use balance::select::Algorithm;
+use haproxy_cfg::model::Global;
 use haproxy_cfg::model::proxy::{Mode, ServerChoice};
 use haproxy_cfg::model::server::Server;
 use haproxy_cfg::{HaproxyLevel, Memory, Options};
@@ -61,8 +62,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
         {
             library = library.with("@system-ca", pem);
         }
-        let folder = call.world.config.global.certificate_folder.as_deref();
-        read_line(backend, name, words, library, folder)?
+        read_line(backend, name, words, library, &call.world.config.global)?
     };
     if !words.iter().any(|word| word == "id") {
         server.id = 0;
@@ -120,7 +120,7 @@ fn read_line(
     name: &str,
     words: &[String],
     library: Memory,
-    certificates: Option<&Path>,
+    global: &Global,
 ) -> Result<Server, String> {
     if words.is_empty() {
         return Err("'server' expects <name> and <addr>[:<port>] as arguments.\n".to_owned());
@@ -131,19 +131,21 @@ fn read_line(
     let skipped = |place: &usize| at.is_some_and(|at| (at..at + 2).contains(place));
     let plain = words.iter().enumerate().filter(|(place, _)| !skipped(place)).map(|(_, word)| word);
     let quoted: Vec<_> = plain.map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
-    let folder =
-        certificates.map(|folder| format!("global\n    crt-base '{}'\n", folder.display()));
-    let folder = folder.unwrap_or_default();
-    let text = format!("{folder}backend b\n    server '{name}' {}\n", quoted.join(" "));
+    let bases = pem_files::bases(global);
+    let text = format!("{bases}backend b\n    server '{name}' {}\n", quoted.join(" "));
     let path = PathBuf::from("runtime API");
     let here = library.with(&path, text);
-    let loaded = haproxy_cfg::load(&[path], &Options::default(), &here);
+    let options = Options { trusts_servers: global.trusts_servers, ..Options::default() };
+    let loaded = haproxy_cfg::load(&[path], &options, &here);
     let found = loaded.config.as_ref().and_then(|config| config.proxies.first()?.servers.first());
     let mut server = (**found.ok_or_else(|| {
         let errors = loaded.findings.iter().filter(|finding| finding.class == HaproxyLevel::Alert);
         errors.map(|finding| format!("{}\n", finding.message)).collect::<String>()
     })?)
     .clone();
+    if let Some(tls) = &mut server.tls {
+        tls.versions.fill(&global.server_versions);
+    }
     // What checks take from traffic elsewhere must be written here.
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
     server.check.send_proxy = has("check-send-proxy");

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use haproxy_cfg::Memory;
 use haproxy_cfg::model::bind::{Certificate, PemFile, ServerTls};
 use haproxy_cfg::model::server::{ClientTls, Server};
-use haproxy_cfg::model::{Config, Proxy};
+use haproxy_cfg::model::{Config, Global, Proxy};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
@@ -159,6 +159,15 @@ pub(super) fn library(config: &Config, shelves: &mut Shelves) -> Memory {
         }
     }
     library
+}
+
+/// What stands before such a line, so that it means the same files as in the configuration.
+pub(super) fn bases(global: &Global) -> String {
+    let all = [("crt-base", &global.certificate_folder), ("ca-base", &global.authority_folder)];
+    let lines = all.into_iter().filter_map(|(word, folder)| {
+        Some(format!("    {word} '{}'\n", folder.as_ref()?.display()))
+    });
+    format!("global\n{}", lines.collect::<String>())
 }
 
 /// The files of a server outlive it.
