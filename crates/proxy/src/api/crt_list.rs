@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use haproxy_cfg::model::bind::{Certificate, Listed, ServerTls};
@@ -86,6 +86,10 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     let last = known.iter().filter(|it| *it.0.list == *list).map(|it| it.0.line).max().unwrap_or(0);
     let path = haproxy_cfg::based(config.global.certificate_folder.as_ref(), name);
     let shown = path.to_string_lossy().into_owned();
+    let is_folder = path.parent() == Some(Path::new(list));
+    if is_folder && known.iter().any(|it| *it.0.list == *list && it.1.path == path) {
+        return fails("file already exists in this directory!".to_owned());
+    }
     let mut shelves = lock(&call.world.process.pem_files);
     let pem = used(config, Kind::Certificate).remove(&shown);
     let Some(pem) = pem.or_else(|| shelves.of(Kind::Certificate).unused.get(&shown).cloned())
