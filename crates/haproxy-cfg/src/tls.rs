@@ -201,7 +201,7 @@ fn read_authorities(context: &Context<'_>, word: &Word, path: &Path) -> Result<P
             // Those that c_rehash takes.
             let is_list = |entry: &&std::path::PathBuf| {
                 let ending = entry.extension().unwrap_or_default();
-                ["pem", "crt", "cer", "crl"].iter().any(|it| ending == *it)
+                !is_hidden(entry) && ["pem", "crt", "cer", "crl"].iter().any(|it| ending == *it)
             };
             for entry in entries.iter().filter(is_list) {
                 found.extend(context.environment.read(entry).unwrap_or_default());
@@ -211,6 +211,11 @@ fn read_authorities(context: &Context<'_>, word: &Word, path: &Path) -> Result<P
         None => found = context.file(word, &path.to_string_lossy())?.to_vec(),
     }
     Ok(PemFile { path: path.to_string_lossy().into(), pem: without_marks(found).into() })
+}
+
+/// Such an entry of a folder does not count.
+fn is_hidden(entry: &Path) -> bool {
+    entry.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 
 /// Windows writes a byte order mark, which would hide the block behind it. Files that were joined have several.
@@ -287,8 +292,7 @@ fn all_certificates(
     let mut list = Vec::new();
     for entry in entries {
         let ending = entry.extension().unwrap_or_default().to_string_lossy();
-        let hidden = entry.file_name().is_some_and(|name| name.as_encoded_bytes()[0] == b'.');
-        let is_one = !hidden && !BESIDE.contains(&ending.as_ref());
+        let is_one = !is_hidden(&entry) && !BESIDE.contains(&ending.as_ref());
         if is_one && context.environment.folder(&entry).is_none() {
             list.extend(certificate(context, word, (&entry, None), names)?);
         }
