@@ -439,7 +439,8 @@ impl Draft {
         server.check.port = server.check.port.or(self.address_port);
         let used = self.tls.traffic || server.check.tls == Some(true);
         // Checks may speak TLS where traffic does not.
-        if used || server.had_tls || self.verify.is_some() || self.authorities {
+        let has_files = self.authorities || self.tls.certificate.is_some();
+        if used || server.had_tls || self.verify.is_some() || has_files {
             self.tls.versions.fill(&context.server_versions);
             let default = if context.verify_servers { Verify::Required } else { Verify::None };
             self.tls.verify = self.verify.unwrap_or(default);
