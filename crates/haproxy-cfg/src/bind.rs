@@ -266,7 +266,9 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
             Some(_) => {}
             None => tls.issuer = None,
         }
-        tls.versions.fill(&context.bind_tls.versions);
+        if !tls.versions.settle(&context.bind_tls.versions) {
+            context.findings.push(tls::overruled(word));
+        }
         if bind.quic.is_some() {
             // Whatever is allowed for TCP: QUIC has TLS 1.3 only.
             (tls.versions.least, tls.versions.most) = (None, None);

@@ -441,7 +441,9 @@ impl Draft {
         // Checks may speak TLS where traffic does not.
         let has_files = self.authorities || self.tls.certificate.is_some();
         if used || server.had_tls || self.verify.is_some() || has_files {
-            self.tls.versions.fill(&context.server_versions);
+            if !self.tls.versions.settle(&context.server_versions) && used {
+                context.findings.push(tls::overruled(word));
+            }
             let default = if context.verify_servers { Verify::Required } else { Verify::None };
             self.tls.verify = self.verify.unwrap_or(default);
             if used && self.tls.verify == Verify::Required && !self.authorities {

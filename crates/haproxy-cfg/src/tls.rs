@@ -120,15 +120,22 @@ pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
         versions.most = Some(version.max(10));
     } else if let Some(version) = word.strip_prefix("no-").and_then(number) {
         match version {
-            13 => versions.most = Some(12),
-            12 => versions.least = Some(13),
-            // Nobody speaks the older ones, and the least version of `global` is to count all the same.
+            12 => versions.without[0] = true,
+            13 => versions.without[1] = true,
+            // Nobody speaks the older ones.
             _ => {}
         }
     } else {
         return false;
     }
     true
+}
+
+/// The warning where [`Versions::settle`] has passed over a word of a line or of `global`.
+pub(crate) fn overruled(line: &Word) -> Finding {
+    let message = "'no-tlsv12' and 'no-tlsv13' are ignored beside 'ssl-min-ver', 'ssl-max-ver' or 'force-tlsv1x'";
+    let finding = Finding::warning(Usage::Arguments, message).at(line.place, "");
+    finding.help("use only 'ssl-min-ver' and 'ssl-max-ver', here and in 'global'")
 }
 
 /// `h2,http/1.1`

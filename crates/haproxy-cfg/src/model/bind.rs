@@ -354,6 +354,8 @@ impl Choice for Verify {
 /// Versions, ciphers and curves that are allowed; empty lists: what is good today.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
+    /// `no-tlsv12` and `no-tlsv13`, until [`Self::settle`].
+    pub without: [bool; 2],
     /// From `ssl-min-ver`, `no-tlsv1x`, `force-tlsv1x`: 10 to 13.
     pub least: Option<u8>,
     /// Likewise.
@@ -380,6 +382,19 @@ impl Versions {
                 own.clone_from(other);
             }
         }
+    }
+
+    /// Takes the rest from those of `global`. As with HAProxy `no-tlsv1x` counts only where neither has a least or a
+    /// highest version; `false`: it was said, and does not count.
+    pub fn settle(&mut self, global: &Self) -> bool {
+        self.fill(global);
+        let own = std::mem::take(&mut self.without);
+        let [no_12, no_13] = [0, 1].map(|at| own[at] || global.without[at]);
+        if self.least.is_some() || self.most.is_some() {
+            return !no_12 && !no_13;
+        }
+        (self.least, self.most) = (no_12.then_some(13), no_13.then_some(12));
+        true
     }
 }
 

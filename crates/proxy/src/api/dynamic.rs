@@ -144,7 +144,7 @@ fn read_line(
     })?)
     .clone();
     if let Some(tls) = &mut server.tls {
-        tls.versions.fill(&global.server_versions);
+        tls.versions.settle(&global.server_versions);
     }
     // What checks take from traffic elsewhere must be written here.
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
