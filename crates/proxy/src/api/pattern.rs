@@ -180,9 +180,7 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
                 }
             })
             .collect(),
-        (None, [key, value @ ..]) if map && !value.is_empty() => {
-            vec![(key.clone(), Some(value.join(" ")))]
-        }
+        (None, [key, value, ..]) if map => vec![(key.clone(), Some(value.clone()))],
         (None, [key, ..]) if !map => vec![(key.clone(), None)],
         _ => return Err(usage().to_owned()),
     };
@@ -328,9 +326,7 @@ pub(super) fn set_map(call: &mut Call<'_>) -> Answer {
     }
     match find_any(call, true) {
         Ok(named) => match named.words {
-            [key, value @ ..] if named.list.set(&value.join(" "), meant(key)) > 0 => {
-                Ok(String::new())
-            }
+            [key, value, ..] if named.list.set(value, meant(key)) > 0 => Ok(String::new()),
             _ => Err("entry not found.\n".to_owned()),
         },
         Err(answer) => Err(answer),
