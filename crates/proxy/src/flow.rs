@@ -28,12 +28,14 @@ pub(crate) struct Side {
     pub last: Millis,
     /// `option independent-streams`: only what comes counts for that.
     pub listens: bool,
+    /// It broke while rules waited for more. The system tells that once: from then on it looks like a proper end.
+    pub failed: bool,
 }
 
 impl Side {
     /// A connection that has just begun.
     pub(crate) fn new(stream: Stream) -> Self {
-        Self { stream, input: Buffer::default(), last: clock::now(), listens: false }
+        Self { stream, input: Buffer::default(), last: clock::now(), listens: false, failed: false }
     }
 }
 
@@ -431,7 +433,7 @@ impl Flow {
                     let _ = to.stream.poll_flush(context);
                     return Poll::Pending;
                 }
-                Poll::Ready(Ok(0)) if self.body.may_close() => {
+                Poll::Ready(Ok(0)) if self.body.may_close() && !from.failed => {
                     if let Some(sieve) = &mut self.sieve {
                         sieve.finish(&mut self.copies, &mut self.head).ok_or(Fault::Broken)?;
                     }
@@ -476,7 +478,9 @@ pub(crate) async fn more(
     let more = poll_fn(|context| {
         // What goes wrong with the request is found out later.
         let _ = up.poll(context, client, server);
-        server.input.poll_fill(context, &mut server.stream).map(|read| read.unwrap_or(0))
+        let read = ready!(server.input.poll_fill(context, &mut server.stream));
+        server.failed |= read.is_err();
+        Poll::Ready(read.unwrap_or(0))
     });
     timer.within(deadline, more).await
 }
@@ -562,6 +566,10 @@ impl Exchange<'_> {
                 }
                 up => up?,
             };
+            // If a write is told of a reset, the read after it takes that for the proper end of the answer.
+            if !self.up.is_whole() && down.body.may_close() {
+                down.copies.clear();
+            }
             let back =
                 down.poll(context, self.server, self.client).map_err(|fault| match fault {
                     Fault::Source => Halt::Server,
