@@ -84,7 +84,7 @@ pub(crate) struct Object {
     /// How the server marked the end of its body.
     framing: Framing,
     variant: Variant,
-    /// When it came, and how many seconds old it was then.
+    /// When it came, by [`clock::passed`], and how many seconds old it was then.
     came: (Millis, u64),
     /// When it is not to be used any more.
     until: Millis,
@@ -110,7 +110,7 @@ impl Cache {
     }
 
     fn find(&self, key: &Key, accepts: Option<Accepts>) -> Option<Arc<Object>> {
-        lock(&self.shelf).find(key, accepts, clock::now())
+        lock(&self.shelf).find(key, accepts, clock::passed())
     }
 
     fn forget(&self, key: &Key) {
@@ -148,7 +148,7 @@ impl Cache {
     ) -> Option<Copying> {
         let Life { age, left } = policy::life(response, self.settings.longest.as_secs(), now)?;
         let variant = Variant::of(response, accepts)?;
-        let came = clock::now();
+        let came = clock::passed();
         let number = lock(&self.shelf).expect(key, variant, came, self.settings.variants)?;
         let mut head = response.clone();
         head.remove(b"age");

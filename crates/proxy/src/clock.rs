@@ -42,7 +42,7 @@ pub fn tick() -> Millis {
     if now > before {
         if now / 1000 != before / 1000 || EPOCH.load(Ordering::Relaxed) == 0 {
             let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            EPOCH.store(since.as_millis() as i64 - now as i64, Ordering::Relaxed);
+            EPOCH.store(since.as_millis() as i64 - (now + lost()) as i64, Ordering::Relaxed);
         }
         NOW.fetch_max(now, Ordering::Relaxed);
     }
@@ -64,14 +64,19 @@ pub fn now() -> Millis {
     NOW.load(Ordering::Relaxed)
 }
 
-/// The date of a moment.
+/// [`now`] with the time in which we stood still: for what grows old whether we run or not.
+pub fn passed() -> Millis {
+    now() + lost()
+}
+
+/// The date of a moment, unless we stood still after it.
 pub fn date(at: Millis) -> SystemTime {
     let epoch = match EPOCH.load(Ordering::Relaxed) {
         0 => {
             SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |it| it.as_millis() as i64)
                 - tick() as i64
         }
-        epoch => epoch,
+        epoch => epoch.saturating_add_unsigned(lost()),
     };
     UNIX_EPOCH + Duration::from_millis(epoch.saturating_add_unsigned(at).max(0) as u64)
 }

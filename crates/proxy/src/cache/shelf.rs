@@ -153,7 +153,7 @@ impl Shelf {
             cache.settings.name,
             Arc::as_ptr(room),
         );
-        let now = clock::now() as i64;
+        let now = clock::passed() as i64;
         for (hash, object) in all {
             // Writing to a string cannot fail.
             let _ = writeln!(

@@ -99,7 +99,7 @@ impl Session {
         let txn = &mut self.txn;
         let known = policy::is_known(&txn.request, &object.head, object.modified);
         let (came, age) = object.came;
-        let age = age + (clock::now() - came) / 1000;
+        let age = age + (clock::passed() - came) / 1000;
         txn.response.clone_from(&object.head);
         txn.response.add(b"age", age.to_string().as_bytes());
         if known {
