@@ -147,7 +147,9 @@ fn is_broken(agent: &[u8]) -> bool {
     let version = || {
         let at = agent.windows(5).position(|part| part == b"MSIE ")? + 5;
         let digits = agent[at..].iter().take_while(|byte| byte.is_ascii_digit());
-        Some(digits.fold(0_u32, |sum, digit| sum.saturating_mul(10) + u32::from(digit - b'0')))
+        Some(digits.fold(0_u32, |sum, digit| {
+            sum.saturating_mul(10).saturating_add(u32::from(digit - b'0'))
+        }))
     };
     agent.starts_with(b"Mozilla/4")
         && match version() {
@@ -431,7 +433,7 @@ mod tests {
             |rest: &str| is_broken(format!("Mozilla/4.0 (compatible; MSIE {rest})").as_bytes());
         assert!(is_broken(b"Mozilla/4"));
         assert!(ie("5.5") && ie("6.0; Windows NT 5.1"));
-        assert!(!ie("6.0; Windows NT 5.1; SV1") && !ie("7.0"));
+        assert!(!ie("6.0; Windows NT 5.1; SV1") && !ie("7.0") && !ie("99999999999"));
         assert!(!is_broken(b"Mozilla/5.0"));
     }
 
