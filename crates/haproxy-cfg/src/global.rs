@@ -25,7 +25,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("daemon", ON, |it| &mut it.daemon),
     key("master-worker", "[no-exit-on-failure]", ANY, |_, it: &mut Global, args| {
         it.master_worker = args.on();
-        args.flag("no-exit-on-failure");
+        it.outlives_programs = args.flag("no-exit-on-failure");
         Ok(())
     })
     .negatable(),

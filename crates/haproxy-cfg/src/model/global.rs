@@ -18,6 +18,8 @@ pub struct Global {
     pub daemon: bool,
     /// `master-worker`
     pub master_worker: bool,
+    /// `master-worker no-exit-on-failure`: a `program` that fails stops nothing else.
+    pub outlives_programs: bool,
     /// `maxconn`: connections of the process.
     pub maxconn: Option<u32>,
     /// Where it stands.

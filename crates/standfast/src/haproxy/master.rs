@@ -8,7 +8,6 @@ use std::process::ExitStatus;
 use std::time::Instant;
 
 use haproxy_cfg::model::Config;
-use haproxy_cfg::model::section::Program;
 use proxy::listen::Listeners;
 use status::proxy::RELEASE_WITHIN;
 use sys::channel::Incoming;
@@ -79,6 +78,8 @@ pub(super) struct Master {
     pub(super) reload_again: bool,
     /// The exit status of a failed program: everything stops.
     failed: Option<u8>,
+    /// `no-exit-on-failure`: nothing stops for a program.
+    outlives_programs: bool,
     /// Files that the worker may have written: certificates by ACME.
     pub(super) vault: Vault,
     /// Where others watch the worker. It stays when a worker dies.
@@ -153,11 +154,12 @@ pub(super) fn run(
         trial: None,
         reload_again: false,
         failed: None,
+        outlives_programs: false,
         vault: Vault::new(&config),
         watched: WatchSocket::listen(),
         states,
     };
-    master.start_programs(&config.programs, is_upgrade);
+    master.start_programs(&config, is_upgrade);
     // Its maps and lists may take hundreds of megabytes.
     drop(config);
     master.run().unwrap_or_else(|error| {
@@ -305,10 +307,16 @@ impl Master {
         true
     }
 
-    pub(super) fn start_programs(&mut self, all: &[Program], reload: bool) {
-        if let Err(error) = self.programs.start(all, reload, &self.events, PROGRAM) {
-            log::error!("{error}");
-            self.fail(1);
+    pub(super) fn start_programs(&mut self, config: &Config, reload: bool) {
+        self.outlives_programs = config.global.outlives_programs;
+        for program in config.programs.iter().filter(|it| !(reload && it.only_once)) {
+            if let Err(error) = self.programs.start(program, &self.events, PROGRAM) {
+                log::error!("{error}");
+                self.fail(1);
+            }
+            if self.ending.is_some() {
+                break;
+            }
         }
         orders::lock(&self.overview).programs = self.programs.shown();
     }
@@ -324,9 +332,9 @@ impl Master {
         }
     }
 
-    /// A program failed: stop everything.
+    /// A program failed: stop everything, unless the file says otherwise.
     fn fail(&mut self, code: u8) {
-        if self.ending.is_none() {
+        if self.ending.is_none() && !self.outlives_programs {
             log::error!("exit-on-failure: killing every processes with SIGTERM");
             self.failed = Some(code);
             self.ending = Some((Signal::Terminate, Some(self.events.now() + PATIENCE)));

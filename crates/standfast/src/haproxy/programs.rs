@@ -34,25 +34,19 @@ pub(super) struct Shown {
 }
 
 impl Programs {
-    /// Starts all programs; on reload only those with that option.
+    /// Starts one more.
     pub(super) fn start(
         &mut self,
-        all: &[Program],
-        reload: bool,
+        program: &Program,
         events: &EventLoop,
         token: Token,
     ) -> Result<(), String> {
-        for program in all.iter().filter(|program| !(reload && program.only_once)) {
-            let Program { name, command, .. } = program;
-            let child = spawn(program)
-                .map_err(|error| format!("Cannot execute {}: {error}", command.join(" ")))?;
-            log::info!("New program '{name}' ({}) forked", child.id());
-            events
-                .register(&child, token, Interest::Readable)
-                .map_err(|error| error.to_string())?;
-            let (name, since) = (name.clone(), Instant::now());
-            self.0.push(Running { name, child, since, former: false });
-        }
+        let Program { name, command, .. } = program;
+        let child = spawn(program)
+            .map_err(|error| format!("Cannot execute {}: {error}", command.join(" ")))?;
+        log::info!("New program '{name}' ({}) forked", child.id());
+        events.register(&child, token, Interest::Readable).map_err(|error| error.to_string())?;
+        self.0.push(Running { name: name.clone(), child, since: Instant::now(), former: false });
         Ok(())
     }
 
@@ -120,7 +114,8 @@ impl Programs {
             let text =
                 format!("{kind} program '{}' ({pid}) exited with {}", running.name, said(status));
             match code(status) {
-                0 => log::warn!("{text}"),
+                // SIGINT and SIGTERM: somebody has stopped it on purpose.
+                0 | 130 | 143 => log::warn!("{text}"),
                 _ if running.former => log::warn!("{text}"),
                 code => {
                     log::error!("{text}");

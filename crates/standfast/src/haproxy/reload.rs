@@ -82,7 +82,7 @@ impl Master {
     fn renew(&mut self) -> Result<(), String> {
         let read = self.go_over(Recorder::default(), false)?;
         self.programs.retire(Signal::DumpData.number());
-        self.start_programs(&read.config.programs, true);
+        self.start_programs(&read.config, true);
         Ok(())
     }
 
