@@ -1,7 +1,7 @@
 //! The master's reloads: it reads the files again and sends the worker what is new, or becomes the
 //! installed program, if that or a library is another one.
 
-use haproxy_cfg::{Environment, Verdict};
+use haproxy_cfg::Environment;
 use proxy::listen::{self, Listeners};
 use sys::signals::Signal;
 
@@ -139,7 +139,8 @@ pub(super) fn prepare(
 ) -> Result<(start::Read, Record, Listeners), String> {
     let read =
         start::read(options, &recorder).map_err(|error| format!("Loading failure! {error}"))?;
-    if read.verdict == Verdict::NoListener {
+    // Such a file is more likely cut off than meant.
+    if !read.config.listens() && held.iter().next().is_some() {
         return Err("Loading failure! There is nothing to listen on".to_owned());
     }
     let coming = VirtualIps::new(options);

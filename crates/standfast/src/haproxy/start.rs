@@ -46,7 +46,13 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
     let loaded = load(options, world, sizes.map(|file| file.len() as usize).sum());
     let lines = loaded.lines(std::process::id());
     say::raw(&lines);
-    let verdict = loaded.verdict();
+    let has_master =
+        options.master || loaded.config.as_ref().is_some_and(|it| it.global.master_worker);
+    let verdict = match loaded.verdict() {
+        // A master waits for the reload that brings the first frontend.
+        Verdict::NoListener if has_master => Verdict::Good,
+        verdict => verdict,
+    };
     let has_warnings = loaded.findings.iter().any(|it| it.class == HaproxyLevel::Warning);
     let first = || first_alert(&lines);
     let config = loaded.config.filter(|_| verdict != Verdict::Wrong).ok_or_else(first);
