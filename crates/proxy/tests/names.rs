@@ -18,16 +18,21 @@ use standfast_proxy::run::{self, Proxy};
 type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 
 /// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
-/// the service `_told` come two other addresses of that host. Only `dual.example` has an address of IPv6.
+/// the service `_told` come two other addresses of that host. Only names that begin with `dual.` have an address of
+/// IPv6. For `dual.late.example` it is silent until it is asked for that one.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
     std::thread::spawn(move || {
-        let mut buffer = [0; 4096];
+        let (mut buffer, mut is_back) = ([0; 4096], false);
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let mut message =
                 Message::from_vec(&buffer[..length]).expect("a question").into_response();
             let query = message.queries[0].clone();
+            is_back |= query.query_type() == RecordType::AAAA;
+            if !is_back && query.name().to_ascii().starts_with("dual.late.") {
+                continue;
+            }
             let node = Name::from_ascii("a_node.example.").expect("a name");
             if query.name().to_ascii().starts_with("_told.") {
                 // Name servers turn the order round from one answer to the next: it must not count.
@@ -67,7 +72,7 @@ impl Stage {
         let zone = Arc::new(Mutex::new(Some(Ipv4Addr::new(203, 0, 113, 1))));
         let lines = lines(name_server(Arc::clone(&zone)));
         let text = format!(
-            "global\n nbthread 1\nresolvers r\n {lines}\n timeout resolve 10ms\n \
+            "global\n nbthread 1\nresolvers r\n timeout resolve 10ms\n {lines}\n \
              hold nx 10ms\nbackend be\n default-server resolvers r init-addr none\n{servers}"
         );
         let file = PathBuf::from("/haproxy.cfg");
@@ -147,6 +152,14 @@ fn servers_of_one_name_get_the_family_that_each_prefers() {
          server c a.example:80 resolve-prefer ipv4\n server d a.example:80 resolve-prefer ipv6\n",
     );
     stage.expect(&["[2001:db8::1]:80", "203.0.113.1:80", "203.0.113.1:80", "-"]);
+}
+
+#[test]
+fn a_name_server_that_comes_back_moves_nobody_to_the_other_family() {
+    let once = "timeout resolve 1h\n timeout retry 500ms\n resolve_retries 1";
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {once}");
+    let stage = Stage::asking(lines, " server s dual.late.example:80 resolve-prefer ipv4\n");
+    stage.expect(&["203.0.113.1:80"]);
 }
 
 #[test]

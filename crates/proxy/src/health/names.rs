@@ -451,27 +451,28 @@ async fn addresses(
     order: &[bool],
     name: &str,
 ) -> Result<Vec<IpAddr>, Trouble> {
-    let name = parse(name)?;
-    let mut last = Trouble::NoName;
-    for ipv4 in order {
+    let name = &parse(name)?;
+    let ask = |ipv4: bool| async move {
         let found = match ipv4 {
             true => resolver.ipv4_lookup(name.clone()).await,
             false => resolver.ipv6_lookup(name.clone()).await,
         };
-        match found {
-            Ok(found) => {
-                let all = found.answers().iter().filter_map(|record| record.data.ip_addr());
-                let all: Vec<_> = all.filter(|ip| !ip.is_unspecified()).collect();
-                if !all.is_empty() {
-                    return Ok(all);
-                }
-            }
-            // That one family does not exist says nothing if the other was not answered.
-            Err(error) if last == Trouble::NoName => last = trouble(&error),
-            Err(_) => {}
-        }
+        let found = found.map_err(|error| trouble(&error))?;
+        let all = found.answers().iter().filter_map(|record| record.data.ip_addr());
+        let all: Vec<_> = all.filter(|ip| !ip.is_unspecified()).collect();
+        if all.is_empty() { Err(Trouble::NoName) } else { Ok(all) }
+    };
+    let (why, other) = match (ask(order[0]).await, order.get(1)) {
+        (Err(why), Some(other)) => (why, *other),
+        (first, _) => return first,
+    };
+    match ask(other).await {
+        // The name server may have come back between the two questions.
+        Ok(others) if why == Trouble::Timeout => Ok(ask(order[0]).await.unwrap_or(others)),
+        // That one family does not exist says nothing if the other was not answered.
+        Err(_) if why != Trouble::NoName => Err(why),
+        second => second,
     }
-    Err(last)
 }
 
 /// Asks the name servers of a section for an address (`do-resolve`).
