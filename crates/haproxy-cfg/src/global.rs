@@ -136,7 +136,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("max-spread-checks", TIMEOUT, |it| &mut it.max_spread_checks),
     key("external-check", "[preserve-env]", ANY, |_, it, args| {
         it.external_check = true;
-        args.flag("preserve-env");
+        it.checks_inherit_environment = args.flag("preserve-env");
         Ok(())
     }),
     field("set-dumpable", SWITCH, |it| &mut it.core_dumps),

@@ -94,6 +94,8 @@ pub struct Global {
     pub max_spread_checks: Option<Duration>,
     /// `external-check`
     pub external_check: bool,
+    /// `external-check preserve-env`
+    pub checks_inherit_environment: bool,
     /// `noreuseport`: a port that another process listens on is an error at the start.
     pub own_ports: bool,
     /// `dns-accept-family`: name servers are asked for IPv4 alone (`true`), or for IPv6 alone.

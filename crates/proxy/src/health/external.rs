@@ -1,10 +1,12 @@
 //! `external-check`: a command of the administrator's, told of the server by arguments and variables.
 
-use std::ffi::OsStr;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use balance::health::{Status, Verdict};
+use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::Host;
@@ -81,8 +83,26 @@ fn prepared(command: ScriptCommand, subject: &Subject, path: Option<&str>) -> Sc
         ("HAPROXY_SERVER_SSL", flag(server.tls.as_ref().is_some_and(|tls| tls.traffic))),
         ("HAPROXY_SERVER_PROTO", protocol.to_owned()),
     ];
-    let variables = variables.into_iter().map(|(name, value)| format!("{name}={value}"));
-    let path = path.map(|path| format!("PATH={path}"));
-    let variables = Some(variables.chain(path).collect());
+    let mut all = inherited(&subject.world.config);
+    let path = path.map(|path| ("PATH", path.to_owned()));
+    all.extend(variables.into_iter().chain(path).map(|(name, value)| (name.to_owned(), value)));
+    let variables = Some(all.iter().map(|(name, value)| format!("{name}={value}")).collect());
     ScriptCommand { variables, ..command }.with_args(wanted)
+}
+
+/// With `preserve-env`: our environment, as the file has changed it.
+fn inherited(config: &Config) -> BTreeMap<String, String> {
+    if !config.global.checks_inherit_environment {
+        return BTreeMap::new();
+    }
+    let text =
+        |(name, value): (OsString, OsString)| name.into_string().ok().zip(value.into_string().ok());
+    let mut all: BTreeMap<_, _> = std::env::vars_os().filter_map(text).collect();
+    for (name, value) in &config.environment {
+        match value {
+            Some(value) => all.insert(name.clone(), value.clone()),
+            None => all.remove(name),
+        };
+    }
+    all
 }
