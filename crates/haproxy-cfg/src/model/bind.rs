@@ -355,7 +355,7 @@ impl Choice for Verify {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     /// `no-tlsv12` and `no-tlsv13`, until [`Self::settle`].
-    pub without: [bool; 2],
+    pub(crate) without: [bool; 2],
     /// From `ssl-min-ver`, `no-tlsv1x`, `force-tlsv1x`: 10 to 13.
     pub least: Option<u8>,
     /// Likewise.
