@@ -172,3 +172,27 @@ impl Time<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_that_is_cut_or_damaged_anywhere_can_be_written_in_each_format() {
+        use LineFormat::{Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed, Usual};
+        let new = r#"<14>1 2026-12-07T09:57:46Z host tag 7 id [a b="\]"][c] text"#;
+        for line in [new, "<14>Dec  7 09:57:46 host tag[7]: text"].map(str::as_bytes) {
+            for (before, after) in (0..line.len()).map(|at| (&line[..at], &line[at + 1..])) {
+                for odd in [&b""[..], b" ", b"0", b"\\", b"]", b"\xff", "é".as_bytes()] {
+                    let line = [before, odd, after].concat();
+                    for format in [Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed, Usual]
+                    {
+                        Message::read(before).write(format, 14, Duration::ZERO);
+                        let written = Message::read(&line).write(format, 14, Duration::ZERO);
+                        assert!(after.len() < 4 || written.ends_with(b"text"), "{line:?}");
+                    }
+                }
+            }
+        }
+    }
+}
