@@ -245,12 +245,15 @@ mod tests {
     #[test]
     fn versions_without_ciphers_are_not_spoken() {
         let text = |text: &str| Some(text.to_owned());
-        let wanted = Versions { ciphers: text("kRSA"), ..Versions::default() };
+        let mut wanted = Versions::default();
+        wanted.ciphers = text("kRSA");
         let (_, versions) = allowed(&wanted).expect("TLS 1.3 is left");
         assert_eq!(versions, [&rustls::version::TLS13]);
-        let error = allowed(&Versions { most: Some(12), ..wanted }).expect_err("nothing is left");
+        wanted.most = Some(12);
+        let error = allowed(&wanted).expect_err("nothing is left");
         assert!(error.starts_with("ciphers 'kRSA'"), "{error}");
-        let wanted = Versions { curves: text("P-384:secp521r1"), ..Versions::default() };
+        let mut wanted = Versions::default();
+        wanted.curves = text("P-384:secp521r1");
         let (provider, _) = allowed(&wanted).expect("a curve is left");
         assert_eq!(provider.kx_groups[0].name(), NamedGroup::secp384r1);
         assert_eq!((provider.kx_groups.len(), missing(&wanted)), (1, vec!["secp521r1"]));
