@@ -29,4 +29,5 @@ pub mod runtime_api;
 pub mod samples;
 pub mod smtp_reply;
 pub mod spoe;
+pub mod syslog;
 pub mod udp_reply;

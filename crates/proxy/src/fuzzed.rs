@@ -11,6 +11,9 @@ mod runtime_api;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../fuzz/src/spoe.rs"]
 mod spoe;
+#[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
+#[path = "../../../fuzz/src/syslog.rs"]
+mod syslog;
 
 use over_seeds::over_seeds;
 
@@ -27,4 +30,9 @@ fn agents_of_spoe() {
 #[test]
 fn operators_may_say_anything() {
     over_seeds("runtime_api", 4, runtime_api::run);
+}
+
+#[test]
+fn log_lines_of_others() {
+    over_seeds("syslog", 300, syslog::run);
 }

@@ -7,7 +7,7 @@ mod backend;
 mod ends;
 pub(crate) mod forward;
 pub(crate) mod line;
-mod message;
+pub mod message;
 mod outlet;
 mod stream;
 

@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::message::Message;
+use super::message::{Message, first};
 use super::{Logger, level};
 use crate::api::Running;
 use crate::buffer::Buffer;
@@ -128,18 +128,6 @@ async fn greet(
     }
 }
 
-/// The first message of a stream and what follows it: `LENGTH MESSAGE`, or up to an end of line
-/// (RFC 6587). `None`: it is not complete.
-fn first(input: &[u8]) -> Option<(&[u8], &[u8])> {
-    if input.first().is_some_and(u8::is_ascii_digit) {
-        let space = input.iter().position(|&byte| byte == b' ')?;
-        let length: usize = std::str::from_utf8(&input[..space]).ok()?.parse().ok()?;
-        return input[space + 1..].split_at_checked(length);
-    }
-    let end = input.iter().position(|&byte| byte == b'\n')?;
-    Some((&input[..end], &input[end + 1..]))
-}
-
 impl Logger {
     /// Sends a line of somebody else on: as it came, or in the format that a target wants.
     fn forward(&self, targets: &[Target], line: &[u8]) {
@@ -156,18 +144,5 @@ impl Logger {
             line.push(b'\n');
             self.send(&target.sink, &line);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stream_has_lengths_or_ends_of_line() {
-        assert_eq!(first(b"5 a\nbcdrest"), Some((&b"a\nbcd"[..], &b"rest"[..])));
-        assert_eq!(first(b"<14>a\n"), Some((&b"<14>a"[..], &b""[..])));
-        assert_eq!(first(b"10 short"), None);
-        assert_eq!(first(b"<14>a"), None);
     }
 }

@@ -10,10 +10,23 @@ use super::line::{iso, stamp};
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
+/// The first message of a stream and what follows it: `LENGTH MESSAGE`, or up to an end of line
+/// (RFC 6587). `None`: it is not complete.
+pub fn first(input: &[u8]) -> Option<(&[u8], &[u8])> {
+    if input.first().is_some_and(u8::is_ascii_digit) {
+        let space = input.iter().position(|&byte| byte == b' ')?;
+        let length: usize = std::str::from_utf8(&input[..space]).ok()?.parse().ok()?;
+        return input[space + 1..].split_at_checked(length);
+    }
+    let end = input.iter().position(|&byte| byte == b'\n')?;
+    Some((&input[..end], &input[end + 1..]))
+}
+
 /// A line of somebody else.
 #[derive(Debug)]
-pub(super) struct Message<'a> {
-    pub(super) priority: Option<u8>,
+pub struct Message<'a> {
+    /// Facility and level, if it tells them.
+    pub priority: Option<u8>,
     /// All that follows the priority.
     rest: &'a [u8],
     header: Header<'a>,
@@ -45,7 +58,8 @@ enum Time<'a> {
 }
 
 impl<'a> Message<'a> {
-    pub(super) fn read(mut line: &'a [u8]) -> Self {
+    /// Any bytes are a message.
+    pub fn read(mut line: &'a [u8]) -> Self {
         while let [rest @ .., b'\n' | b'\r' | 0] = line {
             line = rest;
         }
@@ -62,7 +76,7 @@ impl<'a> Message<'a> {
     }
 
     /// The line in this format. `now` is for one that tells no time.
-    pub(super) fn write(&self, format: LineFormat, priority: u8, now: Duration) -> Vec<u8> {
+    pub fn write(&self, format: LineFormat, priority: u8, now: Duration) -> Vec<u8> {
         let Header { time, host, tag, process, kind, data } = self.header;
         let old = |host: &str| {
             let space = if host.is_empty() { "" } else { " " };
@@ -176,6 +190,14 @@ impl Time<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stream_has_lengths_or_ends_of_line() {
+        assert_eq!(first(b"5 a\nbcdrest"), Some((&b"a\nbcd"[..], &b"rest"[..])));
+        assert_eq!(first(b"<14>a\n"), Some((&b"<14>a"[..], &b""[..])));
+        assert_eq!(first(b"10 short"), None);
+        assert_eq!(first(b"<14>a"), None);
+    }
 
     #[test]
     fn a_header_that_is_cut_or_damaged_anywhere_can_be_written_in_each_format() {

@@ -1,0 +1,4 @@
+//! Log lines of others.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| standfast_fuzz::syslog::run(data));

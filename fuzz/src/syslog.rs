@@ -1,0 +1,28 @@
+//! Log lines of others (`log-forward`): nothing panics, every format ends with the text, and a message of a stream
+//! does not depend on what follows it.
+//!
+//! The bytes: one datagram, and also the beginning of a stream.
+
+use std::time::Duration;
+
+use haproxy_cfg::model::log::LineFormat;
+use proxy::log::message::{Message, first};
+
+pub fn run(data: &[u8]) {
+    forward(data);
+    if let Some((line, rest)) = first(data) {
+        assert!(rest.len() < data.len());
+        assert_eq!(first(&data[..data.len() - rest.len()]), Some((line, &[][..])));
+        forward(line);
+    }
+}
+
+fn forward(line: &[u8]) {
+    use LineFormat::{Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed, Usual};
+    let message = Message::read(line);
+    let write = |format| message.write(format, message.priority.unwrap_or(14), Duration::ZERO);
+    let text = write(Raw);
+    for format in [Iso, Local, Priority, Rfc3164, Rfc5424, Short, Timed, Usual] {
+        assert!(write(format).ends_with(&text), "{format:?}");
+    }
+}
