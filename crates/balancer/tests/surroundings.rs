@@ -41,6 +41,22 @@ fn a_tracked_file_changes_the_weight() {
     assert_eq!((real.weight.configured, real.weight.checks, real.weight.effective), (10, 10, 20));
 }
 
+#[test]
+fn only_the_start_of_the_daemon_overwrites_a_tracked_file() {
+    for (restarts, weight) in [(0, 11), (1, 7)] {
+        let mut scene = Scene::new("");
+        let file = scene.path("load");
+        std::fs::write(&file, "-3\n").unwrap();
+        scene.restarts = restarts;
+        scene.text = format!(
+            "track_file load {{\n file {}\n init_file 1 overwrite\n}}\n{}",
+            file.display(),
+            web("198.51.100.1", "", "FILE_CHECK {\n track_file load\n }")
+        );
+        scene.start().await_table(VIP, &[(at("203.0.113.2:80"), weight)]);
+    }
+}
+
 /// A script that exits with the status that a file names, and tells another file how it was called.
 fn script(scene: &Scene, name: &str, text: &str) -> String {
     use std::os::unix::fs::PermissionsExt as _;

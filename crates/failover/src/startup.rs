@@ -61,7 +61,7 @@ impl Role {
         self.frame.start_worker(worker, known, &self.store.kept().fifos);
         self.set_up_mail();
         self.frame.listen();
-        self.configure_sessions(!self.goes_on());
+        self.configure_sessions(!self.frame.launch.goes_on());
         self.keeping_sessions(Self::set_up_machine);
     }
 
@@ -153,14 +153,9 @@ impl Role {
         self.carry_out();
     }
 
-    /// It takes the place of a process that crashed, or was upgraded.
-    fn goes_on(&self) -> bool {
-        self.frame.launch.restarts > 0 || self.frame.launch.continues
-    }
-
     /// The longer of `vrrp_startup_delay` and `vrrp_delay_after_boot`; zero after a crash or upgrade.
     fn startup_delay(&self) -> Duration {
-        if self.goes_on() {
+        if self.frame.launch.goes_on() {
             return Duration::ZERO;
         }
         let vrrp = &self.model.global.vrrp;

@@ -17,7 +17,7 @@ use crate::channels::Channels;
 use crate::delivery::Delivery;
 use crate::event::{DropReason, KnownTrackers, Notification, Outcome, Report, Run, Subject};
 use crate::jobs::{Ended, JobId, Jobs, Limits};
-use crate::settings::{ScriptCommand, WorkerConfig};
+use crate::settings::{Occasion, ScriptCommand, WorkerConfig};
 use crate::trackers::{Trackers, script::ScriptTrackers};
 
 /// Time between SIGTERM and SIGKILL for what remains at a stop.
@@ -174,6 +174,7 @@ impl Engine {
             match self.commands.try_recv() {
                 Ok(Command::Notify(notification)) => self.deliver(&notification),
                 Ok(Command::Reload(config)) if self.stop.is_none() => {
+                    let config = WorkerConfig { occasion: Occasion::Reload, ..config };
                     self.configure(config, &KnownTrackers::new(), Instant::now());
                 }
                 Ok(Command::Reload(_)) => {}

@@ -32,6 +32,20 @@ pub struct WorkerConfig {
     pub process_events_buffer: Option<(usize, bool)>,
     /// Limits for notification scripts.
     pub limits: ScriptLimits,
+    /// Why these settings are applied. [`Worker::reload`](crate::Worker::reload) sets it itself.
+    pub occasion: Occasion,
+}
+
+/// When settings are applied. Initial values must not replace what a running daemon has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum Occasion {
+    /// The daemon starts.
+    #[default]
+    Start,
+    /// The daemon has read another configuration.
+    Reload,
+    /// This process continues the work of another one, after a crash or an upgrade.
+    Succession,
 }
 
 impl WorkerConfig {

@@ -45,7 +45,7 @@ impl Trackers {
         outbox: &mut Outbox,
         now: Instant,
     ) {
-        self.files.configure(&config.files, earlier, outbox);
+        self.files.configure(&config.files, config.occasion, earlier, outbox);
         self.processes.configure(config, earlier, outbox, now);
         self.proxies.configure(&config.proxies, earlier, outbox, now);
     }

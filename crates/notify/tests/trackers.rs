@@ -392,6 +392,8 @@ fn a_reload_leaves_equal_files_alone_and_follows_changed_ones() {
     assert_eq!(read(&dir.path().join("a")), "4", "not initialised again");
     fs::write(dir.path().join("c"), "8").unwrap();
     assert_eq!(harness.tracker().state, TrackerState::Value(8));
+    harness.worker.reload(with_files(vec![config("renamed", "c")]));
+    assert_eq!(harness.tracker().state, TrackerState::Value(8), "a reload overwrites nothing");
 }
 
 /// A process under a name that nobody else has.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use notify::Worker;
 use notify::event::{FifoEvent, KnownTrackers, Notification, Report, Subject, TrackerReport};
 use notify::mail::{Mail, MailConfig, MailReport, Mailer};
-use notify::settings::WorkerConfig;
+use notify::settings::{Occasion, WorkerConfig};
 use status::Severity;
 
 use crate::{Bell, Frame};
@@ -22,6 +22,12 @@ impl Frame {
         known: KnownTrackers,
         made: &[String],
     ) {
+        if self.launch.goes_on() {
+            config.occasion = Occasion::Succession;
+        } else if self.launch.generation > 1 {
+            // A reload has brought the role's first work.
+            config.occasion = Occasion::Reload;
+        }
         self.created_fifos = made.to_vec();
         for fifo in &mut config.channels.fifos {
             fifo.ours = made.iter().any(|path| fifo.path.to_str() == Some(path));

@@ -49,6 +49,13 @@ pub struct Launch {
     pub options: Options,
 }
 
+impl Launch {
+    /// Whether this process continues the work of another one, after a crash or upgrade.
+    pub fn goes_on(&self) -> bool {
+        self.restarts > 0 || self.continues
+    }
+}
+
 /// Where the supervisor listens for a role.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -9,6 +9,7 @@ use keepalived_conf::model::TrackFile;
 use nix::fcntl::OFlag;
 
 use crate::event::{FileContent, TrackKind, TrackerDetail, TrackerId, TrackerReport, TrackerState};
+use crate::settings::Occasion;
 
 /// Maximum number of bytes read from a file.
 const MOST_BYTES: u64 = 128;
@@ -59,18 +60,24 @@ impl FileTracker {
         self.value = value;
     }
 
-    /// `init_file`: creates the file, or overwrites it if configured.
+    /// `init_file`: creates the file. Only the start of the daemon overwrites it, if configured: later it holds
+    /// what somebody has written, perhaps for the other role too.
     ///
     /// # Errors
     /// The system's error. A link in the last component is not followed.
-    pub(crate) fn write_initial(&self) -> io::Result<()> {
+    pub(crate) fn write_initial(&self, occasion: Occasion) -> io::Result<()> {
         let Some(init) = self.config.init else { return Ok(()) };
+        let overwrite = match occasion {
+            Occasion::Start => init.overwrite,
+            Occasion::Reload => false,
+            Occasion::Succession => return Ok(()),
+        };
         let mut options = OpenOptions::new();
         options
             .write(true)
             .mode(0o644)
             .custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits());
-        if init.overwrite {
+        if overwrite {
             options.create(true).truncate(true);
         } else {
             options.create_new(true);
@@ -78,7 +85,7 @@ impl FileTracker {
         let value = init.value.clamp(i32::MIN.into(), i32::MAX.into());
         match options.open(&self.config.path) {
             Ok(mut file) => file.write_all(format!("{value}\n").as_bytes()),
-            Err(error) if !init.overwrite && error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            Err(error) if !overwrite && error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -201,21 +208,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let mut config = TrackFile { path: path.clone(), ..TrackFile::new("f".into()) };
-        FileTracker::new(config.clone()).write_initial().unwrap();
+        FileTracker::new(config.clone()).write_initial(Occasion::Start).unwrap();
         assert!(!path.exists());
         config.init = Some(InitFile { value: 3, overwrite: false });
-        FileTracker::new(config.clone()).write_initial().unwrap();
+        FileTracker::new(config.clone()).write_initial(Occasion::Start).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "3\n");
         config.init = Some(InitFile { value: 4, overwrite: false });
-        FileTracker::new(config.clone()).write_initial().unwrap();
+        FileTracker::new(config.clone()).write_initial(Occasion::Start).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "3\n");
         config.init = Some(InitFile { value: 5, overwrite: true });
-        FileTracker::new(config.clone()).write_initial().unwrap();
+        FileTracker::new(config.clone()).write_initial(Occasion::Start).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "5\n");
         std::fs::remove_file(&path).unwrap();
         let target = dir.path().join("target");
         std::os::unix::fs::symlink(&target, &path).unwrap();
-        assert!(FileTracker::new(config).write_initial().is_err());
+        assert!(FileTracker::new(config).write_initial(Occasion::Start).is_err());
         assert!(!target.exists());
     }
 

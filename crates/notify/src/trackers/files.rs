@@ -16,6 +16,7 @@ use super::file::{FileTracker, ReadResult, Reading};
 use super::{known_of, watch, watch::FileWatch};
 use crate::engine::{Outbox, poll_timeout};
 use crate::event::{KnownTrackers, Report, TrackKind, TrackerState};
+use crate::settings::Occasion;
 
 /// Polling interval where the kernel reports no changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,8 +27,8 @@ const SETTLE: Duration = Duration::from_millis(50);
 /// Stack of the thread, bytes.
 const STACK: usize = 128 * 1024;
 
-/// New definitions, and the states of an earlier process.
-type Order = (Vec<TrackFile>, KnownTrackers);
+/// New definitions, their occasion, and the states of an earlier process.
+type Order = (Vec<TrackFile>, Occasion, KnownTrackers);
 
 /// The handle to the thread, which runs while there are files.
 #[derive(Debug, Default)]
@@ -57,6 +58,7 @@ impl Files {
     pub(super) fn configure(
         &mut self,
         configs: &[TrackFile],
+        occasion: Occasion,
         earlier: &KnownTrackers,
         outbox: &Outbox,
     ) {
@@ -71,7 +73,7 @@ impl Files {
         }
         if let Some(thread) = &self.thread {
             // Both fail only if the thread has ended.
-            let _ = thread.orders.send((configs.to_vec(), earlier.clone()));
+            let _ = thread.orders.send((configs.to_vec(), occasion, earlier.clone()));
             let _ = thread.bell.0.write(1);
         }
     }
@@ -97,8 +99,8 @@ fn run(inbox: &Receiver<Order>, bell: &EventFd, mut outbox: Outbox) {
     loop {
         let now = Instant::now();
         match inbox.try_recv() {
-            Ok((configs, earlier)) => {
-                files.configure(&configs, &earlier, &mut outbox, now);
+            Ok((configs, occasion, earlier)) => {
+                files.configure(&configs, occasion, &earlier, &mut outbox, now);
                 continue;
             }
             Err(TryRecvError::Disconnected) => return,
@@ -142,6 +144,7 @@ impl Slots {
     fn configure(
         &mut self,
         configs: &[TrackFile],
+        occasion: Occasion,
         earlier: &KnownTrackers,
         outbox: &mut Outbox,
         now: Instant,
@@ -163,7 +166,7 @@ impl Slots {
                         // The file was initialised at the first start, and may have been written
                         // since.
                         tracker.carry_over(Some(value));
-                    } else if let Err(error) = tracker.write_initial() {
+                    } else if let Err(error) = tracker.write_initial(occasion) {
                         let path = config.path.display();
                         log::warn!("track_file {}: cannot write {path}: {error}", config.name);
                     }
