@@ -196,7 +196,8 @@ impl Engine {
 
     fn configure(&mut self, config: WorkerConfig, known: &KnownTrackers, now: Instant) {
         self.channels.configure(&config.channels, &mut self.jobs, now);
-        self.scripts.configure(&config.scripts, known, &mut self.jobs, &mut self.outbox, now);
+        let (scripts, occasion) = (&config.scripts, config.occasion);
+        self.scripts.configure(scripts, occasion, known, &mut self.jobs, &mut self.outbox, now);
         self.trackers.configure(&config, known, &mut self.outbox, now);
         self.config = config;
     }

@@ -139,7 +139,7 @@ pub struct ScriptTrackerConfig {
     pub rise: u32,
     /// Consecutive failures to go down, ≥ 1.
     pub fall: u32,
-    /// Down initially, and `rise` successes are needed; otherwise the first result counts.
+    /// Down at the start of the daemon, and `rise` successes are needed; otherwise the first result counts.
     pub init_fail: bool,
 }
 

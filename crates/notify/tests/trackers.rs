@@ -217,12 +217,16 @@ fn init_fail_is_down_before_the_first_result() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = exists("s", dir.path());
     (config.init_fail, config.rise) = (true, 2);
-    let harness = Harness::start(with_scripts(vec![config]));
+    let harness = Harness::start(with_scripts(vec![config.clone()]));
     let report = harness.tracker();
     assert_eq!((report.state, report.first), (TrackerState::Down, true));
     assert_eq!(report.detail, TrackerDetail::InitFail);
     let report = harness.tracker();
     assert_eq!((report.state, report.first), (TrackerState::Up, false));
+    config.name = "added".to_owned();
+    harness.worker.reload(with_scripts(vec![config]));
+    let report = harness.tracker();
+    assert_eq!((report.state, report.first), (TrackerState::Up, true), "but not at a reload");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::event::{
     TrackerState,
 };
 use crate::jobs::{JobId, Jobs, Limits};
-use crate::settings::ScriptTrackerConfig;
+use crate::settings::{Occasion, ScriptTrackerConfig};
 use crate::trackers::{Trackers, known_of};
 
 /// With at least this many scripts, their second runs are spread over the interval, so that they do
@@ -87,7 +87,7 @@ impl ScriptTracker {
 
     /// The report before the first run: with `init_fail` it is down initially.
     pub(crate) fn initial_report(&mut self) -> Option<TrackerReport> {
-        if !self.config.init_fail || self.up.is_some() {
+        if self.one_is_enough || self.up.is_some() {
             return None;
         }
         self.up = Some(false);
@@ -212,6 +212,7 @@ impl ScriptTrackers {
     pub(crate) fn configure(
         &mut self,
         configs: &[ScriptTrackerConfig],
+        occasion: Occasion,
         earlier: &KnownTrackers,
         jobs: &mut Jobs<Purpose>,
         outbox: &mut Outbox,
@@ -225,6 +226,8 @@ impl ScriptTrackers {
                 Some(slot) if slot.tracker.config == *config => slot,
                 known => {
                     let mut tracker = ScriptTracker::new(config.clone(), now, index, configs.len());
+                    // `init_fail` is for the start: later it would take the addresses from a healthy MASTER.
+                    tracker.one_is_enough |= occasion != Occasion::Start;
                     if let Some(state) = known_of(earlier, TrackKind::Script, &config.name) {
                         tracker.recall(state == TrackerState::Up);
                     }
