@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use crate::config::{GroupConfig, RouterConfig, Track, TrackerId, TrackerState};
 use crate::event::{FaultReason, Term};
 
-/// A weight or product from which a failure means FAULT instead of a lower priority.
+/// A file's value times its weight means FAULT if it subtracts this much.
 const FAULT_AT: i64 = 254;
 
 /// States of all tracked objects.
@@ -103,9 +103,6 @@ fn effect(track: &Track, state: TrackerState) -> (i64, bool) {
         }
         TrackerState::Up | TrackerState::Down | TrackerState::Absent => {
             let up = state == TrackerState::Up;
-            if up == track.reverse && weight.abs() >= FAULT_AT {
-                return (0, true);
-            }
             // A positive weight applies while up, a negative one while down; reverse negates the
             // value, not the condition.
             let adds = if up == (weight > 0) { weight } else { 0 };
@@ -177,9 +174,9 @@ mod tests {
             (Some(1), false, Value(-254), (0, true)),
             (Some(1), false, Value(i64::MIN), (0, true)),
             (Some(1), true, Value(i64::MIN), (254, false)),
-            (Some(-254), false, Down, (0, true)),
+            (Some(-254), false, Down, (-254, false)),
             (Some(-254), false, Up, (0, false)),
-            (Some(-254), true, Up, (0, true)),
+            (Some(-254), true, Up, (0, false)),
             (Some(254), true, Down, (0, false)),
         ];
         for (weight, reverse, state, expected) in cases {
