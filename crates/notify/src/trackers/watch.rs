@@ -181,7 +181,7 @@ impl AsFd for FileWatch {
 fn way(file: &Path) -> BTreeSet<Step> {
     let mut steps = BTreeSet::new();
     let mut directory = PathBuf::from("/");
-    let mut names: VecDeque<OsString> = names(file).collect();
+    let mut names: VecDeque<OsString> = names(&absolute(file)).collect();
     let mut links = 0;
     while let Some(name) = names.pop_front() {
         if name == ".." {
@@ -209,6 +209,11 @@ fn way(file: &Path) -> BTreeSet<Step> {
         }
     }
     steps
+}
+
+/// A relative path begins in the working directory, as when the file is read.
+fn absolute(file: &Path) -> PathBuf {
+    std::path::absolute(file).unwrap_or_else(|_| file.to_owned())
 }
 
 fn names(path: &Path) -> impl Iterator<Item = OsString> {
@@ -340,6 +345,12 @@ mod tests {
         f.assert_seen("the new target was written");
         fs::write(f.at("one/f"), "z").unwrap();
         assert!(f.watch.changed().is_empty(), "the old target is of no interest");
+    }
+
+    #[test]
+    fn a_relative_path_begins_in_the_working_directory() {
+        let directory = std::env::current_dir().unwrap();
+        assert!(way(Path::new("f")).contains(&Step { directory, name: "f".into() }));
     }
 
     #[test]
