@@ -230,7 +230,9 @@ pub(crate) fn is_silent(file: &Path) -> bool {
     const SMB2: statfs::FsType = statfs::FsType(0xfe53_4d42_u32 as _);
     /// 9P, common in virtual machines.
     const NINE_P: statfs::FsType = statfs::FsType(0x0102_1997);
-    let Ok(found) = statfs::statfs(file) else { return false };
+    // A missing file will come where its nearest directory is.
+    let found = absolute(file).ancestors().find_map(|path| statfs::statfs(path).ok());
+    let Some(found) = found else { return false };
     [
         statfs::PROC_SUPER_MAGIC,
         statfs::SYSFS_MAGIC,
@@ -367,6 +369,7 @@ mod tests {
     #[test]
     fn silent_filesystems_are_known() {
         assert!(is_silent(Path::new("/proc/self/stat")));
+        assert!(is_silent(Path::new("/proc/sys/not/yet")));
         assert!(!is_silent(&std::env::temp_dir()));
         assert!(!is_silent(Path::new("/nonexistent")));
     }
