@@ -75,7 +75,8 @@ impl FileTracker {
         let mut options = OpenOptions::new();
         options
             .write(true)
-            .mode(0o644)
+            // `umask` says who else may write.
+            .mode(0o666)
             .custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits());
         if overwrite {
             options.create(true).truncate(true);
