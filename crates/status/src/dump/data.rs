@@ -32,7 +32,7 @@ pub fn data(
     }
     for (title, kind) in [
         ("------< VRRP Scripts >------", "script"),
-        ("------< Track files >------", "file"),
+        ("------< VRRP Track files >------", "file"),
         ("------< VRRP Track processes >------", "process"),
     ] {
         let mut found = snapshot.trackers.iter().filter(|t| t.kind == kind).peekable();
@@ -232,6 +232,10 @@ fn tracker(out: &mut String, t: &Tracker) {
     if !t.detail.is_empty() {
         put!(out, "   Detail = {}", t.detail);
     }
+    if t.kind == "script" {
+        // Exporters complain without it. A snapshot has results, not the runs that are under way.
+        put!(out, "   State = idle");
+    }
 }
 
 fn interface(out: &mut String, i: &Interface) {
@@ -298,7 +302,7 @@ mod tests {
             "\n   Virtual Router ID = 51\n",
             "\n   Advert interval = 500 milli-sec\n",
             "\n   Virtual IP (0):\n",
-            "\n VRRP Script = up\n   Status = GOOD\n",
+            "\n VRRP Script = up\n   Status = GOOD\n   State = idle\n",
             "\n VRRP Script = down\n   Status = BAD\n",
         ] {
             assert!(text.contains(expected), "{expected:?} is missing in\n{text}");
