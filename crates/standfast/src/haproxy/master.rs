@@ -401,7 +401,7 @@ impl Master {
             match start::write_pid(&self.options) {
                 // The file of the program before has the same number.
                 Err(error) if !self.former.is_empty() => log::warn!("{error}"),
-                written => written?,
+                written => drop(written?),
             }
             start::relieve(&self.options, None);
             for former in &self.former {

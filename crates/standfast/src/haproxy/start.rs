@@ -1,6 +1,8 @@
 //! Starts serving: reads the configuration, binds, sets limits, user and group.
 
+use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -35,6 +37,27 @@ pub(super) struct Read {
     pub(super) config: Config,
     pub(super) verdict: Verdict,
     pub(super) has_warnings: bool,
+}
+
+/// A pid file that names this process.
+pub(super) struct PidFile {
+    file: File,
+    /// The process that it named until now.
+    before: Option<u32>,
+}
+
+impl PidFile {
+    /// The start has failed, and the process before goes on: the next reload or stop must find it.
+    fn restore(self) {
+        let Some(pid) = self.before else { return };
+        let text = format!("{pid}\n");
+        let emptied = self.file.set_len(0);
+        if let Err(error) = emptied.and_then(|()| self.file.write_all_at(text.as_bytes(), 0)) {
+            log::warn!(
+                "[haproxy.main()] the pidfile does not name process {pid} any more : {error}"
+            );
+        }
+    }
 }
 
 /// Reads the configuration and prints all messages.
@@ -200,12 +223,6 @@ fn alone(
     starting: Option<Starting>,
     watched: Option<&WatchSocket>,
 ) -> Result<Server, String> {
-    // Write it before dropping the permission to do so.
-    match write_pid(options) {
-        // HAProxy writes none in the foreground, so entry points of containers name places that cannot be written.
-        Err(error) if !options.background => log::warn!("[haproxy.main()] {error}"),
-        written => written.map_err(|error| format!("[haproxy.main()] {error}"))?,
-    }
     // In the foreground somebody else sees what happens.
     let journal = (options.background && history::is_possible()).then_some(options);
     let clerk = (journal.is_some() || !config.managed.is_empty())
@@ -221,7 +238,17 @@ fn alone(
     };
     let (clerk, events) = clerk.unzip();
     let is_root = sys::users::own_ids().0 == 0;
-    let mut server = Server::start(options, config, listeners, signals, clerk, None)?;
+    // Write it before dropping the permission to do so.
+    let pid_file = match write_pid(options) {
+        // HAProxy writes none in the foreground, so entry points of containers name places that cannot be written.
+        Err(error) if !options.background => {
+            log::warn!("[haproxy.main()] {error}");
+            None
+        }
+        written => written.map_err(|error| format!("[haproxy.main()] {error}"))?,
+    };
+    let mut server = Server::start(options, config, listeners, signals, clerk, None)
+        .inspect_err(|_| pid_file.into_iter().for_each(PidFile::restore))?;
     let events = events.filter(|_| journal.is_some());
     let privileged = events.as_ref().filter(|_| is_root).and_then(|it| it.try_clone().ok());
     if let Some(events) = events {
@@ -279,14 +306,23 @@ fn bind(options: &Options, config: &Config, mut inherited: Listeners) -> Option<
 ///
 /// # Errors
 /// It cannot be created.
-pub(super) fn write_pid(options: &Options) -> Result<(), String> {
-    let Some(path) = &options.pid_file else { return Ok(()) };
+pub(super) fn write_pid(options: &Options) -> Result<Option<PidFile>, String> {
+    let Some(path) = &options.pid_file else { return Ok(None) };
+    let text = sys::fsafe::read(path).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    let before = text.and_then(|text| text.trim().parse().ok());
     let mut file = sys::fsafe::create(path)
+        .or_else(|error| match error.kind() {
+            // That of a start as another user: HAProxy replaces it too.
+            io::ErrorKind::PermissionDenied if std::fs::remove_file(path).is_ok() => {
+                sys::fsafe::create(path)
+            }
+            _ => Err(error),
+        })
         .map_err(|error| format!("Cannot create pidfile {} : {error}", path.display()))?;
     if let Err(error) = file.write_all(format!("{}\n", std::process::id()).as_bytes()) {
         log::warn!("[haproxy.main()] pidfile {} is empty : {error}", path.display());
     }
-    Ok(())
+    Ok(Some(PidFile { file, before }))
 }
 
 /// The processes of `-sf` and `-st`, each with the signal that stops it.
