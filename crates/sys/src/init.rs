@@ -1,9 +1,12 @@
 //! The first process of a container, which nobody else reaps the orphans for.
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use nix::unistd::{Uid, geteuid, seteuid};
 
 use crate::ffi::{check, zeroed};
 
@@ -53,9 +56,23 @@ pub fn stay_behind_if_first() -> io::Result<()> {
                 std::process::exit(status.code().unwrap_or(killed));
             }
         } else if signal > 0 {
-            // SAFETY: no pointers. The child is not reaped yet, so that its number is its own.
-            unsafe { libc::kill(child, signal) };
+            pass_on(signal, child);
         }
+    }
+}
+
+/// Root without CAP_KILL reaches only its own processes: for one that has become another user, it is that user
+/// for a moment.
+fn pass_on(signal: libc::c_int, child: libc::pid_t) {
+    // SAFETY: no pointers. The child is not reaped yet, so that its number is its own.
+    let send = || check(unsafe { libc::kill(child, signal) });
+    let own = geteuid();
+    if send().is_err()
+        && let Ok(process) = std::fs::metadata(format!("/proc/{child}"))
+        && seteuid(Uid::from_raw(process.uid())).is_ok()
+    {
+        let _ = send();
+        let _ = seteuid(own);
     }
 }
 
