@@ -183,6 +183,8 @@ pub struct Program {
     pub is_ours: bool,
     /// The service that has started it, as in `keepalived`.
     pub service: Option<String>,
+    /// A configuration file of its command line that does not exist any more.
+    pub lost_file: Option<PathBuf>,
     /// Descriptors in use, and how many it may use.
     pub descriptors: Option<(u64, u64)>,
 }

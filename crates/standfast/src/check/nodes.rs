@@ -51,7 +51,10 @@ pub(crate) fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
             return found;
         }
         match node == Node::default() {
-            true => found.unreadable.push((failover, ReadError::Missing)),
+            true => {
+                let wanted = [failover].into_iter().chain(services::proxy());
+                found.unreadable.extend(wanted.map(|path| (path, ReadError::Missing)));
+            }
             false => found.nodes.push(node),
         }
         return found;

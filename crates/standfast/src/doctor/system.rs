@@ -9,6 +9,7 @@ use std::process::Command;
 
 use doctor::machine::facts::{Bond, Modules, Program, Routing};
 
+use crate::cli::haproxy;
 use crate::machine::is_ours;
 use crate::services::{self, enabled};
 
@@ -238,7 +239,24 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
     let most = most.and_then(|it| it.split_whitespace().next()?.parse().ok());
     let used = fs::read_dir(folder.join("fd")).ok().map(|it| it.count() as u64);
     let service = read(folder.join("cgroup")).and_then(|groups| service(&groups));
-    Some(Program { role, pid, is_ours: is_ours(&file), service, descriptors: used.zip(most) })
+    let lost_file =
+        read(folder.join("cmdline")).filter(|_| role == "haproxy").and_then(|it| lost_file(&it));
+    Some(Program {
+        role,
+        pid,
+        is_ours: is_ours(&file),
+        service,
+        lost_file,
+        descriptors: used.zip(most),
+    })
+}
+
+/// The first file of a proxy's command line that is gone.
+fn lost_file(command_line: &str) -> Option<PathBuf> {
+    let args: Vec<String> =
+        command_line.split_terminator('\0').skip(1).map(str::to_owned).collect();
+    let Ok(haproxy::Action::Run(options)) = haproxy::parse(&args) else { return None };
+    options.files.into_iter().find(|it| it.is_absolute() && matches!(it.try_exists(), Ok(false)))
 }
 
 /// The service of a process by its control groups.
