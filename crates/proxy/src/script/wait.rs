@@ -85,7 +85,10 @@ impl Waits {
                 let text = args.get(1).and_then(Datum::text).unwrap_or_default();
                 match within(int(2).filter(|it| *it > 0), FOREVER, side.stream.send(&text)).await {
                     Ok(()) => vec![Datum::Int(text.len() as i64)],
-                    Err(why) => vec![Datum::Int(0), why.into()],
+                    Err(why) => {
+                        self.sockets.remove(&id);
+                        vec![Datum::Int(0), why.into()]
+                    }
                 }
             }
             "read" => {
@@ -94,12 +97,15 @@ impl Waits {
                 };
                 let mut text = Vec::new();
                 let pattern = args.get(1).cloned().unwrap_or_default();
-                let reading = read(side, &pattern, &mut text);
-                match within(int(2).filter(|it| *it > 0), FOREVER, reading).await {
+                if read(side, &pattern, int(2).filter(|it| *it > 0), &mut text).await.is_none() {
+                    // An answer that comes late must not be taken for the next one.
+                    self.sockets.remove(&id);
                     // What came before the end or the time-out is an answer too.
-                    Err(_) if text.is_empty() => vec!["".into(), "connection closed.".into()],
-                    _ => vec![text.into()],
+                    if text.is_empty() {
+                        return vec!["".into(), "connection closed.".into()];
+                    }
                 }
+                vec![text.into()]
             }
             "http" => client::ask(args).await,
             _ => vec![Datum::Nil],
@@ -168,8 +174,13 @@ fn client_tls() -> io::Result<&'static Arc<ClientConfig>> {
 }
 
 /// Reads a line (`*l`), all (`*a`) or so many bytes into `text`, which keeps what came if not all does. Half a
-/// line waits for its end in the buffer.
-async fn read(side: &mut Side, pattern: &Datum, text: &mut Vec<u8>) -> io::Result<()> {
+/// line waits for its end in the buffer. `None`: the connection has ended, or was silent for `time` milliseconds.
+async fn read(
+    side: &mut Side,
+    pattern: &Datum,
+    time: Option<i64>,
+    text: &mut Vec<u8>,
+) -> Option<()> {
     let size = pattern.int().map(|size| size.max(0) as usize);
     let all = matches!(pattern, Datum::Text(text) if text.starts_with(b"*a"));
     loop {
@@ -190,20 +201,17 @@ async fn read(side: &mut Side, pattern: &Datum, text: &mut Vec<u8>) -> io::Resul
         side.input.consume(taken);
         if done {
             if size.is_none() {
-                text.retain(|byte| !matches!(byte, b'\r' | b'\n'));
+                text.pop();
+                text.pop_if(|byte| *byte == b'\r');
             }
-            return Ok(());
+            return Some(());
         }
         if text.len() >= LARGEST {
-            return Err(io::ErrorKind::OutOfMemory.into());
+            return None;
         }
-        if side.input.fill(&mut side.stream).await? == 0 {
+        if within(time, FOREVER, side.input.fill(&mut side.stream)).await.ok()? == 0 {
             text.extend_from_slice(side.input.bytes());
-            side.input.clear();
-            return match text.is_empty() {
-                true => Err(io::ErrorKind::UnexpectedEof.into()),
-                false => Ok(()),
-            };
+            return None;
         }
     }
 }
