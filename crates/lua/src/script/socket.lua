@@ -6,11 +6,26 @@ local Socket, socket = inner.class("Socket")
 
 function core.tcp() return socket { timeout = 0 } end
 
+-- Those that a script still has, by their numbers.
+local held = setmetatable({}, { __mode = "v" })
+
+-- A task that never closes its sockets must not use up all descriptors.
+local function close_forgotten(ids)
+    if #ids < 16 then return end
+    -- To the collector a socket is a small table: it is told that there is more behind it.
+    collectgarbage("step", 256)
+    for _, id in ipairs(ids) do
+        if not held[id] then await("disconnect", id) end
+    end
+end
+
 local function connect(self, address, port, tls)
-    local id, why = await("connect", address, port, tls, self.timeout)
+    local id, more = await("connect", address, port, tls, self.timeout)
     self.id = id
-    if id then return 1 end
-    return nil, why
+    if not id then return nil, more end
+    held[id] = self
+    close_forgotten(more)
+    return 1
 end
 
 function Socket:connect(address, port) return connect(self, address, port, false) end

@@ -58,8 +58,10 @@ impl Waits {
                     Ok(stream) => {
                         static NEXT: AtomicI64 = AtomicI64::new(1);
                         let id = NEXT.fetch_add(1, Ordering::Relaxed);
+                        // The class closes those of them that the script has forgotten.
+                        let others = Datum::list(self.sockets.keys().map(|&id| id.into()));
                         self.sockets.insert(id, Side::new(stream));
-                        vec![id.into()]
+                        vec![id.into(), others]
                     }
                     Err(_) => vec![Datum::Nil, "Can't connect".into()],
                 }
