@@ -73,7 +73,8 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
     let step = run.go(&mut Stage::new(world, About::Look(inputs)), &mut kept, args);
     keep(inputs, kept);
     let why = match step {
-        Step::Done(values) => return values.into_iter().next().map(value),
+        // As in HAProxy the last of several results counts.
+        Step::Done(mut values) => return values.pop().map(value),
         Step::Wait(what, mut values) if what == "done" => {
             values.truncate(1);
             return values.pop().map(value);

@@ -31,10 +31,10 @@ end
 function Socket:connect(address, port) return connect(self, address, port, false) end
 function Socket:connect_ssl(address, port) return connect(self, address, port, true) end
 
+-- Without a result: an action that ends with `return socket:close()` would say `act.STOP` by a 1.
 function Socket:close()
     if self.id then await("disconnect", self.id) end
     self.id = nil
-    return 1
 end
 
 function Socket:settimeout(seconds) self.timeout = math.floor((seconds or 0) * 1000) return 1 end

@@ -133,7 +133,7 @@ async fn go(
         keep(&txn.plain(), own);
         answers = match step {
             Step::Done(values) => {
-                return Ended::Code(values.first().and_then(Datum::int).unwrap_or(0));
+                return Ended::Code(values.last().and_then(Datum::int).unwrap_or(0));
             }
             Step::Failed(why) => {
                 // Its place stands before it.
