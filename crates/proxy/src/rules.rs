@@ -17,6 +17,7 @@ use crate::answer::{self, Body};
 use crate::brake::Brake;
 use crate::cache;
 use crate::clock::Millis;
+use crate::script;
 use crate::session::ClientProtocol;
 use crate::state::{ProxyState, World, count};
 use crate::stream::Disconnect;
@@ -146,12 +147,14 @@ pub fn run<'a>(
         if let Some(trace) = &txn.trace {
             trace.judged(rule.place, holds);
         }
+        script::catch_up(txn);
         match holds {
             Holds::NotYet => return Verdict::Wait,
             Holds::No => {}
             Holds::Yes => {
                 *at += 1;
                 let done = act(&rule.action, txn, received);
+                script::catch_up(txn);
                 if let Some(trace) = &txn.trace {
                     let decides = |it: &Verdict<'_>| it.is_final() && !matches!(it, Verdict::Pass);
                     trace.acted(txn, done.as_ref().is_some_and(decides));

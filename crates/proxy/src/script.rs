@@ -31,6 +31,7 @@ use sample::{Type, Value};
 
 use crate::api::Running;
 use crate::state::World;
+use crate::transaction::Transaction;
 use crate::worker::here;
 pub(crate) use client::configure;
 use host::{About, Stage};
@@ -87,15 +88,46 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
     None
 }
 
+/// What scripts have left with a request.
+#[derive(Default)]
+struct Private {
+    /// `set_priv`
+    kept: Option<Kept>,
+    /// Calls of fetches that change the request or the response: expressions cannot, so they wait for [`catch_up`].
+    changes: Vec<(String, Vec<Datum>)>,
+}
+
+impl Private {
+    fn edit(inputs: &Inputs<'_>, edit: impl FnOnce(&mut Self)) {
+        let mut private = inputs.private.borrow_mut();
+        if let Some(private) =
+            private.get_or_insert_with(|| Box::new(Self::default())).downcast_mut()
+        {
+            edit(private);
+        }
+    }
+}
+
 /// What scripts keep with the request, while one of them has it.
 fn kept(inputs: &Inputs<'_>) -> Option<Kept> {
-    let kept = inputs.private.take()?;
-    kept.downcast().ok().map(|kept| *kept)
+    inputs.private.borrow_mut().as_mut()?.downcast_mut::<Private>()?.kept.take()
 }
 
 fn keep(inputs: &Inputs<'_>, kept: Option<Kept>) {
-    if let Some(kept) = kept {
-        inputs.private.replace(Some(Box::new(kept)));
+    if kept.is_some() {
+        Private::edit(inputs, |private| private.kept = kept);
+    }
+}
+
+/// Makes the changes that fetches have asked for.
+#[inline]
+pub(crate) fn catch_up(txn: &mut Transaction) {
+    let Some(private) = txn.private.get_mut() else { return };
+    let Some(Private { changes, .. }) = private.downcast_mut() else { return };
+    for (name, args) in std::mem::take(changes) {
+        if let Err(why) = host::change(txn, &name, &host::Args(args)) {
+            complain(&txn.world, &format!("Lua sample-fetch: {why}."));
+        }
     }
 }
 

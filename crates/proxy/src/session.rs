@@ -562,6 +562,8 @@ impl Session {
                 }
             })
         });
+        crate::script::catch_up(&mut self.txn);
+        let txn = &self.txn;
         let place = chosen.flatten().or(front.config.default_backend);
         // A service of the frontend answers in its place.
         let place = place.filter(|_| self.txn.service.is_none());

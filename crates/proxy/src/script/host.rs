@@ -13,7 +13,7 @@ use sample::variables::{Name, Scope};
 use sample::{Compiler, Expression, Files, NoFiles, Value};
 
 use super::action::Said;
-use super::{datum, table, value};
+use super::{Private, datum, table, value};
 use crate::rules::Received;
 use crate::state::{Listening, World, lock};
 use crate::stats;
@@ -51,14 +51,14 @@ impl<'s> Stage<'s> {
 pub(super) enum About<'s> {
     /// No connection.
     Nothing,
-    /// An expression is evaluated: variables may change, messages do not.
+    /// An expression is evaluated: variables may change, messages do so afterwards.
     Look(&'s Inputs<'s>),
     /// A rule runs.
     Rule(&'s mut Transaction, Received<'s>),
 }
 
 /// The arguments of a call.
-struct Args(Vec<Datum>);
+pub(super) struct Args(pub(super) Vec<Datum>);
 
 impl Args {
     fn text(&self, at: usize) -> Result<String, String> {
@@ -148,7 +148,11 @@ impl Host for Stage<'_> {
             },
             _ => match &mut self.about {
                 About::Rule(txn, _) => change(txn, name, &args).map(|()| Vec::new()),
-                _ => Err(format!("'{name}' is possible in actions only")),
+                About::Look(inputs) => {
+                    Private::edit(inputs, |it| it.changes.push((name.to_owned(), args.0)));
+                    Ok(Vec::new())
+                }
+                About::Nothing => Err(format!("there is no connection for '{name}'")),
             },
         }
     }
@@ -408,8 +412,8 @@ pub(super) fn headers(head: &Head) -> Datum {
     Datum::Table(all.into_iter().map(|(name, values)| (name, Datum::Table(values))).collect())
 }
 
-/// Changes that an action makes.
-fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(), String> {
+/// Changes that a script makes.
+pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(), String> {
     let request = &mut txn.request;
     match name {
         "set method" => request.set_method(&args.bytes(0)?),
