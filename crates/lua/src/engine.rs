@@ -359,8 +359,9 @@ impl State {
                 Ok(pattern::longest(&pattern.as_bytes()).map_or(-1, |length| length as i64))
             };
             inner.raw_set("longest", lua.create_function(longest)?)?;
-            let load = |lua: &Lua, (text, name): (mlua::String, String)| {
-                chunk(lua, &text.as_bytes(), &name).into_function()
+            let load = |lua: &Lua, (text, name, globals): (mlua::String, String, Option<Table>)| {
+                let globals = globals.unwrap_or_else(|| lua.globals());
+                chunk(lua, &text.as_bytes(), &name).set_environment(globals).into_function()
             };
             inner.raw_set("load", lua.create_function(load)?)?;
             let paths = settings.paths.iter().map(|(path, is_c)| [path.clone(), is_c.to_string()]);

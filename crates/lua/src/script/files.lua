@@ -4,7 +4,9 @@ local inner = ...
 -- As `setenv` and its like have left the environment.
 function os.getenv(name) return inner.call("environment", name) end
 
-local raw = { open = io.open, lines = io.lines }
+local raw = {
+    open = io.open, lines = io.lines, close = io.close, type = io.type, input = io.input,
+}
 
 local File, file = inner.class("File")
 
@@ -88,15 +90,38 @@ function io.open(path, mode)
     return raw.open(path, mode)
 end
 
+local function is_ours(it) return type(it) == "table" and getmetatable(it) == getmetatable(file {}) end
+
+function io.close(...)
+    if is_ours((...)) then return (...):close() end
+    return raw.close(...)
+end
+
+function io.type(it)
+    if is_ours(it) then return it.closed and "closed file" or "file" end
+    return raw.type(it)
+end
+
+-- The default input, while it is one of ours.
+local input
+
+function io.input(source)
+    if type(source) == "string" then source = io.open(source) or source end
+    if source then input = is_ours(source) and source end
+    return input or raw.input(source)
+end
+
+function io.read(...) return io.input():read(...) end
+
 function io.lines(path, ...)
-    local opened = path and io.open(path)
+    local opened = path and io.open(path) or not path and input
     return opened and opened:lines(...) or raw.lines(path, ...)
 end
 
-function loadfile(path)
+function loadfile(path, _, environment)
     local opened, why = io.open(path)
     if not opened then return nil, why end
-    local ok, chunk = pcall(inner.load, opened:read("a"), path)
+    local ok, chunk = pcall(inner.load, opened:read("a"), path, environment)
     if ok then return chunk end
     return nil, tostring(chunk)
 end
