@@ -164,6 +164,10 @@ impl lua::Host for Loading<'_, '_> {
             "patterns" => change_list(self.context.compiler.lists(), &args).map(|()| Vec::new()),
             "environment" => Ok(vec![self.context.environment.variable(&text(0)).into()]),
             "task" => Ok(Vec::new()),
+            "info" => {
+                let known = [("Name", "HAProxy"), ("Version", crate::VERSION)];
+                Ok(vec![Datum::Table(known.map(|(key, value)| (key.into(), value.into())).into())])
+            }
             "proxies" if let Some(config) = self.config => match args.first() {
                 None | Some(Datum::Nil) => Ok(vec![proxies(config, |_| Vec::new()), Datum::Int(0)]),
                 Some(_) => Ok(vec![Datum::Nil]),

@@ -50,7 +50,16 @@ function Server:get_stats() return call("statistics", self.proxy, 2, self.name) 
 
 -- What the runtime API does, scripts may do too. Each returns what was wrong, or nothing.
 
-local function order(...) return call("order", ...) end
+local postponed = 0
+
+local function order(...)
+    local _, is_starting = coroutine.running()
+    if not is_starting then return call("order", ...) end
+    -- Only what runs before the proxy does has no coroutine. Its orders are the first tasks.
+    local words = table.pack(...)
+    postponed = postponed + 1
+    table.insert(inner.tasks, postponed, function() call("order", table.unpack(words, 1, words.n)) end)
+end
 
 function Proxy:pause() return order("disable", "frontend", self.name) end
 function Proxy:resume() return order("enable", "frontend", self.name) end
