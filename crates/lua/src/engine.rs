@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
@@ -331,6 +332,9 @@ impl State {
                 lua.set_memory_limit(settings.memory)?;
             }
             watch.look_at(&lua, settings.forced_yield)?;
+            // Scripts count on HAProxy for this: without it each start, on each node, draws the same numbers.
+            let seed = RandomState::new().hash_one(number) as u32;
+            lua.load("math.randomseed(...)").call::<()>(seed)?;
             let inner = lua.create_table()?;
             inner.raw_set("thread", number)?;
             // Each run has another host. Who stopped just before a call must not call the one before.
