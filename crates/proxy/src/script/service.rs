@@ -156,7 +156,8 @@ impl Applet {
                     "send" => self.send(&values).await?,
                     "receive" => {
                         let size = values.first().and_then(Datum::int);
-                        self.receive(size.map(|size| size.max(0) as usize)).await?
+                        // -1 is all, too.
+                        self.receive(size.and_then(|size| usize::try_from(size).ok())).await?
                     }
                     "line" => self.line().await?,
                     _ => waits.answer(&what, &values).await,
@@ -198,7 +199,8 @@ impl Applet {
         let request = &self.txn.request;
         let length = match framing {
             Framing::Length(length) => length as i64,
-            _ => 0,
+            // As in HAProxy, what has come so far: scripts read no body whose length is 0.
+            _ => crate::headers::payload(self.side.input.bytes(), framing).len() as i64,
         };
         let version = if request.version() == Version::Http10 { "HTTP/1.0" } else { "HTTP/1.1" };
         Ok(Datum::Table(vec![
