@@ -234,11 +234,16 @@ impl Session {
     fn payload(&self, engine: &Engine, news: News<'_>, body: Arrived<'_>) -> Option<Vec<u8>> {
         let Arrived(side, framing) = body;
         let input = side.unwrap_or(&self.client).input.bytes();
-        let complete = headers::is_complete(input, framing);
         let data = headers::payload(input, framing);
+        // No more than HAProxy's buffer holds beside the head and its reserve: with more, a message that has head and
+        // body would not fit into a frame.
+        let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
+        let tune = &self.txn.world.config.global.tune;
+        let room = tune.buffer.saturating_sub(tune.rewrite + head.size());
+        let complete = data.len() <= room && headers::is_complete(input, framing);
         let received = Received {
-            payload: Some(Bytes { data: input, complete: false }),
-            body: Bytes { data: &data, complete },
+            payload: Some(Bytes { data: &input[..input.len().min(room)], complete: false }),
+            body: Bytes { data: &data[..data.len().min(room)], complete },
         };
         let wanted = |message: &&Message| match (news, &message.event) {
             (News::Group(_), _) => true,
