@@ -262,6 +262,7 @@ impl Session {
             return;
         };
         let front = Arc::clone(&self.txn.front);
+        let before = self.txn.response.status();
         self.own_rules();
         // The client may go on only where the next request begins in what came already.
         let read = headers::consume(&mut self.client.input, rest.body);
@@ -285,7 +286,7 @@ impl Session {
             self.txn.request.version(),
             false,
         );
-        if self.txn.record.status == 0 {
+        if self.txn.record.status == 0 || status != before {
             self.txn.record.status = status;
         }
         let mut out = Vec::with_capacity(512 + body.len());
