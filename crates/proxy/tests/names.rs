@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
 use hickory_resolver::proto::op::Message;
-use hickory_resolver::proto::rr::rdata::SRV;
+use hickory_resolver::proto::rr::rdata::{CNAME, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use standfast_proxy::listen::Listeners;
 use standfast_proxy::run::{self, Proxy};
@@ -19,7 +19,8 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 
 /// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
 /// the service `_told` come two other addresses of that host. Only names that begin with `dual.` have an address of
-/// IPv6. For `dual.late.example` it is silent until it is asked for that one.
+/// IPv6. For `dual.late.example` it is silent until it is asked for that one. `_alias` is an alias of
+/// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -41,6 +42,18 @@ fn name_server(zone: Zone) -> u16 {
                     message.add_additional(Record::from_rdata(node.clone(), 1, told));
                 }
             }
+            let mut owner = query.name().clone();
+            match owner.to_ascii().split('.').next() {
+                Some("_alias") => {
+                    let real = Name::from_ascii("_real._tcp.example.").expect("a name");
+                    let alias = RData::CNAME(CNAME(real.clone()));
+                    message.add_answer(Record::from_rdata(owner, 1, alias));
+                    owner = real;
+                }
+                Some("_cut") => message.metadata.truncation = true,
+                Some("slow") => std::thread::sleep(Duration::from_millis(100)),
+                _ => {}
+            }
             let data = match query.query_type() {
                 RecordType::A => zone.lock().expect("not poisoned").map(|ip| RData::A(ip.into())),
                 RecordType::SRV => Some(RData::SRV(SRV::new(1, 1, 81, node))),
@@ -49,7 +62,7 @@ fn name_server(zone: Zone) -> u16 {
                 }
                 _ => None,
             };
-            message.add_answers(data.map(|data| Record::from_rdata(query.name().clone(), 1, data)));
+            message.add_answers(data.map(|data| Record::from_rdata(owner, 1, data)));
             let _ = socket.send_to(&message.to_vec().expect("an answer"), from);
         }
     });
@@ -143,6 +156,30 @@ fn the_port_that_an_operator_has_set_stays_wherever_the_name_leads() {
 #[test]
 fn addresses_that_come_with_srv_records_count() {
     Stage::start(" server-template s 1 _told._tcp.example\n").expect(&["203.0.113.9:81"]);
+}
+
+#[test]
+fn a_service_may_be_an_alias() {
+    Stage::start(" server-template s 1 _alias._tcp.example\n").expect(&["203.0.113.1:81"]);
+}
+
+#[test]
+fn srv_records_that_fit_count_where_tcp_is_closed() {
+    Stage::start(" server-template s 1 _cut._tcp.example\n").expect(&["203.0.113.1:81"]);
+}
+
+#[test]
+fn the_name_server_is_asked_for_special_names_too() {
+    let stage = Stage::start(" server a localhost:80\n server b app.localhost:80\n");
+    stage.expect(&["203.0.113.1:80"; 2]);
+}
+
+#[test]
+fn an_answer_to_an_earlier_try_counts() {
+    let tries = "timeout retry 60ms\n resolve_retries 100";
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {tries}");
+    let stage = Stage::asking(lines, " server s slow.example:80 resolve-prefer ipv4\n");
+    stage.expect(&["203.0.113.1:80"]);
 }
 
 #[test]

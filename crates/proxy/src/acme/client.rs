@@ -97,7 +97,7 @@ impl Client {
             return Ok(address);
         }
         let section = &self.authority.resolvers;
-        let found = names::look_up(section, true, host).await;
+        let found = names::look_up_host(section, host).await.first().copied();
         found.ok_or_else(|| {
             let text = match section.servers.is_empty() {
                 true => "no address: there is no name server in 'resolvers default'",

@@ -4,8 +4,10 @@
 //! Servers of a backend with the same name (`server-template`) share its addresses, one for each. A name
 //! that begins with `_` is one of SRV records, which give port and weight too.
 
+mod client;
+
 use std::collections::{BTreeSet, HashMap};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -14,16 +16,13 @@ use std::time::Duration;
 use balance::health::Event;
 use haproxy_cfg::model::section::{Hold, Resolvers};
 use haproxy_cfg::model::server::{Host, Server};
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolveHosts, ResolverConfig};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::op::ResponseCode;
-use hickory_resolver::proto::rr::{self, Name, RData};
+use hickory_resolver::net::NetError;
+use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
 use sample::pattern::Net;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::client::Client;
 use super::duty::follows;
 use super::effect::tell;
 use super::tally::Tally;
@@ -35,8 +34,6 @@ use crate::state::{ProxyState, ServerState, World, lock};
 /// Targets of SRV records that are looked up, and how many of them at the same time.
 const MOST_TARGETS: usize = 1024;
 const TARGETS_AT_ONCE: usize = 32;
-/// The longest answers by UDP: what every network carries, and what the resolver has room for. Others come by TCP.
-const PAYLOADS: (u16, u16) = (1232, 4096);
 
 /// One place that a name leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,32 +183,10 @@ pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
     all
 }
 
-/// Asks one name server, without a cache: who asks again wants to know.
-fn resolver(section: &Resolvers, address: SocketAddr) -> Result<TokioResolver, NetError> {
-    let mut connections = match section.by_tcp.contains(&address) {
-        true => vec![ConnectionConfig::tcp()],
-        false => vec![ConnectionConfig::udp(), ConnectionConfig::tcp()],
-    };
-    connections.iter_mut().for_each(|connection| connection.port = address.port());
-    let server = NameServerConfig::new(address.ip(), true, connections);
-    let config = ResolverConfig::from_name_servers(vec![server]);
-    let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-    let options = builder.options_mut();
-    options.cache_size = 0;
-    // A section names who is asked. What stands in /etc/hosts may be older.
-    options.use_hosts_file = ResolveHosts::Never;
-    options.edns0 = true;
-    options.edns_payload_len = section.payload.clamp(PAYLOADS.0, PAYLOADS.1);
-    options.timeout = section.timeout;
-    // `resolve_retries` counts the first question too.
-    options.attempts = section.retries.saturating_sub(1) as usize;
-    builder.build()
-}
-
 /// A name server, and what is counted of it.
 #[derive(Clone)]
 struct Source {
-    resolver: Rc<TokioResolver>,
+    resolver: Rc<Client>,
     tally: Arc<Tally>,
 }
 
@@ -249,7 +224,7 @@ impl Group {
     /// Asks again and again.
     pub(super) async fn follow(mut self) {
         let sources = self.section.servers.iter().map(|(name, address)| {
-            let resolver = Rc::new(resolver(&self.section, *address)?);
+            let resolver = Rc::new(Client::new(&self.section, *address)?);
             let tally = self.world.process.name_servers.of(&self.section.name, name);
             Ok::<_, NetError>(Source { resolver, tally })
         });
@@ -388,8 +363,8 @@ impl Question {
             return Ok(found.into_iter().map(record).collect());
         }
         let resolver = &self.source.resolver;
-        let found = resolver.srv_lookup(parse(&self.name)?).await.map_err(|it| trouble(&it))?;
-        let services = found.answers().iter().filter_map(|record| match &record.data {
+        let found = resolver.ask(&self.name, RecordType::SRV).await?;
+        let services = found.answers.iter().filter_map(|record| match &record.data {
             RData::SRV(service) => Some(service),
             _ => None,
         });
@@ -401,7 +376,7 @@ impl Question {
             for (place, service) in some.iter().enumerate() {
                 // 0 takes a service out, unless all have it: then there are no weights.
                 let weight = if weighs { u32::from(service.weight).div_ceil(256) } else { 1 };
-                let told = told_address(found.additionals(), &service.target, order);
+                let told = told_address(&found.additionals, &service.target, order);
                 let service = (service.port, weight, service.target.to_ascii());
                 let resolver = Rc::clone(resolver);
                 lookups.spawn_local(async move {
@@ -439,26 +414,11 @@ fn one_of(addresses: impl IntoIterator<Item = IpAddr>, order: Order) -> Option<I
     addresses.into_iter().min_by_key(|ip| (ip.is_ipv4() != order[0], *ip))
 }
 
-/// A name as DNS allows it. The resolver would read it by the rules for domains, without the `_` that Docker and Consul
-/// put into names: `tasks.stack_web`.
-fn parse(name: &str) -> Result<Name, Trouble> {
-    Name::from_str_relaxed(name).map_err(|_| Trouble::Other)
-}
-
 /// The addresses of the preferred family, or of the other one if it has none.
-async fn addresses(
-    resolver: &TokioResolver,
-    order: &[bool],
-    name: &str,
-) -> Result<Vec<IpAddr>, Trouble> {
-    let name = &parse(name)?;
+async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<IpAddr>, Trouble> {
     let ask = |ipv4: bool| async move {
-        let found = match ipv4 {
-            true => resolver.ipv4_lookup(name.clone()).await,
-            false => resolver.ipv6_lookup(name.clone()).await,
-        };
-        let found = found.map_err(|error| trouble(&error))?;
-        let all = found.answers().iter().filter_map(|record| record.data.ip_addr());
+        let found = resolver.ask(name, if ipv4 { RecordType::A } else { RecordType::AAAA }).await?;
+        let all = found.answers.iter().filter_map(|record| record.data.ip_addr());
         let all: Vec<_> = all.filter(|ip| !ip.is_unspecified()).collect();
         if all.is_empty() { Err(Trouble::NoName) } else { Ok(all) }
     };
@@ -477,14 +437,22 @@ async fn addresses(
 
 /// Asks the name servers of a section for an address (`do-resolve`).
 pub(crate) async fn look_up(section: &Resolvers, ipv4_first: bool, name: &str) -> Option<IpAddr> {
-    look_up_all(section, ipv4_first, name).await.first().copied()
+    ask_all(section, ipv4_first, name).await.first().copied()
+}
+
+/// The addresses of a host that scripts or ACME connect to. Name servers need not know `localhost` (RFC 6761).
+pub(crate) async fn look_up_host(section: &Resolvers, host: &str) -> Vec<IpAddr> {
+    match host.rsplit('.').next() {
+        Some("localhost") => vec![Ipv4Addr::LOCALHOST.into()],
+        _ => ask_all(section, true, host).await,
+    }
 }
 
 /// All addresses of a name; none if nobody has any. All are asked at once: a client waits, and one may be down.
-pub(crate) async fn look_up_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
+async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
     let mut questions = JoinSet::new();
     for (_, server) in &section.servers {
-        let Ok(resolver) = resolver(section, *server) else { continue };
+        let Ok(resolver) = Client::new(section, *server) else { continue };
         let (name, order) = (name.to_owned(), order(section, ipv4_first));
         questions.spawn(async move { addresses(&resolver, order, &name).await });
     }
@@ -515,35 +483,20 @@ async fn first_answer<T: 'static>(
 /// TXT records of a name, from the first name server of a section that answers.
 pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
     for (_, server) in &section.servers {
-        let Ok(resolver) = resolver(section, *server) else { continue };
-        match resolver.txt_lookup(name).await {
+        let Ok(resolver) = Client::new(section, *server) else { continue };
+        match resolver.ask(name, RecordType::TXT).await {
             Ok(found) => {
-                let texts = found.answers().iter().filter_map(|record| match &record.data {
+                let texts = found.answers.iter().filter_map(|record| match &record.data {
                     RData::TXT(text) => Some(text.txt_data.concat()),
                     _ => None,
                 });
                 return texts.map(|text| String::from_utf8_lossy(&text).into_owned()).collect();
             }
-            Err(error) if trouble(&error) == Trouble::NoName => return Vec::new(),
+            Err(Trouble::NoName) => return Vec::new(),
             Err(_) => {}
         }
     }
     Vec::new()
-}
-
-fn trouble(error: &NetError) -> Trouble {
-    let code = match error {
-        // Who cannot be reached does not answer.
-        NetError::Timeout | NetError::Io(_) | NetError::NoConnections => return Trouble::Timeout,
-        NetError::Dns(DnsError::ResponseCode(code)) => *code,
-        NetError::Dns(DnsError::NoRecordsFound(none)) => none.response_code,
-        _ => return Trouble::Other,
-    };
-    match code {
-        ResponseCode::NXDomain | ResponseCode::NoError => Trouble::NoName,
-        ResponseCode::Refused => Trouble::Refused,
-        _ => Trouble::Other,
-    }
 }
 
 /// What a server wants of an address.
@@ -658,12 +611,6 @@ mod tests {
         assert_eq!(locate(Ok("203.0.113.2"), 0), Some("203.0.113.2".to_owned()));
         assert_eq!(locate(Err(Trouble::NoName), 900), Some("203.0.113.2".to_owned()));
         assert_eq!(locate(Err(Trouble::Timeout), 29_200), None);
-    }
-
-    #[test]
-    fn without_a_route_to_the_name_server_hold_timeout_counts() {
-        let error = std::io::Error::from(std::io::ErrorKind::NetworkUnreachable);
-        assert_eq!(trouble(&NetError::Io(Arc::new(error))), Trouble::Timeout);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::host::headers;
 use super::wait::{FOREVER, LARGEST, connect, within};
 use crate::ask;
 use crate::flow::Side;
-use crate::health::names::look_up_all;
+use crate::health::names::look_up_host;
 use crate::stream::Stream;
 use crate::tls;
 
@@ -133,7 +133,7 @@ async fn reach(
         tokio::net::lookup_host((host, port)).await.into_iter().flatten().collect();
     let resolvers = RESOLVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
     if let Some(resolvers) = resolvers.filter(|_| addresses.is_empty()) {
-        let found = look_up_all(&resolvers, true, host).await;
+        let found = look_up_host(&resolvers, host).await;
         addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, port)));
     }
     let mut reached = Err(io::ErrorKind::NotFound.into());

@@ -1,0 +1,181 @@
+//! Questions to one name server. There is no cache, no `/etc/hosts` and no name that is answered here: a `resolvers`
+//! section names who is asked, and who asks again wants to know.
+
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use haproxy_cfg::model::section::Resolvers;
+use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolverOpts};
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::net::xfer::FirstAnswer as _;
+use hickory_resolver::net::{DnsError, DnsHandle as _, NetError, RetryDnsHandle};
+use hickory_resolver::proto::op::{
+    DnsRequest, DnsRequestOptions, Edns, Message, MessageType, Query, ResponseCode,
+};
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+
+use super::Trouble;
+
+/// Answers of this length by UDP are asked for at least: every network carries them.
+const LEAST_PAYLOAD: u16 = 1232;
+/// How often an alias is asked for in turn.
+const MOST_ALIASES: usize = 8;
+
+/// Asks one name server.
+pub(super) struct Client {
+    /// `None`: it speaks TCP alone.
+    by_udp: Option<SocketAddr>,
+    by_tcp: RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>,
+    payload: u16,
+    /// How often a question is sent, and how long each one is waited for.
+    tries: u32,
+    patience: Duration,
+}
+
+impl Client {
+    pub(super) fn new(section: &Resolvers, address: SocketAddr) -> Result<Self, NetError> {
+        let mut connection = ConnectionConfig::tcp();
+        connection.port = address.port();
+        let server = NameServerConfig::new(address.ip(), true, vec![connection]);
+        let mut options = ResolverOpts::default();
+        options.timeout = section.timeout;
+        let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
+        let pool = NameServerPool::from_config([server], context, TokioRuntimeProvider::default());
+        // `resolve_retries` counts the first question too.
+        let tries = section.retries.max(1);
+        Ok(Self {
+            by_udp: (!section.by_tcp.contains(&address)).then_some(address),
+            by_tcp: RetryDnsHandle::new(pool, tries as usize - 1),
+            payload: section.payload.max(LEAST_PAYLOAD),
+            tries,
+            patience: section.timeout,
+        })
+    }
+
+    /// An answer that has records of this kind for the name, or for the one whose alias it is.
+    pub(super) async fn ask(&self, name: &str, kind: RecordType) -> Result<Message, Trouble> {
+        // The rules for domains would not allow the `_` that Docker and Consul put into names: `tasks.stack_web`.
+        let mut name = Name::from_str_relaxed(name).map_err(|_| Trouble::Other)?;
+        name.set_fqdn(true);
+        for _ in 0..MOST_ALIASES {
+            let answer = self.exchange(Query::query(name, kind)).await?;
+            if answer.response_code != ResponseCode::NoError {
+                return Err(refusal(answer.response_code));
+            }
+            if answer.answers.iter().any(|record| record.record_type() == kind) {
+                return Ok(answer);
+            }
+            let alias = answer.answers.iter().rev().find_map(|record| match &record.data {
+                RData::CNAME(alias) => Some(alias.0.clone()),
+                _ => None,
+            });
+            name = alias.ok_or(Trouble::NoName)?;
+        }
+        Err(Trouble::Other)
+    }
+
+    /// By UDP, and by TCP what does not fit.
+    async fn exchange(&self, query: Query) -> Result<Message, Trouble> {
+        let is_service = query.query_type() == RecordType::SRV;
+        let mut edns = Edns::new();
+        edns.set_max_payload(self.payload);
+        let mut question = Message::query();
+        question.metadata.recursion_desired = true;
+        question.add_query(query).set_edns(edns);
+        let part = match self.by_udp {
+            // Who cannot be reached does not answer.
+            Some(to) => match self.datagrams(to, &question).await.map_err(|_| Trouble::Timeout)? {
+                Some(answer) if !answer.truncation => return Ok(answer),
+                part => part,
+            },
+            None => None,
+        };
+        let request = DnsRequest::new(question, DnsRequestOptions::default());
+        match self.by_tcp.send(request).first_answer().await {
+            Ok(answer) => Ok(answer.into_message()),
+            // Firewalls often let UDP alone through. As in HAProxy, the SRV records that fit are used then.
+            Err(error) => {
+                part.filter(|it| is_service && !it.answers.is_empty()).ok_or(trouble(&error))
+            }
+        }
+    }
+
+    /// Sends the question until it is answered; a late answer to an earlier try counts. `None`: the answer cannot be
+    /// read, as when it ends within a record.
+    async fn datagrams(&self, to: SocketAddr, question: &Message) -> io::Result<Option<Message>> {
+        let socket = match to {
+            SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?,
+            SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).await?,
+        };
+        socket.connect(to).await?;
+        let bytes = question.to_vec().map_err(io::Error::other)?;
+        // Some send more than they are asked to.
+        let mut buffer = vec![0; self.payload.max(4096).into()];
+        let mut last = Err(ErrorKind::TimedOut.into());
+        for _ in 0..self.tries {
+            socket.send(&bytes).await?;
+            match timeout(self.patience, receive(&socket, &mut buffer, question)).await {
+                Ok(Some(answer)) if answer.response_code == ResponseCode::ServFail => {
+                    last = Ok(Some(answer));
+                }
+                Ok(answer) => return Ok(answer),
+                Err(_) => {}
+            }
+        }
+        last
+    }
+}
+
+/// Waits for the answer to this question; `None`: it cannot be read.
+async fn receive(socket: &UdpSocket, buffer: &mut [u8], question: &Message) -> Option<Message> {
+    loop {
+        // An error tells of a closed port: the name server may be back for the next try.
+        let Ok(length) = socket.recv(buffer).await else { return std::future::pending().await };
+        if !buffer[..length].starts_with(&question.id.to_be_bytes()) {
+            continue;
+        }
+        let answer = Message::from_vec(&buffer[..length]).ok()?;
+        // A refusal need not repeat the question.
+        let is_bare = answer.queries.is_empty() && answer.answers.is_empty();
+        if answer.message_type == MessageType::Response
+            && (answer.queries == question.queries || is_bare)
+        {
+            return Some(answer);
+        }
+    }
+}
+
+fn trouble(error: &NetError) -> Trouble {
+    match error {
+        // Who cannot be reached does not answer.
+        NetError::Timeout | NetError::Io(_) | NetError::NoConnections => Trouble::Timeout,
+        NetError::Dns(DnsError::ResponseCode(code)) => refusal(*code),
+        NetError::Dns(DnsError::NoRecordsFound(none)) => refusal(none.response_code),
+        _ => Trouble::Other,
+    }
+}
+
+/// What the code of an answer without records says.
+fn refusal(code: ResponseCode) -> Trouble {
+    match code {
+        ResponseCode::NXDomain | ResponseCode::NoError => Trouble::NoName,
+        ResponseCode::Refused => Trouble::Refused,
+        _ => Trouble::Other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_route_to_the_name_server_hold_timeout_counts() {
+        let error = io::Error::from(ErrorKind::NetworkUnreachable);
+        assert_eq!(trouble(&NetError::Io(Arc::new(error))), Trouble::Timeout);
+    }
+}
