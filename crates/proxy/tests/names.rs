@@ -20,7 +20,8 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 /// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
 /// the service `_told` come two other addresses of that host. Only names that begin with `dual.` have an address of
 /// IPv6. For `dual.late.example` it is silent until it is asked for that one. `_alias` is an alias of
-/// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms.
+/// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
+/// `twice` get each record twice.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -63,6 +64,9 @@ fn name_server(zone: Zone) -> u16 {
                 _ => None,
             };
             message.add_answers(data.map(|data| Record::from_rdata(owner, 1, data)));
+            if query.name().to_ascii().contains("twice") {
+                message.add_answers(message.answers.clone());
+            }
             let _ = socket.send_to(&message.to_vec().expect("an answer"), from);
         }
     });
@@ -156,6 +160,14 @@ fn the_port_that_an_operator_has_set_stays_wherever_the_name_leads() {
 #[test]
 fn addresses_that_come_with_srv_records_count() {
     Stage::start(" server-template s 1 _told._tcp.example\n").expect(&["203.0.113.9:81"]);
+}
+
+#[test]
+fn a_record_that_comes_twice_is_one_server() {
+    let stage = Stage::start(
+        " server-template s 2 _twice._tcp.example\n server-template h 2 twice.example:80\n",
+    );
+    stage.expect(&["203.0.113.1:81", "-", "203.0.113.1:80", "-"]);
 }
 
 #[test]

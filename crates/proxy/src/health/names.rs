@@ -368,6 +368,9 @@ impl Question {
             RData::SRV(service) => Some(service),
             _ => None,
         });
+        // A record that comes twice is one server.
+        let mut known = BTreeSet::new();
+        let services = services.filter(|service| known.insert((&service.target, service.port)));
         let services: Vec<_> = services.take(MOST_TARGETS).collect();
         let weighs = services.iter().any(|service| service.weight > 0);
         let mut all = Vec::with_capacity(services.len());
@@ -419,7 +422,8 @@ async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<
     let ask = |ipv4: bool| async move {
         let found = resolver.ask(name, if ipv4 { RecordType::A } else { RecordType::AAAA }).await?;
         let all = found.answers.iter().filter_map(|record| record.data.ip_addr());
-        let all: Vec<_> = all.filter(|ip| !ip.is_unspecified()).collect();
+        let mut known = BTreeSet::new();
+        let all: Vec<_> = all.filter(|ip| !ip.is_unspecified() && known.insert(*ip)).collect();
         if all.is_empty() { Err(Trouble::NoName) } else { Ok(all) }
     };
     let (why, other) = match (ask(order[0]).await, order.get(1)) {
