@@ -18,7 +18,7 @@ use standfast_proxy::run::{self, Proxy};
 type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 
 /// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
-/// the service `_told` come two other addresses of that host. Only names that begin with `dual.` have an address of
+/// the service `_told` come two other addresses of that host, and one of IPv6. Else only names that begin with `dual.` have an address of
 /// IPv6. For `dual.late.example` it is silent until it is asked for that one. `_alias` is an alias of
 /// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
 /// `twice` get each record twice.
@@ -42,6 +42,8 @@ fn name_server(zone: Zone) -> u16 {
                     let told = RData::A(Ipv4Addr::new(203, 0, 113, last).into());
                     message.add_additional(Record::from_rdata(node.clone(), 1, told));
                 }
+                let told = RData::AAAA(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 9).into());
+                message.add_additional(Record::from_rdata(node.clone(), 1, told));
             }
             let mut owner = query.name().clone();
             match owner.to_ascii().split('.').next() {

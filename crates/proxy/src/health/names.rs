@@ -405,11 +405,15 @@ impl Question {
     }
 }
 
-/// The address of a host, if it came with the SRV records: then nobody need ask for it.
+/// The address of a host, if it came with the SRV records: then nobody need ask for it. HAProxy takes the first
+/// one whatever is preferred, and name servers put IPv4 first.
 fn told_address(additionals: &[rr::Record], host: &Name, order: Order) -> Option<IpAddr> {
     let records = additionals.iter().filter(|record| record.name == *host);
     let addresses = records.filter_map(|record| record.data.ip_addr());
-    one_of(addresses.filter(|ip| !ip.is_unspecified() && order.contains(&ip.is_ipv4())), order)
+    one_of(
+        addresses.filter(|ip| !ip.is_unspecified() && order.contains(&ip.is_ipv4())),
+        &[true, false],
+    )
 }
 
 /// The address that stands for a host with several: the same one in whatever order they come.
