@@ -155,9 +155,7 @@ impl<'l> Args<'l> {
             None
         };
         if let Some((number, why)) = text {
-            let message = format!("'{}' : '{}' is read as {number}", self.keyword, word.text);
-            self.warnings
-                .push(Finding::warning(Usage::Value, message).at(word.place, "").help(why));
+            self.read_as(word, number, why);
         }
         match text.map_or(&*word.text, |(number, _)| number).parse::<T>() {
             Ok(number) if range.contains(&number) => Ok(number),
@@ -177,6 +175,32 @@ impl<'l> Args<'l> {
                 Err(bad(word, message))
             }
         }
+    }
+
+    /// How much of something there may be. As in HAProxy a negative number is like 0, and more than `most` is that.
+    pub(crate) fn amount(&mut self, most: u64) -> Result<u64, Fault> {
+        let at = self.at;
+        let written = self.number(i128::MIN..=i128::MAX)?;
+        let amount = u64::try_from(written.max(0)).unwrap_or(most).min(most);
+        if i128::from(amount) != written {
+            self.read_as(&self.words[at], amount, "it is outside of what this keyword can have");
+        }
+        Ok(amount)
+    }
+
+    /// Takes the next word if it is empty, as a variable that is not set is.
+    pub(crate) fn blank(&mut self) -> bool {
+        let Some(word) = self.words.get(self.at).filter(|word| word.text.is_empty()) else {
+            return false;
+        };
+        self.at += 1;
+        self.read_as(word, "the default", "is it a variable that is not set?");
+        true
+    }
+
+    fn read_as(&mut self, word: &Word, value: impl std::fmt::Display, why: &'static str) {
+        let message = format!("'{}' : '{}' is read as {value}", self.keyword, word.text);
+        self.warnings.push(Finding::warning(Usage::Value, message).at(word.place, "").help(why));
     }
 
     /// One of these numbers.

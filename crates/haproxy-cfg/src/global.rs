@@ -15,8 +15,8 @@ use crate::model::action::Set;
 use crate::model::bind::Versions;
 use crate::overlay::Origin;
 use crate::value::{
-    COUNT, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS, SIZE, SWITCH, TIME, TIMEOUT,
-    push, put, range, set, text, words,
+    AMOUNT, COUNT, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS, SIZE, SWITCH, TIME,
+    TIMEOUT, push, put, range, set, text, words,
 };
 use crate::{address, bind, log, tls};
 
@@ -31,11 +31,11 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     .negatable(),
     key("maxconn", "<number>", ANY, |_, it: &mut Global, args| {
         it.maxconn_place = Some(args.place);
-        put(&mut it.maxconn, Some(args.number(0..=u32::MAX)?).filter(|most| *most > 0))
+        put(&mut it.maxconn, Some(args.amount(u32::MAX.into())? as u32).filter(|most| *most > 0))
     }),
-    field("maxconnrate", NUMBER, |it| &mut it.max_connection_rate),
-    field("maxsessrate", NUMBER, |it| &mut it.max_session_rate),
-    field("maxsslrate", NUMBER, |it| &mut it.max_tls_rate),
+    field("maxconnrate", AMOUNT, |it| &mut it.max_connection_rate),
+    field("maxsessrate", AMOUNT, |it| &mut it.max_session_rate),
+    field("maxsslrate", AMOUNT, |it| &mut it.max_tls_rate),
     field("maxsslconn", NUMBER, |it| &mut it.max_tls_connections),
     field("nbthread", range(1, 4096), |it| &mut it.threads),
     key("nbproc", "<number>", ANY, |context, _, args| {
@@ -119,7 +119,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     field("httpclient.ssl.ca-file", FILE, |it| &mut it.tls.authorities_of_scripts),
     key("tune.ssl.maxrecord", "<bytes>", ANY, |context, _: &mut Global, args| {
-        put(&mut context.bind_tls.record, args.number(0..=16384)?)
+        put(&mut context.bind_tls.record, args.amount(16384)? as usize)
     })
     .also(&["tune.ssl.hard-maxrecord"]),
     key(
@@ -312,7 +312,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     field("tune.ssl.cachesize", NUMBER, |it| &mut it.tls.sessions),
     key("tune.ssl.capture-buffer-size", "<bytes>", ANY, |context, _: &mut Global, args| {
-        put(&mut context.bind_tls.captured, args.number(0..=65536)?)
+        put(&mut context.bind_tls.captured, args.amount(65536)? as usize)
     })
     .also(&["tune.ssl.capture-cipherlist-size"]),
     field("tune.ssl.keylog", ON_OFF, |it| &mut it.tls.key_log),
@@ -323,9 +323,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     field("tune.maxrewrite", SIZE, |it| &mut it.tune.rewrite),
     field("tune.http.maxhdr", range(1, 32767), |it| &mut it.tune.header_fields),
-    field("maxcomprate", NUMBER, |it| &mut it.max_compression),
+    field("maxcomprate", AMOUNT, |it| &mut it.max_compression),
     field("maxcompcpuusage", range(0, 100), |it| &mut it.max_compression_cpu),
-    field("maxzlibmem", NUMBER, |it| &mut it.max_compression_memory),
+    field("maxzlibmem", AMOUNT, |it| &mut it.max_compression_memory),
     field("tune.comp.maxlevel", range(1, 9), |it| &mut it.tune.compression),
     // ---- HTTP/3 -------------------------------------------------------------------------------
     field("no-quic", ON, |it| &mut it.tune.quic.off),
@@ -340,7 +340,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.quic.retry-threshold", NUMBER, |it| &mut it.tune.quic.retry),
     field("tune.quic.disable-udp-gso", ON, |it| &mut it.tune.quic.single),
     field("tune.http.logurilen", COUNT, |it| &mut it.tune.logged_uri),
-    field("tune.http.cookielen", COUNT, |it| &mut it.tune.captured_cookie),
+    field("tune.http.cookielen", AMOUNT, |it| &mut it.tune.captured_cookie),
     field("tune.stick-counters", range(0, 100), |it| &mut it.tune.stick_counters),
     field("tune.h2.header-table-size", range(0, 65536), |it| &mut it.tune.h2_table),
     key("tune.h2.initial-window-size", "<number>", ANY, |_, it, args| {
@@ -387,7 +387,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     ),
     field("tune.lua.forced-yield", NUMBER, |it| &mut it.lua.forced_yield),
     key("tune.lua.maxmem", "<megabytes>", ANY, |_, it, args| {
-        put(&mut it.lua.memory, args.number(0..=usize::MAX >> 20)? << 20)
+        put(&mut it.lua.memory, (args.amount(usize::MAX as u64 >> 20)? as usize) << 20)
     }),
     field("tune.lua.session-timeout", TIMEOUT, |it| &mut it.lua.session),
     field("tune.lua.service-timeout", TIMEOUT, |it| &mut it.lua.service),

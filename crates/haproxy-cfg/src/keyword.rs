@@ -225,12 +225,12 @@ pub(crate) fn apply<T>(
         Handling::Field(field, value) => {
             let field = field(target);
             let result = field.set(context, &mut args, value);
-            let result = result.and_then(|()| end(&mut args, || field.form(value)));
+            let result = result.and_then(|()| end(&mut args, site, || field.form(value)));
             context.report(args, result);
         }
         Handling::Read(read) => {
             let result = read(context, target, &mut args);
-            let result = result.and_then(|()| end(&mut args, || row.arguments.to_owned()));
+            let result = result.and_then(|()| end(&mut args, site, || row.arguments.to_owned()));
             context.report(args, result);
         }
     }
@@ -261,6 +261,10 @@ const FIRST: &[&[&str]] = &[
 const OPEN: &[&str] = &[
     "balance",
     "capture cookie",
+    "clitcpka-cnt",
+    "clitcpka-idle",
+    "clitcpka-intvl",
+    "close-spread-time",
     "compression offload",
     "declare capture",
     "default-path",
@@ -281,6 +285,7 @@ const OPEN: &[&str] = &[
     "http-send-name-header",
     "load-server-state-from-file",
     "log-send-hostname",
+    "log-tag",
     "max-keep-alive-queue",
     "max-session-srv-conns",
     "option httpslog",
@@ -290,6 +295,11 @@ const OPEN: &[&str] = &[
     "server-state-base",
     "server-state-file",
     "set-var",
+    "srvtcpka-cnt",
+    "srvtcpka-idle",
+    "srvtcpka-intvl",
+    "ssl-load-extra-del-ext",
+    "ssl-skip-self-issued-ca",
     "stats auth",
     "stats enable",
     "stats hide-version",
@@ -303,13 +313,33 @@ const OPEN: &[&str] = &[
     "stats uri",
     "tcp-request inspect-delay",
     "tcp-response inspect-delay",
+    "tune.lua.forced-yield",
+    "tune.lua.maxmem",
+    "tune.lua.service-timeout",
+    "tune.lua.session-timeout",
+    "tune.lua.task-timeout",
+    "tune.vars.check-max-size",
+    "tune.vars.global-max-size",
+    "tune.vars.proc-max-size",
+    "tune.vars.reqres-max-size",
+    "tune.vars.sess-max-size",
+    "tune.vars.txn-max-size",
     "unique-id-header",
 ];
 
+/// Sections in which that is so for all keywords.
+const OPEN_SECTIONS: &[&str] = &["mailers", "resolvers", "ring"];
+
 /// Nothing may be left; `form`: what may stand here, for people.
-fn end(args: &mut Args<'_>, form: impl FnOnce() -> String) -> Result<(), Fault> {
+fn end(
+    args: &mut Args<'_>,
+    site: SectionInfo<'_>,
+    form: impl FnOnce() -> String,
+) -> Result<(), Fault> {
     match args.end(form) {
-        Err(fault) if OPEN.contains(&args.keyword.as_str()) => {
+        Err(fault)
+            if OPEN.contains(&args.keyword.as_str()) || OPEN_SECTIONS.contains(&site.section) =>
+        {
             let severity = Severity::Warning;
             args.warnings.push(Finding { severity, class: severity.into(), ..*fault });
             Ok(())

@@ -21,8 +21,8 @@ use crate::model::server::{
 };
 use crate::tls;
 use crate::value::{
-    ADDRESS, CHOICE, COUNT, DELAY, EXPRESSION, FILE, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME,
-    TIMEOUT, range, set, text, words,
+    ADDRESS, AMOUNT_OR_BLANK, CHOICE, COUNT, DELAY, EXPRESSION, FILE, NAME, NUMBER, OFF, ON,
+    PROTOCOLS, TIME, TIMEOUT, put, range, set, text, words,
 };
 
 /// A line while it is read, or what `default-server` gave.
@@ -136,9 +136,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
         }
         Ok(())
     }),
-    field("maxconn", NUMBER, |it| &mut it.server.maxconn),
-    field("minconn", NUMBER, |it| &mut it.server.minconn),
-    field("maxqueue", NUMBER, |it| &mut it.server.maxqueue),
+    field("maxconn", AMOUNT_OR_BLANK, |it| &mut it.server.maxconn),
+    field("minconn", AMOUNT_OR_BLANK, |it| &mut it.server.minconn),
+    field("maxqueue", AMOUNT_OR_BLANK, |it| &mut it.server.maxqueue),
     field("backup", ON, |it| &mut it.server.backup),
     field("no-backup", OFF, |it| &mut it.server.backup),
     field("disabled", ON, |it| &mut it.server.disabled),
@@ -236,8 +236,11 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     option("resolve-opts", "allow-dup-ip|ignore-weight|prevent-dup-ip[,…]", |_, it, args| {
+        if args.blank() {
+            return Ok(());
+        }
         let word = args.need("a list of options")?;
-        for part in word.text.split(',') {
+        for part in word.text.split_terminator(',') {
             match part {
                 "allow-dup-ip" => it.server.shares_address = true,
                 "prevent-dup-ip" => it.server.shares_address = false,
@@ -252,8 +255,11 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     option("init-addr", "last|libc|none|<ip>[,…]", |_, it, args| {
+        if args.blank() {
+            return put(&mut it.first, Vec::new());
+        }
         let word = args.need("'last', 'libc', 'none' or an address")?;
-        let list = word.text.split(',').map(|part| match part {
+        let list = word.text.split_terminator(',').map(|part| match part {
             "last" => Some(First::Last),
             "libc" => Some(First::System),
             "none" => Some(First::None),

@@ -13,7 +13,7 @@ use crate::model::bind::Endpoint;
 use crate::model::section::{Hold, LogForward, Mailers, Program, Resolvers, Ring, RingServer};
 use crate::reader::{Prefix, Section};
 use crate::rule::Answer;
-use crate::value::{CHOICE, COUNT, SIZE, TIME, TIMEOUT, put, range, set};
+use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, TIME, TIMEOUT, put, range, set};
 use crate::{bind, log, reply, server};
 
 /// Words that begin a section.
@@ -96,7 +96,7 @@ pub(crate) static RESOLVERS: &[&[Keyword<Resolvers>]] = &[&[
         it.servers.extend(found.ok_or_else(|| args.missing("/etc/resolv.conf to be readable"))?);
         Ok(())
     }),
-    field("resolve_retries", COUNT, |it| &mut it.retries),
+    field("resolve_retries", AMOUNT, |it| &mut it.retries),
     field("timeout resolve", TIME, |it| &mut it.interval),
     field("timeout retry", TIME, |it| &mut it.timeout),
     field("hold valid", TIME, |it| &mut it.hold.valid),

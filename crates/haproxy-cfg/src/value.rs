@@ -29,6 +29,8 @@ enum Kind {
     Switch,
     Words(&'static [(&'static str, bool)]),
     Number(i64, u64),
+    /// Whether an empty word is 0.
+    Amount(bool),
     Size,
     Time,
     Delay,
@@ -50,8 +52,12 @@ pub(crate) const ON_OFF: Value = words(&[("on", true), ("off", false)]);
 pub(crate) const NUMBER: Value = Value::new(Kind::Number(i64::MIN, u64::MAX));
 /// At least 1.
 pub(crate) const COUNT: Value = Value::new(Kind::Number(1, u64::MAX));
-/// A number; 0: without limit.
-pub(crate) const LIMIT: Value = NUMBER.or_none();
+/// How much of something there may be: a negative number is like 0.
+pub(crate) const AMOUNT: Value = Value::new(Kind::Amount(false));
+/// The same, and so is an empty word.
+pub(crate) const AMOUNT_OR_BLANK: Value = Value::new(Kind::Amount(true));
+/// An amount; 0: without limit.
+pub(crate) const LIMIT: Value = AMOUNT.or_none();
 /// Bytes, as in `16k`.
 pub(crate) const SIZE: Value = Value::new(Kind::Size);
 /// A time; a plain number is one of milliseconds.
@@ -113,7 +119,7 @@ impl Value {
         match self.kind {
             Kind::Flag(_) | Kind::Switch => String::new(),
             Kind::Words(words) => words.iter().map(|it| it.0).collect::<Vec<_>>().join("|"),
-            Kind::Number(_, u64::MAX) => "<number>".to_owned(),
+            Kind::Number(_, u64::MAX) | Kind::Amount(_) => "<number>".to_owned(),
             Kind::Number(least, most) => format!("<{least}..{most}>"),
             Kind::Size => "<size>".to_owned(),
             Kind::Time | Kind::Delay | Kind::Seconds => "<time>".to_owned(),
@@ -204,6 +210,11 @@ macro_rules! numbers {
                 let (least, most) = match value.kind {
                     Kind::Size => {
                         return args.size().map(|size| size.try_into().unwrap_or(Self::MAX));
+                    }
+                    Kind::Amount(true) if args.blank() => return Ok(0),
+                    Kind::Amount(_) => {
+                        let amount = args.amount(Self::MAX.try_into().unwrap_or(u64::MAX))?;
+                        return Ok(amount.try_into().unwrap_or(Self::MAX));
                     }
                     Kind::Number(least, most) => (least, most),
                     _ => (i64::MIN, u64::MAX),

@@ -112,6 +112,20 @@ fn numbers_end_where_their_digits_do() {
 }
 
 #[test]
+fn a_negative_limit_is_none_and_a_negative_user_is_not_root() {
+    let loaded = read(
+        "global\n maxconn -1\n ulimit-n -1\n maxsessrate -1\n tune.ssl.maxrecord 32768\nlisten a\n bind :81\n \
+         maxconn -1\n default-server maxconn 5\n server s 198.51.100.1:80 maxconn \"\" maxqueue -1 weight 7",
+    );
+    assert!(loaded.lines(1).contains("'maxqueue' : '-1' is read as 0"), "{}", loaded.lines(1));
+    let config = loaded.config.expect("a configuration");
+    assert_eq!((config.global.maxconn, config.proxies[0].maxconn), (None, None));
+    let server = &config.proxies[0].servers[0];
+    assert_eq!((server.maxconn, server.maxqueue, server.weight), (0, 0, 7));
+    assert!(read("global\n uid -1\nlisten a\n bind :81").config.is_none());
+}
+
+#[test]
 fn buffers_of_size_0_are_those_of_the_system() {
     let loaded = read(
         "global\n tune.rcvbuf.client 0\n tune.sndbuf.client 0\n tune.rcvbuf.server 0\n tune.sndbuf.server 0\n \
@@ -132,6 +146,12 @@ fn odd_arguments_that_haproxy_takes_are_no_error() {
         "balance random()",
         "option redispatch yes",
         "email-alert myhostname a b",
+        "option httpchk\n http-check expect status 200,",
+        "option tcp-check\n tcp-check comment two words",
+        "option smtpchk ehlo a",
+        "clitcpka-idle 5 s",
+        "server s 198.51.100.1:80 init-addr \"\" resolve-opts allow-dup-ip,",
+        "resolvers r\n resolve_retries 0\n hold valid 10 s\n nameserver a tcp@198.51.100.1:53 maxconn 5",
     ] {
         let loaded = read(&format!("listen a\n mode http\n bind :81\n {line}"));
         assert!(loaded.config.is_some(), "{}", loaded.lines(1));

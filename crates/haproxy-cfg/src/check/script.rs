@@ -109,6 +109,8 @@ fn common(
     let action = match word.text.split_once('(') {
         None if word.text == "comment" => {
             args.need("a comment")?;
+            // HAProxy does not look behind its first word.
+            args.rest();
             return Ok(None);
         }
         None if word.text == "connect" => return connect(context, args).map(Some),
@@ -312,7 +314,7 @@ fn expected(context: &mut Context<'_>, args: &mut Args<'_>, http: bool) -> Resul
 
 /// `200,300-399`
 fn statuses(word: &Word) -> Result<Vec<(u16, u16)>, Fault> {
-    let ranges = word.text.split(',').map(|range| {
+    let ranges = word.text.split_terminator(',').map(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
     });

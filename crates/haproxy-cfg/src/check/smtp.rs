@@ -3,7 +3,8 @@
 use balance::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Judgement, expect, expect_or, first_line, invalid, send};
-use crate::arguments::{Args, Fault, bad};
+use crate::arguments::{Args, Fault};
+use crate::diagnostics::{Finding, Usage};
 
 const HELLO: &str = "HELO localhost\r\n";
 
@@ -14,7 +15,11 @@ pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {
             None => HELLO.to_owned(),
         },
         Some(word) => {
-            return Err(bad(word, "'option smtpchk' expects 'HELO' or 'EHLO' and a domain"));
+            let message =
+                "'option smtpchk' knows 'HELO' and 'EHLO' alone: it says 'HELO localhost'";
+            args.warnings.push(Finding::warning(Usage::Value, message).at(word.place, ""));
+            args.word();
+            HELLO.to_owned()
         }
         None => HELLO.to_owned(),
     };
