@@ -315,6 +315,8 @@ fn time(text: &str, default: u64) -> Result<(Duration, &str), Option<char>> {
         return Err(rest.chars().next());
     }
     let micros = number.parse::<u64>().map_err(|_| None)?.checked_mul(unit).ok_or(None)?;
+    // As in HAProxy it is rounded up to the unit of its keyword: `500us` is not 0.
+    let micros = micros.checked_next_multiple_of(default).ok_or(None)?;
     // Keywords whose times are seconds may have more of them.
     if micros / default > LONGEST { Err(None) } else { Ok((Duration::from_micros(micros), rest)) }
 }

@@ -126,6 +126,14 @@ fn a_negative_limit_is_none_and_a_negative_user_is_not_root() {
 }
 
 #[test]
+fn times_are_rounded_up_to_the_unit_of_their_keyword() {
+    let loaded = read("listen a\n bind :81\n timeout connect 500us\n clitcpka-idle 500ms");
+    let proxy = &loaded.config.expect("a configuration").proxies[0];
+    assert_eq!(proxy.timeouts.connect, Some(Duration::from_millis(1)));
+    assert_eq!(proxy.options.probes_client.idle, Duration::from_secs(1));
+}
+
+#[test]
 fn buffers_of_size_0_are_those_of_the_system() {
     let loaded = read(
         "global\n tune.rcvbuf.client 0\n tune.sndbuf.client 0\n tune.rcvbuf.server 0\n tune.sndbuf.server 0\n \
