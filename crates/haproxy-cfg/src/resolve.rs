@@ -19,7 +19,7 @@ use crate::lexer::Word;
 use crate::model::action::{Action, Rule};
 use crate::model::bind::{Endpoint, Verify};
 use crate::model::check::{CheckKind, StepAction};
-use crate::model::proxy::{BackendChoice, Kind, Mode, Switch};
+use crate::model::proxy::{BackendChoice, Dispatch, Kind, Mode, Switch};
 use crate::model::server::Host;
 use crate::model::{Config, Proxy};
 use crate::option;
@@ -139,6 +139,14 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
             wrong(context, Consistency::Undefined, place, message);
         }
         Err(_) => {}
+    }
+    if let (Some(at), Some(Dispatch::Address(_))) =
+        (draft.proxy.places.balance, &draft.proxy.dispatch)
+    {
+        let message =
+            format!("dispatch address of {what} '{name}' will be ignored in balance mode");
+        warn(context, Consistency::Modes, at, message);
+        draft.proxy.dispatch = None;
     }
     check_ports(&draft.proxy, context);
     check_authorities(&draft.proxy, context);

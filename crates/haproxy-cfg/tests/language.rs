@@ -134,6 +134,15 @@ fn times_are_rounded_up_to_the_unit_of_their_keyword() {
 }
 
 #[test]
+fn balance_goes_before_dispatch_also_from_defaults() {
+    let dispatches = |defaults: &str| {
+        let text = format!("defaults\n {defaults}\nlisten a\n bind :81\n dispatch 198.51.100.1:80");
+        read(&text).config.expect("a configuration").proxies[0].dispatch.is_some()
+    };
+    assert_eq!((dispatches(""), dispatches("balance roundrobin")), (true, false));
+}
+
+#[test]
 fn buffers_of_size_0_are_those_of_the_system() {
     let loaded = read(
         "global\n tune.rcvbuf.client 0\n tune.sndbuf.client 0\n tune.rcvbuf.server 0\n tune.sndbuf.server 0\n \
