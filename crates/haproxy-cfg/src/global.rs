@@ -339,7 +339,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     .also(&["tune.quic.conn-tx-buffers.limit"]),
     field("tune.quic.retry-threshold", NUMBER, |it| &mut it.tune.quic.retry),
     field("tune.quic.disable-udp-gso", ON, |it| &mut it.tune.quic.single),
-    field("tune.http.logurilen", COUNT, |it| &mut it.tune.logged_uri),
+    field("tune.http.logurilen", NUMBER, |it| &mut it.tune.logged_uri),
     field("tune.http.cookielen", AMOUNT, |it| &mut it.tune.captured_cookie),
     field("tune.stick-counters", range(0, 100), |it| &mut it.tune.stick_counters),
     field("tune.h2.header-table-size", range(0, 65536), |it| &mut it.tune.h2_table),

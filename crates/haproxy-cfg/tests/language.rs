@@ -167,6 +167,7 @@ fn odd_arguments_that_haproxy_takes_are_no_error() {
         "option tcp-check\n tcp-check comment two words",
         "option smtpchk ehlo a",
         "clitcpka-idle 5 s",
+        "global\n tune.http.logurilen 0\n tune.http.cookielen 0",
         "server s 198.51.100.1:80 init-addr \"\" resolve-opts allow-dup-ip,",
         "resolvers r\n resolve_retries 0\n hold valid 10 s\n nameserver a tcp@198.51.100.1:53 maxconn 5",
     ] {

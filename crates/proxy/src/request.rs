@@ -347,7 +347,7 @@ impl Session {
             http::Version::Http3 => b" HTTP/3.0",
             _ => b" HTTP/1.1",
         });
-        line.truncate(most.max(1) - 1);
+        line.truncate(most);
         txn.record.request_line = Some(line.into());
         txn.record.to_proxy = front.config.options.use_proxy_header
             && request.version() < http::Version::Http2

@@ -190,7 +190,7 @@ impl Default for Tune {
             rewrite: 1024,
             header_fields: 101,
             compression: 1,
-            logged_uri: 1024,
+            logged_uri: 1023,
             captured_cookie: 63,
             stick_counters: 3,
             h2_table: 4096,
