@@ -132,7 +132,7 @@ impl ProducesTickets for Aging<Arc<dyn ProducesTickets>> {
 
 impl StoresServerSessions for Aging<Arc<ServerSessionMemoryCache>> {
     fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
-        self.0.put(key, stamped(&value))
+        self.can_cache() && self.0.put(key, stamped(&value))
     }
 
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
@@ -144,7 +144,7 @@ impl StoresServerSessions for Aging<Arc<ServerSessionMemoryCache>> {
     }
 
     fn can_cache(&self) -> bool {
-        self.0.can_cache()
+        MOST.load(Ordering::Relaxed) > 0
     }
 }
 
