@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError};
 
 use balance::health::{Event, Order as HealthOrder, parse_weight};
-use haproxy_cfg::model::server::{Host, Server};
+use haproxy_cfg::model::server::{Host, Port, Server};
 
 use super::command::{Answer, Call};
 use super::order::{self, Order};
@@ -306,7 +306,12 @@ fn move_to(call: &Call<'_>, it: &Named, address: &str, word: &str, port: &str) -
     };
     let mut new_port = old_port;
     if word == "port" {
-        match port.trim_start_matches('+').parse::<u16>() {
+        // With a sign it is added to the port that the client asked, which is 0 here.
+        let offset = port.parse().ok().filter(|_| port.starts_with(['+', '-'])).map(Port::Offset);
+        match offset.map_or_else(|| port.parse::<u16>(), |_| Ok(0)) {
+            _ if offset.is_some_and(|offset| offset != it.server.config.address.port) => {
+                said += ", can't change <port> to another port map than that of the 'server' line";
+            }
             Ok(same) if same == old_port => said += ", no need to change the port",
             Ok(other) => {
                 said += &format!(", port changed from '{old_port}' to '{port}'");
