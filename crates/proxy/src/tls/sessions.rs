@@ -17,8 +17,8 @@ use crate::state::lock;
 /// where nobody asks for certificates: a ticket would stand for one that was never shown.
 static TICKETS: LazyLock<Option<Arc<dyn ProducesTickets>>> = LazyLock::new(own);
 /// Sessions of clients without tickets, likewise.
-static KEPT: LazyLock<Arc<Aging<Arc<ServerSessionMemoryCache>>>> =
-    LazyLock::new(|| kept(MOST.load(Ordering::Relaxed) as usize));
+static KEPT: LazyLock<Arc<Aging<Cache>>> =
+    LazyLock::new(|| kept(|| ServerSessionMemoryCache::new(MOST.load(Ordering::Relaxed) as usize)));
 /// `tune.ssl.lifetime` in seconds.
 static LIFETIME: AtomicU32 = AtomicU32::new(300);
 /// `tune.ssl.cachesize`
@@ -29,8 +29,10 @@ const FEW: usize = 1024;
 /// same ones.
 static PRIVATE: LazyLock<Mutex<HashMap<Vec<u8>, Private>>> = LazyLock::new(Mutex::default);
 
+/// It is made for its first session: listeners are made before [`configure`] has told its size.
+type Cache = LazyLock<Arc<ServerSessionMemoryCache>>;
 /// Sessions in memory, and who makes tickets.
-type Private = (Arc<Aging<Arc<ServerSessionMemoryCache>>>, Option<Arc<dyn ProducesTickets>>);
+type Private = (Arc<Aging<Cache>>, Option<Arc<dyn ProducesTickets>>);
 /// How a key is called in a ticket.
 const NAME: usize = 16;
 
@@ -81,7 +83,9 @@ fn private(rules: &[u8]) -> Private {
         // Those of earlier configurations go.
         all.retain(|_, (kept, _)| Arc::strong_count(kept) > 1);
     }
-    all.entry(rules.to_vec()).or_insert_with(|| (kept(FEW), own())).clone()
+    all.entry(rules.to_vec())
+        .or_insert_with(|| (kept(|| ServerSessionMemoryCache::new(FEW)), own()))
+        .clone()
 }
 
 /// Keys that are made here, and often.
@@ -90,8 +94,8 @@ fn own() -> Option<Arc<dyn ProducesTickets>> {
     Some(Arc::new(Aging(tickets)))
 }
 
-fn kept(most: usize) -> Arc<Aging<Arc<ServerSessionMemoryCache>>> {
-    Arc::new(Aging(ServerSessionMemoryCache::new(most)))
+fn kept(make: fn() -> Arc<ServerSessionMemoryCache>) -> Arc<Aging<Cache>> {
+    Arc::new(Aging(LazyLock::new(make)))
 }
 
 /// Notes when a session began, and forgets those that are too old.
@@ -130,7 +134,7 @@ impl ProducesTickets for Aging<Arc<dyn ProducesTickets>> {
     }
 }
 
-impl StoresServerSessions for Aging<Arc<ServerSessionMemoryCache>> {
+impl StoresServerSessions for Aging<Cache> {
     fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
         self.can_cache() && self.0.put(key, stamped(&value))
     }
