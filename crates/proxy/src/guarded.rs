@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use pin_project_lite::pin_project;
 
+use crate::outbox;
 use crate::profile::{self, Work};
 
 thread_local! {
@@ -34,6 +35,7 @@ impl<F: Future> Future for Guarded<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        outbox::send_overdue();
         SERVING.set(true);
         let this = self.project();
         let done = profile::turn(this.work, || this.serving.poll(context));

@@ -8,7 +8,7 @@
 //! | what helps them | `rules`, `transaction`, `answer`, `headers`, `cookie`, `service`, `pages` |
 //! | servers | `choose`, `slot`, `connect_spec`, `link`, `idle` |
 //! | the cache, and agents that are asked | `cache`, `spoe` |
-//! | bytes | `flow`, `compress`, `stream`, `h2`, `buffer`, `timer`, `tls`, `proxy_protocol`, `socks` |
+//! | bytes | `flow`, `compress`, `stream`, `outbox`, `h2`, `buffer`, `timer`, `tls`, `proxy_protocol`, `socks` |
 //! | certificates by ACME | `acme` |
 //! | around traffic | `health`, `peers`, `stats`, `api`, `log`, `tail`, `events`, `watchers` |
 //! | what is measured of it | `activity`, `profile`, `meter` |
@@ -60,6 +60,7 @@ pub mod log;
 mod malformed;
 mod meter;
 pub mod netscaler;
+mod outbox;
 mod pages;
 mod peers;
 mod preface;

@@ -314,6 +314,7 @@ impl Proxy {
         let process = &self.0.process;
         process.accepting.load(Ordering::Relaxed) == 0
             && process.connections.load(Ordering::Relaxed) == 0
+            && crate::outbox::is_idle()
             && forward::is_idle(process)
             && !process.handing_over.load(Ordering::Relaxed)
     }

@@ -17,6 +17,7 @@ use tokio_rustls::TlsStream;
 
 use crate::cache::Reader;
 use crate::datagrams::Talk;
+use crate::outbox::Tcp;
 
 /// `clitcpka-…` and `srvtcpka-…`: how TCP looks after a peer that is silent.
 pub(crate) fn probe(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()> {
@@ -125,7 +126,7 @@ enum Kind {
     /// Not in the event loop yet: many connections end before they have to wait for anything. So many
     /// times more it is tried without: then the loop sees to it that everybody has a turn.
     Fresh(std::net::TcpStream, u8),
-    Tcp(TcpStream),
+    Tcp(Tcp),
     Unix(UnixStream),
     /// Datagrams of a client.
     Talk(Box<Talk>),
@@ -150,7 +151,7 @@ impl From<std::net::TcpStream> for Socket {
 
 impl From<TcpStream> for Socket {
     fn from(stream: TcpStream) -> Self {
-        Kind::Tcp(stream).into()
+        Kind::Tcp(stream.into()).into()
     }
 }
 
@@ -211,7 +212,7 @@ impl Socket {
     pub fn options(&self) -> Option<socket2::SockRef<'_>> {
         Some(match &self.kind {
             Kind::Fresh(stream, _) => stream.into(),
-            Kind::Tcp(stream) => stream.into(),
+            Kind::Tcp(stream) => stream.socket(),
             Kind::Unix(stream) => stream.into(),
             Kind::Udp(socket) => socket.into(),
             // Other clients have the same socket.
@@ -238,7 +239,7 @@ impl Socket {
         }
         if let Kind::Fresh(stream, _) = std::mem::replace(&mut self.kind, Kind::Lost) {
             match TcpStream::from_std(stream) {
-                Ok(stream) => self.kind = Kind::Tcp(stream),
+                Ok(stream) => self.kind = Kind::Tcp(stream.into()),
                 Err(error) => return Some(Err(error)),
             }
         }
@@ -248,10 +249,7 @@ impl Socket {
     /// Takes it over from the event loop of another thread.
     fn come_here(&mut self) -> io::Result<()> {
         match &mut self.kind {
-            Kind::Tcp(stream) => {
-                let own = stream.as_fd().try_clone_to_owned()?;
-                *stream = TcpStream::from_std(own.into())?;
-            }
+            Kind::Tcp(stream) => stream.come_here()?,
             Kind::Unix(stream) => {
                 let own = stream.as_fd().try_clone_to_owned()?;
                 *stream = UnixStream::from_std(own.into())?;
@@ -298,7 +296,7 @@ impl Socket {
             return Poll::Ready(written);
         }
         match &mut self.kind {
-            Kind::Tcp(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Kind::Tcp(stream) => stream.poll_write(context, parts),
             Kind::Unix(stream) => Pin::new(stream).poll_write_vectored(context, parts),
             Kind::Inside(stream) => Pin::new(stream).poll_write_vectored(context, parts),
             Kind::Talk(talk) => Poll::Ready(Ok(talk.send(parts))),
@@ -340,7 +338,7 @@ impl Socket {
             return Poll::Ready(read.map(|length| buffer.advance(length)));
         }
         match &mut self.kind {
-            Kind::Tcp(stream) => Pin::new(stream).poll_read(context, buffer),
+            Kind::Tcp(stream) => stream.poll_read(context, buffer),
             Kind::Unix(stream) => Pin::new(stream).poll_read(context, buffer),
             Kind::Inside(stream) => Pin::new(stream).poll_read(context, buffer),
             Kind::Memory(reader) => {
@@ -380,7 +378,7 @@ impl AsyncWrite for Socket {
             return Poll::Ready(written);
         }
         match &mut this.kind {
-            Kind::Tcp(stream) => Pin::new(stream).poll_write(context, bytes),
+            Kind::Tcp(stream) => stream.poll_write(context, &[IoSlice::new(bytes)]),
             Kind::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
             Kind::Inside(stream) => Pin::new(stream).poll_write(context, bytes),
             Kind::Talk(talk) => Poll::Ready(Ok(talk.send(&[IoSlice::new(bytes)]))),
@@ -421,7 +419,7 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().kind {
             Kind::Fresh(stream, _) => Poll::Ready(stream.shutdown(std::net::Shutdown::Write)),
-            Kind::Tcp(stream) => Pin::new(stream).poll_shutdown(context),
+            Kind::Tcp(stream) => stream.poll_shutdown(context),
             Kind::Unix(stream) => Pin::new(stream).poll_shutdown(context),
             Kind::Inside(stream) => Pin::new(stream).poll_shutdown(context),
             Kind::Talk(_) | Kind::Udp(_) | Kind::Memory(_) | Kind::Silent => Poll::Ready(Ok(())),

@@ -18,7 +18,7 @@ use tokio::task::AbortHandle;
 use crate::accept::{self, Admitted, Arrival, ListenerContext, SharedContext};
 use crate::session::BindState;
 use crate::state::{Listening, ProxyState, World};
-use crate::{background, clock, datagrams, profile, spoe};
+use crate::{background, clock, datagrams, outbox, profile, spoe};
 
 /// A thread as others see it.
 #[derive(Debug)]
@@ -75,6 +75,7 @@ pub(crate) fn runtime() -> io::Result<LocalRuntime> {
         .enable_all()
         .on_thread_unpark(|| {
             clock::tick();
+            outbox::wake();
             profile::wake();
         })
         .build_local(LocalOptions::default())
@@ -150,6 +151,7 @@ struct Work {
 
 /// Accepts connections, and serves those that it is given.
 async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
+    tokio::task::spawn_local(outbox::deliver());
     let mut work = Work::default();
     let mut second = tokio::time::interval(Duration::from_secs(1));
     loop {

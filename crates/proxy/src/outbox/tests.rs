@@ -1,0 +1,162 @@
+use std::io::Write as _;
+
+use super::*;
+
+/// Runs a test on a thread that has an outbox, with a connection whose peer has just asked something.
+fn with_pair(test: impl AsyncFnOnce(Tcp, std::net::TcpStream)) {
+    crate::worker::runtime().unwrap().block_on(async {
+        tokio::task::spawn_local(deliver());
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        peer.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        let mut ours = Tcp::from(listener.accept().await.unwrap().0);
+        peer.write_all(b"?").unwrap();
+        assert_eq!(read(&mut ours).await.unwrap(), 1);
+        tokio::task::yield_now().await;
+        tokio::time::timeout(Duration::from_secs(30), test(ours, peer)).await.unwrap();
+    });
+}
+
+async fn read(ours: &mut Tcp) -> io::Result<usize> {
+    let mut room = [0; 16];
+    let mut buffer = ReadBuf::new(&mut room);
+    poll_fn(|context| ours.poll_read(context, &mut buffer)).await?;
+    Ok(buffer.filled().len())
+}
+
+/// As a thread does that has written to somebody else before.
+async fn write(ours: &mut Tcp, bytes: &[u8]) -> io::Result<usize> {
+    BUSY.set(true);
+    poll_fn(|context| ours.poll_write(context, &[IoSlice::new(bytes)])).await
+}
+
+fn waits(ours: &Tcp) -> bool {
+    lock(&ours.shared.unsent).bytes.is_some()
+}
+
+/// Fills the system's buffers unnoticed by the event loop, and returns with how much.
+fn fill(ours: &Tcp) -> usize {
+    let socket = ours.socket();
+    socket.set_send_buffer_size(65536).unwrap();
+    let filled = std::iter::from_fn(|| socket.send(&[0; 65536]).ok()).sum();
+    // What the peer's system still acknowledges makes no room then.
+    socket.set_send_buffer_size(1).unwrap();
+    filled
+}
+
+/// All that comes until the end, while the event loop runs.
+async fn all(mut peer: std::net::TcpStream) -> Vec<u8> {
+    let reading = tokio::task::spawn_blocking(move || {
+        let mut all = Vec::new();
+        peer.read_to_end(&mut all).map(|_| all)
+    });
+    reading.await.unwrap().unwrap()
+}
+
+#[test]
+fn an_answer_leaves_when_the_others_have_had_their_turn() {
+    with_pair(async |mut ours, mut peer| {
+        write(&mut ours, b"a").await.unwrap();
+        assert!(waits(&ours));
+        tokio::task::yield_now().await;
+        assert_eq!(peer.read(&mut [0; 16]).unwrap(), 1);
+    });
+}
+
+#[test]
+fn a_long_turn_holds_no_answer_back() {
+    with_pair(async |mut ours, _peer| {
+        write(&mut ours, b"a").await.unwrap();
+        std::thread::sleep(DELAY);
+        crate::guarded::guarded(async { assert!(!waits(&ours)) }).await;
+    });
+}
+
+#[test]
+fn a_thread_that_has_slept_answers_at_once() {
+    with_pair(async |mut ours, _peer| {
+        BUSY.set(true);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        poll_fn(|context| ours.poll_write(context, &[IoSlice::new(b"a")])).await.unwrap();
+        assert!(!waits(&ours));
+    });
+}
+
+#[test]
+fn an_answer_leaves_before_what_follows_it() {
+    with_pair(async |mut ours, peer| {
+        write(&mut ours, b"a").await.unwrap();
+        write(&mut ours, b"b").await.unwrap();
+        assert!(!waits(&ours));
+        drop(ours);
+        assert_eq!(all(peer).await, b"ab");
+    });
+    with_pair(async |mut ours, peer| {
+        write(&mut ours, b"a").await.unwrap();
+        poll_fn(|context| ours.poll_shutdown(context)).await.unwrap();
+        assert_eq!(all(peer).await, b"a");
+    });
+    with_pair(async |mut ours, mut peer| {
+        write(&mut ours, b"a").await.unwrap();
+        drop(ours);
+        // The event loop does not run again, as when the process ends.
+        assert_eq!(peer.read(&mut [0; 16]).unwrap(), 1);
+    });
+}
+
+#[test]
+fn a_slow_peer_gets_everything_in_order() {
+    with_pair(async |mut ours, peer| {
+        let filled = fill(&ours);
+        write(&mut ours, &[1; SHORT]).await.unwrap();
+        tokio::task::yield_now().await;
+        assert!(waits(&ours));
+        let writing = async move { write(&mut ours, &[2]).await.unwrap() };
+        let (_, all) = tokio::join!(writing, all(peer));
+        assert_eq!(all[filled..], [&[1; SHORT][..], &[2]].concat());
+    });
+}
+
+#[test]
+fn a_slow_peer_gets_the_last_answer_before_the_process_ends() {
+    with_pair(async |mut ours, peer| {
+        let filled = fill(&ours);
+        write(&mut ours, &[1; SHORT]).await.unwrap();
+        drop(ours);
+        assert!(!is_idle());
+        assert_eq!(all(peer).await[filled..], [1; SHORT]);
+    });
+}
+
+#[test]
+fn a_connection_that_is_reset_waits_for_nobody() {
+    with_pair(async |mut ours, _peer| {
+        fill(&ours);
+        write(&mut ours, &[1; SHORT]).await.unwrap();
+        ours.socket().set_linger(Some(Duration::ZERO)).unwrap();
+        let socket = Arc::downgrade(&ours.shared);
+        drop(ours);
+        while socket.strong_count() > 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    });
+}
+
+#[test]
+fn a_reset_is_not_taken_for_the_proper_end() {
+    for is_known in [false, true] {
+        with_pair(async |mut ours, peer| {
+            SockRef::from(&peer).set_linger(Some(Duration::ZERO)).unwrap();
+            drop(peer);
+            if is_known {
+                ours.shared.stream.ready(Interest::ERROR).await.unwrap();
+                assert!(write(&mut ours, b"a").await.is_err());
+                return;
+            }
+            write(&mut ours, b"a").await.unwrap();
+            tokio::task::yield_now().await;
+            assert_eq!(read(&mut ours).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+            assert!(write(&mut ours, b"b").await.is_err());
+        });
+    }
+}
