@@ -169,6 +169,10 @@ impl Session {
         let mut down = match upgraded {
             true => Flow::tunnel(),
             false if has_trailers => Flow::message(Framing::Chunked),
+            // Its end does not wait for the rest of the request: who is refused may never send that.
+            false if parsed.framing == Framing::UntilClose && !mute && !up.is_done() => {
+                Flow::tunnel()
+            }
             false => Flow::message(parsed.framing),
         };
         down.compressor = compressor.filter(|_| !mute);
