@@ -341,17 +341,16 @@ impl Session {
     /// The server of a connection that only this client may use, if it is to stay there: after a 401 or
     /// 407, or with `option prefer-last-server`.
     fn last_server(&self, back: &ProxyState) -> Option<usize> {
-        if self.own.is_empty() || !(self.logs_in || back.config.options.prefer_last_server) {
+        if self.own.is_empty() || !(self.own.logs_in() || back.config.options.prefer_last_server) {
             return None;
         }
-        let is_last =
-            |server: &Arc<ServerState>| self.own.iter().any(|link| link.spec.is_of(server));
-        let place = back.servers.iter().position(is_last)?;
+        let place = back.servers.iter().position(|server| self.own.lead_to(server))?;
         let pool = lock(&back.pool);
         let usable = pool.member(place).is_some_and(|it| it.usable == Usable::Yes && it.weight > 0);
         let free = pool.limit(place).is_none_or(|limit| pool.served(place) < limit);
         let waits = pool.queued_at(place) as u32 + 1;
-        let may_wait = self.logs_in || back.config.keep_alive_queue.is_none_or(|most| waits < most);
+        let may_wait =
+            self.own.logs_in() || back.config.keep_alive_queue.is_none_or(|most| waits < most);
         (usable && (free || may_wait)).then_some(place)
     }
 
@@ -362,9 +361,7 @@ impl Session {
         server: Option<&Arc<ServerState>>,
         spec: &ConnectSpec,
     ) -> Option<Held> {
-        let own = self.own.iter().rposition(|link| link.spec == *spec);
-        let own = own.map(|at| self.own.remove(at));
-        let own = own.and_then(|mut link| link.is_alive().then_some(link));
+        let own = self.own.take(spec).and_then(|mut link| link.is_alive().then_some(link));
         let mut link = match (own, server) {
             (Some(own), _) => own,
             (None, Some(server)) if self.txn.record.http => {

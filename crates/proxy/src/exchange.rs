@@ -80,7 +80,7 @@ impl Session {
         self.judge_answer();
         crate::script::service::learn(&mut self.txn);
         if matches!(self.txn.response.status(), 401 | 407) {
-            self.logs_in = true;
+            self.own.begin_login();
             if is_for_the_connection(&self.txn.response) {
                 link.keep_private();
             }
@@ -253,12 +253,7 @@ impl Session {
             }
             // An application has few processes: one that waits for this client would serve nobody else.
             _ if matches!(link.spec.protocol, Protocol::FastCgi(_)) => drop(link),
-            _ => {
-                self.own.push(link);
-                let most = self.txn.front.config.own_connections;
-                let more = self.own.len().saturating_sub(most);
-                self.own.drain(..more);
-            }
+            _ => self.own.keep(link, self.txn.front.config.own_connections),
         }
     }
 }

@@ -61,6 +61,7 @@ mod malformed;
 mod meter;
 pub mod netscaler;
 mod outbox;
+mod own;
 mod pages;
 mod peers;
 mod preface;

@@ -24,7 +24,7 @@ use crate::cookie;
 use crate::flow::{Halt, Side};
 use crate::guarded::guarded;
 use crate::h2::GIVEN_UP;
-use crate::link::Held;
+use crate::own::OwnLinks;
 use crate::preface::{NoHeader, Preface};
 use crate::request::Rest;
 use crate::rules::{self, Received, Verdict, applies, text};
@@ -84,9 +84,7 @@ pub(crate) struct Session {
     /// When its cookie was set.
     pub cookie_dates: cookie::CookieDates,
     /// Connections to servers that only this client may use.
-    pub own: Vec<Held>,
-    /// A server asked the client who it is: it stays with its connection there, if that is its own.
-    pub logs_in: bool,
+    pub own: OwnLinks,
     /// Which versions of HTTP may come.
     pub speaks: ClientProtocol,
     /// Where it counts.
@@ -358,8 +356,7 @@ impl Session {
             ready: clock::now(),
             affinity: None,
             cookie_dates: cookie::CookieDates::default(),
-            own: Vec::new(),
-            logs_in: false,
+            own: OwnLinks::default(),
             speaks: ClientProtocol::Any,
             counted,
         }

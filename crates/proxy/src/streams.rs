@@ -9,6 +9,7 @@ use std::task::Poll;
 
 use http::h1::Parsed;
 use http::h2::{Reason, Role};
+use sample::variables::Variables;
 
 use crate::client_list::Listed;
 use crate::clock::{self, Millis};
@@ -18,7 +19,7 @@ use crate::session::Session;
 use crate::stream::Stream;
 use crate::timer::Timer;
 use crate::worker::here;
-use worker::{Left, Streams};
+use worker::Streams;
 
 /// How long a client that was told to go may take to do so, when nothing is asked of us any more.
 const PARTING: Millis = 1000;
@@ -129,17 +130,15 @@ impl Session {
         let counted = (None, Some(Listed::new(process, served)));
         let mut session = Box::new(Self::new(txn, client, timer, counted));
         (session.ready, session.speaks) = (self.ready, self.speaks);
-        session.own = std::mem::take(&mut self.own);
+        session.own = self.own.share();
         self.ready = clock::now();
         self.txn.first = false;
         Some((session, parsed))
     }
 
-    fn take_back(&mut self, left: Left) {
+    fn take_back(&mut self, left: Variables) {
         // The time that a stream took is no time in which the connection was idle.
         self.ready = clock::now();
-        self.own.extend(left.own);
-        self.own.truncate(self.txn.front.config.own_connections);
-        self.txn.variables.get_mut().take_session(left.variables);
+        self.txn.variables.get_mut().take_session(left);
     }
 }

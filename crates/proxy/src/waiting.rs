@@ -7,7 +7,7 @@ use crate::buffer::Buffer;
 use crate::client_list::Served;
 use crate::clock::{self, Millis};
 use crate::flow::Side;
-use crate::link::Held;
+use crate::own::OwnLinks;
 use crate::session::{ClientProtocol, Session};
 use crate::state::Counted;
 use crate::stream::Stream;
@@ -30,17 +30,16 @@ pub(crate) struct Waiting {
 struct More {
     /// The next request came before the last one had ended.
     input: Buffer,
-    own: Vec<Held>,
-    logs_in: bool,
+    own: OwnLinks,
 }
 
 impl From<Box<Session>> for Waiting {
     /// Forgets the request, which has ended.
     fn from(session: Box<Session>) -> Self {
-        let Session { txn, client, timer, own, logs_in, counted: (counted, _), .. } = *session;
+        let Session { txn, client, timer, own, counted: (counted, _), .. } = *session;
         let Side { stream, input, .. } = client;
-        let nothing = input.is_empty() && own.is_empty() && !logs_in;
-        let more = (!nothing).then(|| Box::new(More { input, own, logs_in }));
+        let nothing = input.is_empty() && own.is_empty() && !own.logs_in();
+        let more = (!nothing).then(|| Box::new(More { input, own }));
         Self { state: txn.rest(), stream, timer, ready: clock::now(), more, counted }
     }
 }
@@ -85,11 +84,11 @@ impl Waiting {
     /// The next request, of which these bytes have come.
     pub(crate) fn begin(self, input: Buffer) -> Box<Session> {
         let Self { state, stream, timer, ready, more, counted } = self;
-        let More { own, logs_in, .. } = more.map(|more| *more).unwrap_or_default();
+        let More { own, .. } = more.map(|more| *more).unwrap_or_default();
         let client = Side { input, ..Side::new(stream) };
         let mut session =
             Box::new(Session::new(state.next(true, ready), client, timer, (counted, None)));
-        (session.ready, session.own, session.logs_in) = (ready, own, logs_in);
+        (session.ready, session.own) = (ready, own);
         session.speaks = ClientProtocol::Http1;
         session
     }

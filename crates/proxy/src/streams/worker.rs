@@ -12,7 +12,6 @@ use sample::variables::Variables;
 use tokio::task::AbortHandle;
 
 use crate::guarded::guarded;
-use crate::link::Held;
 use crate::session::Session;
 use crate::timer::Timer;
 
@@ -23,12 +22,6 @@ thread_local! {
     static IDLE: RefCell<Vec<Rc<Worker>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// What a stream leaves for the next ones of its connection.
-pub(super) struct Left {
-    pub own: Vec<Held>,
-    pub variables: Variables,
-}
-
 /// The streams of a connection that are served now. When this is dropped they end without a word.
 #[derive(Default)]
 pub(super) struct Streams(Rc<Running>);
@@ -36,8 +29,8 @@ pub(super) struct Streams(Rc<Running>);
 #[derive(Default)]
 struct Running {
     workers: RefCell<Vec<Rc<Worker>>>,
-    /// In the order in which streams ended: what was set last counts.
-    left: RefCell<VecDeque<Left>>,
+    /// What streams leave for the next ones, in the order in which they ended: what was set last counts.
+    left: RefCell<VecDeque<Variables>>,
     /// Who wants to know when one is over.
     waker: Cell<Option<Waker>>,
 }
@@ -60,7 +53,7 @@ impl Streams {
     }
 
     /// Until one is over. `None`: none is served.
-    pub(super) fn poll_left(&self, context: &Context<'_>) -> Poll<Option<Left>> {
+    pub(super) fn poll_left(&self, context: &Context<'_>) -> Poll<Option<Variables>> {
         if let Some(left) = self.0.left.borrow_mut().pop_front() {
             return Poll::Ready(Some(left));
         }
@@ -165,10 +158,9 @@ async fn work(member: Member) {
         guarded(session.only(parsed)).await;
         timer = std::mem::take(&mut session.timer);
         timer.served = None;
-        let own = std::mem::take(&mut session.own);
         let variables = session.txn.variables.take();
         session.txn.give_back();
         drop(session);
-        place.running.left.borrow_mut().push_back(Left { own, variables });
+        place.running.left.borrow_mut().push_back(variables);
     }
 }
