@@ -139,7 +139,11 @@ impl Session {
             true => Sieve::nothing(&self.txn, false),
             false => up.sieve = Sieve::new(&self.txn, false, sent),
         }
-        let form = Form { keep_server, upgrade: rest.upgrade, framing: sent, length };
+        // Rules may have taken away the fields that ask for it.
+        let request = &self.txn.request;
+        let upgrade = rest.upgrade
+            && (request.method() == b"CONNECT" || http::h2::protocol(request).is_some());
+        let form = Form { keep_server, upgrade, framing: sent, length };
         match self.head_for(&mut link, back, form).await {
             Ok(head) => up.head = head,
             Err(end) => {
