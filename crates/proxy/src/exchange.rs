@@ -207,9 +207,20 @@ impl Session {
         up.meter = Meter::new(&self.txn, false);
         down.meter = Meter::new(&self.txn, true);
         down.brake = self.txn.brakes[1].take();
+        // A last answer that is here as a whole shares its packet with the end of the connection.
+        let is_corked = !rest.keep_alive
+            && !upgraded
+            && up.is_whole()
+            && down.brake.is_none()
+            && down.sieve.is_none()
+            && headers::is_complete(link.side.input.bytes(), parsed.framing)
+            && self.client.stream.cork();
         let mut exchange =
             Exchange { client: &mut self.client, server: &mut link.side, up: &mut up, limits };
         let ended = exchange.finish(&mut down, &mut self.timer).await;
+        if is_corked && ended.is_ok() {
+            self.client.stream.uncork();
+        }
         if let Err(halt) = ended {
             self.halted(halt, b'D');
             rest.keep_alive = false;

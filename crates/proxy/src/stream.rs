@@ -542,6 +542,19 @@ impl Stream {
         }
     }
 
+    /// The system sends only full packets until [`Self::uncork`]. `false`: it is no connection of TCP.
+    pub(crate) fn cork(&self) -> bool {
+        self.options().is_some_and(|socket| socket.set_tcp_cork(true).is_ok())
+    }
+
+    /// Sends the rest together with the end, or has [`Self::close`] do so behind the farewell of TLS. To drop the
+    /// connection is not enough: if the peer has sent more, the system throws the rest away.
+    pub(crate) fn uncork(&mut self) {
+        if let Self::Plain(_) = self {
+            let _ = self.poll_close(&mut Context::from_waker(Waker::noop()));
+        }
+    }
+
     /// Takes it over from the event loop of another thread.
     ///
     /// # Errors
