@@ -122,17 +122,17 @@ impl Condition {
     }
 }
 
+/// A term is looked at only when those before it hold: it may count something (`sc0_inc_gpc0`). And later rules rely on
+/// the bytes that a term has waited for.
 fn every(terms: &[Term], inputs: &Inputs<'_>) -> Holds {
-    let mut result = Holds::Yes;
     for term in terms {
         let holds = term.acl.holds(inputs);
         match if term.negated { !holds } else { holds } {
-            Holds::No => return Holds::No,
-            Holds::NotYet => result = Holds::NotYet,
             Holds::Yes => {}
+            other => return other,
         }
     }
-    result
+    Holds::Yes
 }
 
 impl Acl {

@@ -128,6 +128,7 @@ fn what_may_still_come_is_waited_for() {
         ("{ req.payload(0,2) -m str ab }", b"a", Holds::NotYet, Holds::No),
         ("WAIT_END", b"", Holds::NotYet, Holds::Yes),
         ("FALSE WAIT_END", b"", Holds::No, Holds::No),
+        ("WAIT_END FALSE", b"", Holds::NotYet, Holds::No),
         ("TRUE || WAIT_END", b"", Holds::Yes, Holds::Yes),
         ("{ req.ssl_hello_type 1 }", &hello, Holds::Yes, Holds::Yes),
         ("{ req.ssl_hello_type 1 }", &hello[..30], Holds::NotYet, Holds::No),
