@@ -455,8 +455,8 @@ impl Session {
                         return Err(end);
                     }
                 }
-                Verdict::Resolve(action) => {
-                    Box::pin(crate::resolve::name(action, &mut self.txn)).await;
+                Verdict::Resolve(action, name) => {
+                    Box::pin(crate::resolve::name(action, name, &mut self.txn)).await;
                 }
                 Verdict::SendGroup(engine, group) => {
                     self.send_group(engine, group, Arrived(None, rest.body)).await;

@@ -3,22 +3,18 @@
 use std::sync::Arc;
 
 use haproxy_cfg::model::action::Action;
-use sample::{Found, Value};
+use sample::Value;
 
 use crate::health::names;
 use crate::transaction::Transaction;
 
 /// Looks the name up. Without an answer the variable stays as it was.
-pub(crate) async fn name(action: &Action, txn: &mut Transaction) {
-    let Action::Resolve { variable, resolvers, v6, name } = action else { return };
+pub(crate) async fn name(action: &Action, name: String, txn: &mut Transaction) {
+    let Action::Resolve { variable, resolvers, v6, .. } = action else { return };
     if txn.trace.is_some() {
         // Who only tries a configuration sends nothing.
         return;
     }
-    let name = match name.eval(&txn.plain()) {
-        Found::Value(value) => String::from_utf8_lossy(&value.bytes()).into_owned(),
-        _ => return,
-    };
     let world = Arc::clone(&txn.world);
     let section = world.config.resolvers.iter().find(|section| section.name == *resolvers);
     let Some(section) = section else { return };

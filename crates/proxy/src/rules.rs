@@ -34,8 +34,8 @@ pub enum Verdict<'a> {
     Body(Option<std::time::Duration>, Option<u64>),
     /// A service is to be asked whether the request may go on.
     Ask(&'a AuthRequest),
-    /// A name is to be looked up first; the rule itself is at `at - 1`.
-    Resolve(&'a Action),
+    /// This name is to be looked up first, for an [`Action::Resolve`].
+    Resolve(&'a Action, String),
     /// The connection ends without an answer.
     Reject(Disconnect),
     /// This answer was denied (`deny`) or is what was asked for. `None`: nothing is sent.
@@ -292,7 +292,10 @@ fn act<'a>(
         Action::Prometheus => return Some(Verdict::Prometheus),
         Action::WaitForBody(time, least) => return Some(Verdict::Body(*time, *least)),
         Action::SendGroup(engine, group) => return Some(Verdict::SendGroup(engine, group)),
-        Action::Resolve { .. } => return Some(Verdict::Resolve(action)),
+        Action::Resolve { name, .. } => {
+            let name = name.eval(&received.inputs(txn)).value()?;
+            return Some(Verdict::Resolve(action, String::from_utf8_lossy(&name.bytes()).into()));
+        }
         Action::AskService(service) => return Some(Verdict::Ask(service)),
         Action::Script { .. } => return Some(Verdict::Script(action)),
         Action::Service(name) => return Some(Verdict::Service(name)),

@@ -518,7 +518,9 @@ impl Session {
                 Verdict::SendGroup(engine, group) => {
                     self.send_group(engine, group, Arrived(None, Framing::None)).await;
                 }
-                Verdict::Resolve(action) => crate::resolve::name(action, &mut self.txn).await,
+                Verdict::Resolve(action, name) => {
+                    crate::resolve::name(action, name, &mut self.txn).await
+                }
                 Verdict::Reject(ending) => {
                     self.txn.count_front(|counters| &counters.denied_requests);
                     self.letters(b"PR");
