@@ -97,6 +97,8 @@ pub(crate) struct Context<'a> {
     pub(crate) missing: Needs,
     /// What the expressions and the condition of the rule that is read look at.
     pub(crate) looked_at: Needs,
+    /// The expressions of that rule's action.
+    pub(crate) taken: Vec<Expression>,
     /// Of expressions, conditions and formats.
     pub(crate) compiler: sample::Compiler<'a>,
 }
@@ -153,6 +155,7 @@ impl<'a> Context<'a> {
             administers_network: false,
             missing: Needs::empty(),
             looked_at: Needs::empty(),
+            taken: Vec::new(),
             compiler: sample::Compiler::new(outside, Vec::new()),
         }
     }
@@ -300,6 +303,7 @@ impl<'a> Context<'a> {
         let made = made.map_err(|error| Self::fault(std::slice::from_ref(word), error))?;
         self.note(word.place);
         self.finds(word, made.needs())?;
+        self.taken.push(made.clone());
         Ok(made)
     }
 
@@ -326,6 +330,7 @@ impl<'a> Context<'a> {
         let made = made.map_err(|error| Self::fault(std::slice::from_ref(word), error))?;
         self.note(word.place);
         self.finds(word, made.needs())?;
+        self.taken.extend(made.expressions().cloned());
         Ok(made)
     }
 

@@ -464,6 +464,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             action,
             condition,
             needs: sample::Needs::empty(),
+            takes: Vec::new(),
         });
         Ok(())
     }),
@@ -621,5 +622,6 @@ fn added(
         action,
         condition: context.condition(args)?,
         needs: sample::Needs::empty(),
+        takes: Vec::new(),
     })
 }

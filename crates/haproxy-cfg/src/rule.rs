@@ -58,6 +58,7 @@ pub(crate) fn rule(
     let word = args.need("an action")?;
     context.list = list;
     context.looked_at = Needs::empty();
+    context.taken.clear();
     let (name, inside) = match word.text.split_once('(') {
         Some((name, inside)) => {
             let inside = inside.strip_suffix(')').ok_or_else(|| {
@@ -79,8 +80,8 @@ pub(crate) fn rule(
             args.end(|| "as many arguments as the script has registered".to_owned())?;
         }
         let condition = context.condition(args)?;
-        let needs = context.looked_at;
-        return Ok(Some(Rule { place: args.place, action, condition, needs }));
+        let (needs, takes) = (context.looked_at, std::mem::take(&mut context.taken));
+        return Ok(Some(Rule { place: args.place, action, condition, needs, takes }));
     }
     let mut rows = ACTIONS.iter().copied().flatten().filter(allowed);
     let Some(row) = rows.clone().find(known) else {
@@ -115,8 +116,8 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
         args.end(|| row.arguments.to_owned())?;
     }
     let condition = context.condition(args)?;
-    let needs = context.looked_at;
-    Ok(action.map(|action| Rule { place: args.place, action, condition, needs }))
+    let (needs, takes) = (context.looked_at, std::mem::take(&mut context.taken));
+    Ok(action.map(|action| Rule { place: args.place, action, condition, needs, takes }))
 }
 
 /// What stands in the parentheses.

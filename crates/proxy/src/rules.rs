@@ -141,7 +141,7 @@ pub fn run<'a>(
         }
         let condition = rule.condition.as_ref();
         let mut holds = condition.map_or(Holds::Yes, |it| it.holds(&received.inputs(txn)));
-        if holds == Holds::Yes && is_early(&rule.action, txn, received) {
+        if holds == Holds::Yes && is_early(rule, txn, received) {
             holds = Holds::NotYet;
         }
         if let Some(trace) = &txn.trace {
@@ -222,20 +222,17 @@ pub(crate) fn sets_early(front: &Proxy) -> bool {
     rules.any(|rule| matches!(rule.action, Action::SetVariable(..)))
 }
 
-/// The action keeps a part of the stream that has not come yet.
-fn is_early(action: &Action, txn: &Transaction, received: Received<'_>) -> bool {
-    match action {
-        Action::SetVariable(_, Set::Expression(kept), _)
-        | Action::Capture { value: kept, .. }
-        | Action::Track { key: kept, .. } => {
-            let waits = match txn.opening {
-                Opening::Partial => Needs::PAYLOAD | Needs::HEAD,
-                _ => Needs::PAYLOAD,
-            };
-            kept.needs().intersects(waits) && kept.eval(&received.inputs(txn)) == Found::NotYet
-        }
-        _ => false,
+/// The action takes a part of the stream that has not come yet. It is run only once, so it waits for that.
+fn is_early(rule: &Rule, txn: &Transaction, received: Received<'_>) -> bool {
+    if received.payload.is_none_or(|payload| payload.complete) {
+        return false;
     }
+    let waits = match txn.opening {
+        Opening::Partial => Needs::PAYLOAD | Needs::HEAD,
+        _ => Needs::PAYLOAD,
+    };
+    let mut taken = rule.takes.iter().filter(|it| it.needs().intersects(waits));
+    taken.any(|it| it.eval(&received.inputs(txn)) == Found::NotYet)
 }
 
 /// A hint without a condition goes along with the one before it.

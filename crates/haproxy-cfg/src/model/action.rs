@@ -18,6 +18,8 @@ pub struct Rule {
     pub condition: Option<Condition>,
     /// What its expressions and its condition look at.
     pub needs: sample::Needs,
+    /// The expressions of its action, also those in formats.
+    pub takes: Vec<Expression>,
 }
 
 /// `auth-request`: a service is asked whether the request may go on.
