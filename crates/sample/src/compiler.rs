@@ -379,6 +379,7 @@ impl<'a> Compiler<'a> {
         fold &= method.is_some()
             || expression.fixed_kind() != Some(Type::Method)
             || !words[at..].iter().any(is_usual);
+        let of_versions = method.is_none() && matches!(*criterion, "req.ssl_ver" | "req_ssl_ver");
         let method = match (method, expression.fixed_kind()) {
             (Some(method), _) => method,
             (None, Some(kind)) if kind != Type::Binary => Method::of(kind),
@@ -400,7 +401,7 @@ impl<'a> Compiler<'a> {
             lists.push(list);
             origins.push(vec![place]);
         }
-        let (patterns, places) = self.patterns(method, &words[at..], at, resolve);
+        let (patterns, places) = self.patterns(method, &words[at..], at, resolve, of_versions);
         // Also without patterns: `add acl` may bring some, and numbers of lists are HAProxy's.
         let patterns = patterns.into_iter().map(|pattern| (pattern, None));
         let keyword = criterion.split(['(', ',']).next().unwrap_or_default();
@@ -426,6 +427,7 @@ impl<'a> Compiler<'a> {
         words: &[&str],
         first: usize,
         resolve: bool,
+        of_versions: bool,
     ) -> (Vec<String>, Vec<usize>) {
         let (mut patterns, mut places) = (Vec::new(), Vec::new());
         let mut operator = "";
@@ -436,11 +438,13 @@ impl<'a> Compiler<'a> {
                     continue;
                 }
                 let plain = operator.is_empty() || operator == "eq";
-                patterns.push(if plain {
-                    (*word).to_owned()
-                } else {
-                    format!("{operator} {word}")
-                });
+                let number = match word.split_once('.') {
+                    _ if of_versions => with_minors(word),
+                    // As in HAProxy a comparison leaves a fraction out.
+                    Some((whole, _)) if !plain => whole.to_owned(),
+                    _ => (*word).to_owned(),
+                };
+                patterns.push(if plain { number } else { format!("{operator} {number}") });
             } else if method == Method::Ip
                 && resolve
                 && let Some(nets) = self.nets(word)
@@ -518,4 +522,13 @@ impl<'a> Compiler<'a> {
         self.lists.push(Arc::clone(&list));
         Ok(list)
     }
+}
+
+/// A version or a range of them, each with both of its numbers: `2:3.1` is `2.0:3.1`.
+fn with_minors(word: &str) -> String {
+    let versions = word.split([':', '-']).map(|version| match version {
+        _ if version.is_empty() || version.contains('.') => version.to_owned(),
+        major => format!("{major}.0"),
+    });
+    versions.collect::<Vec<_>>().join(":")
 }
