@@ -84,6 +84,8 @@ impl Index {
             Method::Reg => {
                 self.list.push((Form::Regex(Regex::new(key, fold)?), Arc::clone(entry)));
             }
+            // It must not match everybody: `add-acl` makes one of a field that is missing.
+            Method::Sub if key.is_empty() => {}
             Method::Sub => self.parts.add(bytes_of(method, fold, key)?, entry),
             Method::Str | Method::Bin => {
                 let key = bytes_of(method, fold, key)?;
