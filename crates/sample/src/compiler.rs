@@ -382,7 +382,10 @@ impl<'a> Compiler<'a> {
         let of_versions = method.is_none() && matches!(*criterion, "req.ssl_ver" | "req_ssl_ver");
         let method = match (method, expression.fixed_kind()) {
             (Some(method), _) => method,
-            (None, Some(kind)) if kind != Type::Binary => Method::of(kind),
+            // Only the old names of bytes have a method of their own.
+            (None, Some(kind)) if kind != Type::Binary || criterion.starts_with("payload") => {
+                Method::of(kind)
+            }
             _ => {
                 let message = format!(
                     "matching method must be specified first (using '-m') when using a sample \
