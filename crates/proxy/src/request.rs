@@ -98,6 +98,8 @@ impl Session {
             self = waiting.begin(input);
         }
         if self.speaks == ClientProtocol::Http2 {
+            // What rules of `mode tcp` have tracked and set is not for the streams: each runs them anew.
+            self.txn.end_request();
             Box::pin(self.streams()).await;
         }
     }

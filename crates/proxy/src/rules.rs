@@ -476,9 +476,10 @@ fn track(
     let Found::Value(value) = key.eval(&received.inputs(txn)) else { return };
     let Some(key) = value.key(table.settings().kind) else { return };
     if table.track(&key, time()) {
-        let of_session = !txn.record.http || txn.stage != Stage::Request;
+        let of_session = txn.stage != Stage::Request;
+        let of_request = txn.record.http && !of_session;
         // In `tcp-request content` it does not count yet: these rules may refuse it.
-        if !of_session && (received.payload.is_none() || txn.response.status() != 0) {
+        if of_request && (received.payload.is_none() || txn.response.status() != 0) {
             table.add(&key, Data::RequestCount, 0, 1, time());
         }
         // Other entries have counted the response before its rules.
