@@ -139,6 +139,6 @@ impl Session {
     fn take_back(&mut self, left: Variables) {
         // The time that a stream took is no time in which the connection was idle.
         self.ready = clock::now();
-        self.txn.variables.get_mut().take_session(left);
+        self.txn.variables.get_mut().take_session(&left);
     }
 }

@@ -308,7 +308,7 @@ impl Transaction {
         }
         .next(true, ready);
         txn.carrier = Some(self.connection());
-        txn.variables = self.variables.clone();
+        txn.variables = RefCell::new(self.variables.borrow().for_stream());
         txn.tracked = self.tracked.share();
         txn.record.tls = self.record.tls;
         txn.record.handshake = if self.first { self.record.handshake } else { 0 };

@@ -147,6 +147,8 @@ impl Conditions {
 #[derive(Clone, Debug, Default)]
 pub struct Variables {
     list: Vec<(Name, Value<'static>)>,
+    /// Of a stream's copy: the variables of the session that were set or forgotten since it was made.
+    changed: Option<Vec<Name>>,
 }
 
 impl Variables {
@@ -167,6 +169,7 @@ impl Variables {
 
     /// Sets a variable.
     pub fn set(&mut self, name: &Name, value: Value<'static>) {
+        self.note(name);
         match self.list.iter_mut().find(|(found, _)| found == name) {
             Some((_, old)) => *old = value,
             None => self.list.push((name.clone(), value)),
@@ -205,7 +208,17 @@ impl Variables {
 
     /// Forgets a variable.
     pub fn unset(&mut self, name: &Name) {
+        self.note(name);
         self.list.retain(|(found, _)| found != name);
+    }
+
+    fn note(&mut self, name: &Name) {
+        if let Some(changed) = &mut self.changed
+            && name.scope == Scope::Session
+            && !changed.contains(name)
+        {
+            changed.push(name.clone());
+        }
     }
 
     /// Forgets all variables of a scope whose names begin so.
@@ -213,10 +226,19 @@ impl Variables {
         self.list.retain(|(it, _)| it.scope != scope || !it.name.starts_with(begin));
     }
 
-    /// Takes over what others have set for the whole session.
-    pub fn take_session(&mut self, others: Self) {
-        for (name, value) in others.list.into_iter().filter(|(it, _)| it.scope == Scope::Session) {
-            self.set(&name, value);
+    /// A copy for a stream of the connection, which [`Self::take_session`] gets back.
+    #[must_use]
+    pub fn for_stream(&self) -> Self {
+        Self { list: self.list.clone(), changed: Some(Vec::new()) }
+    }
+
+    /// Takes over what a stream has changed for the whole session. The rest of its copy may be out of date.
+    pub fn take_session(&mut self, stream: &Self) {
+        for name in stream.changed.iter().flatten() {
+            match stream.get(name) {
+                Some(value) => self.set(name, value.clone()),
+                None => self.unset(name),
+            }
         }
     }
 
