@@ -53,7 +53,7 @@ pub(crate) async fn deliver() {
         send_all();
         Poll::Pending
     })
-    .await
+    .await;
 }
 
 /// This thread has slept.

@@ -519,7 +519,7 @@ impl Session {
                     self.send_group(engine, group, Arrived(None, Framing::None)).await;
                 }
                 Verdict::Resolve(action, name) => {
-                    crate::resolve::name(action, name, &mut self.txn).await
+                    crate::resolve::name(action, name, &mut self.txn).await;
                 }
                 Verdict::Reject(ending) => {
                     self.txn.count_front(|counters| &counters.denied_requests);
