@@ -6,7 +6,7 @@
 //! address, so that all due adverts can be sent in one system call.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use wire::Family;
@@ -130,7 +130,7 @@ impl AsFd for Receiver {
 pub struct Packet<'a> {
     /// The outgoing interface; `None`: according to the route to `destination`.
     pub ifindex: Option<u32>,
-    /// Source address. It need not be on this host.
+    /// IPv6: the source address, which need not be on this host. (IPv4: the header in `bytes` has it.)
     pub source: IpAddr,
     /// Destination: group or peer.
     pub destination: IpAddr,
@@ -194,10 +194,15 @@ impl Sender {
     fn outgoing<'a>(&self, packet: &Packet<'a>) -> Outgoing<'a> {
         let ifindex = packet.ifindex.unwrap_or(0);
         let mut control = Control::new();
-        control.push_source(packet.source, ifindex);
-        if self.family == Family::V6 {
-            let hops = i32::from(packet.hop_limit).to_ne_bytes();
-            control.push(libc::IPPROTO_IPV6, libc::IPV6_HOPLIMIT, &hops);
+        match self.family {
+            // The route is chosen without the source, as for Keepalived's adverts: rules such as `from NETWORK` are
+            // made for other traffic, and their tables often know only a gateway, not the peer on the link.
+            Family::V4 => control.push_source(Ipv4Addr::UNSPECIFIED.into(), ifindex),
+            Family::V6 => {
+                control.push_source(packet.source, ifindex);
+                let hops = i32::from(packet.hop_limit).to_ne_bytes();
+                control.push(libc::IPPROTO_IPV6, libc::IPV6_HOPLIMIT, &hops);
+            }
         }
         Outgoing { to: Address::ip(packet.destination, ifindex), control, bytes: packet.bytes }
     }

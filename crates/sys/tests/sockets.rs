@@ -322,8 +322,7 @@ fn v4_unicast_is_heard_on_any_interface() {
     let destination = Ipv4Addr::new(198, 51, 100, 2);
     let source = Ipv4Addr::new(198, 51, 100, 3);
     let mut bytes = v4_packet(wire::vrrp::PROTOCOL, destination, 5);
-    // The source that the kernel fills in is the one that the packet names.
-    bytes[12..16].fill(0);
+    bytes[12..16].copy_from_slice(&source.octets());
     let failed = sender.send(&[packet(None, source.into(), destination.into(), &bytes)]);
     assert!(failed.is_empty(), "{failed:?}");
     let heard = hear(&receiver, 1).remove(0);

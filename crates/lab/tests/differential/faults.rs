@@ -14,6 +14,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("cable_pulled_and_back_ipv6", |stage| cable(stage, &Conf::v3_ipv6(), VIP6)),
     Scenario::new("cable_pulled_with_the_usual_file", usual_file),
     Scenario::new("silent_network", silent_network),
+    Scenario::new("rule_for_the_source_of_adverts", source_rule).alone(),
     Scenario::new("role_killed_while_master", role_killed),
     Scenario::new("role_killed_while_backup", backup_role_killed),
     Scenario::new("parent_killed", parent_killed),
@@ -85,6 +86,17 @@ fn silent_network(stage: &mut Stage) {
     let healed = stage.lab.unmute(1, 0).expect("reconnect");
     stage.loses(2, VIP, healed, high.interval());
     stage.quiet(1, VIP, cut);
+}
+
+/// A gateway sends its network's traffic to an uplink. Adverts to its peer do not go that way.
+fn source_rule(stage: &mut Stage) {
+    let conf = Conf::v3()
+        .unicast(1, &[1, 2])
+        .with("virtual_routes {\n default via 198.51.100.253 table 9\n }")
+        .with("virtual_rules {\n from 198.51.100.0/24 table 9 priority 5\n }");
+    let started = stage.start(1, &conf);
+    stage.gets(1, VIP, started, conf.down());
+    stage.pass(1, 3, conf.interval());
 }
 
 /// The process id of the process that speaks VRRP.
