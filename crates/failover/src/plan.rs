@@ -135,6 +135,8 @@ pub(crate) trait Machine {
     fn mtu(&self, interface: &str) -> Option<u32>;
     /// The source address that an interface provides, if any.
     fn source(&self, interface: &str, family: Family) -> Option<IpAddr>;
+    /// Whether an interface exists, is up and has a carrier.
+    fn is_running(&self, interface: &str) -> bool;
     /// The MAC of an interface, if it exists and has one.
     fn mac(&self, interface: &str) -> Option<[u8; 6]>;
     /// The routing table of a VRF, if this is one.
@@ -299,7 +301,12 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
         // peers send their adverts there, and who does not hear them becomes a second MASTER.
         Some(address) => {
             let is_unicast = instance.transport.is_unicast();
-            let is_needed = instance.track_source || is_unicast && !instance.brings(address);
+            // Network managers remove the addresses of a dead link, and `dont_track_primary` says to go on then:
+            // a direct cable is dead because the peer is.
+            let is_cut_off = instance.dont_track_primary
+                && instance.interface.as_deref().is_some_and(|name| !machine.is_running(name));
+            let must_hear = is_unicast && !is_cut_off && !instance.brings(address);
+            let is_needed = instance.track_source || must_hear;
             (!is_needed || machine.has_address(address)).then_some(address)
         }
         None => {

@@ -25,6 +25,10 @@ impl Machine for KernelState {
         self.link(interface).map(|link| link.mtu)
     }
 
+    fn is_running(&self, interface: &str) -> bool {
+        self.link(interface).is_some_and(netlink::Link::is_running)
+    }
+
     fn mac(&self, interface: &str) -> Option<[u8; 6]> {
         self.link(interface)?.hw_address.as_slice().try_into().ok()
     }

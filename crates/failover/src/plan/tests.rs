@@ -18,6 +18,10 @@ impl Machine for Bench {
         (interface == "eth0").then_some(9000)
     }
 
+    fn is_running(&self, interface: &str) -> bool {
+        interface == "eth0"
+    }
+
     fn mac(&self, _: &str) -> Option<[u8; 6]> {
         None
     }

@@ -21,6 +21,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("address_deleted_by_somebody", address_deleted),
     Scenario::new("address_deleted_while_backup_is_away", address_deleted_alone),
     Scenario::new("own_address_removed_and_back", own_address).alone(),
+    Scenario::new("direct_cable_dies_with_the_master", direct_cable).links(2).alone(),
     Scenario::new("interface_set_down_and_up", interface_down),
     Scenario::new("client_sees_planned_stop", planned_stop),
 ];
@@ -192,6 +193,20 @@ fn own_address(stage: &mut Stage) {
     let restored = stage.lab.now();
     stage.lab.node(1).command("ip addr add 198.51.100.1/24 dev eth0").expect("ip");
     stage.gets(1, VIP, restored, conf.down());
+}
+
+/// Adverts have a cable of their own. When the master is switched off, the backup loses the carrier there, and its
+/// network manager removes the address.
+fn direct_cable(stage: &mut Stage) {
+    let conf = Conf::v3().vips(&[&format!("{VIP} dev eth1")]).with("dont_track_primary");
+    let (high, low) = (conf.clone().unicast(1, &[1, 2]).priority(150), conf.unicast(2, &[1, 2]));
+    let started = stage.start(1, &high);
+    stage.gets(1, VIP, started, high.down());
+    let listening = stage.start(2, &low);
+    stage.ready(2, listening);
+    let pulled = stage.lab.pull(2, 0).expect("pull");
+    stage.lab.node(2).command("ip addr del 198.51.100.2/24 dev eth0").expect("ip");
+    stage.gets(2, VIP, pulled, low.down());
 }
 
 fn interface_down(stage: &mut Stage) {
