@@ -385,6 +385,16 @@ fn weights_of_references() {
 }
 
 #[test]
+fn a_reference_keeps_the_greatest_weight_of_old_versions() {
+    let script = "vrrp_script a {\n script /bin/true\n}\n".to_owned();
+    let tracks = "track_script {\n a weight -254\n }\ntrack_interface {\n eth1 weight 254\n }";
+    let lowered = read(&(script + &router(tracks)));
+    let tracks = &lowered.model.vrrp[0].tracks;
+    assert_eq!((tracks.scripts[0].weight.value, tracks.interfaces[0].weight.value), (-253, 253));
+    assert_eq!(codes(&lowered), [Language::OutOfRange; 2]);
+}
+
+#[test]
 fn an_owner_and_a_sync_group_ignore_weights() {
     let script = "vrrp_script a {\n script /bin/true\n weight 5\n}\ntrack_file f {\n file /run/f\n}\n\
                   track_file g {\n file /run/g\n weight 3\n}\nvrrp_track_process p {\n process haproxy\n \

@@ -10,7 +10,6 @@ use std::time::Duration;
 use findings::source::Span;
 
 use super::context::{Context, Written, whole};
-use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Place, Target, Value};
 use crate::model::vrrp::{GarpExtra, Version};
 use crate::model::{Command, Name, Origins, ScriptUser, Secret, Weight};
@@ -302,15 +301,8 @@ impl Read for Weight {
         let Value::Weight { most } = keyword.value else { return None };
         let token = &*cx.numeric_argument(item, keyword)?;
         let (value, span) = match whole(token) {
-            // Keepalived adds such a weight; 0 would make a failure FAULT.
-            Ok(value) if keyword.nearest && value.abs() > most => {
-                let nearest = value.clamp(-most, most);
-                Language::OutOfRange
-                    .error(format!("`{}` must be -{most} to {most}, not {value}", keyword.name))
-                    .at(token.span, format!("{nearest} is used"))
-                    .report_to(cx);
-                (nearest, token.span)
-            }
+            // Keepalived adds such a weight.
+            Ok(value) if keyword.nearest => cx.weight_within((value, token.span), most),
             _ => cx.integer_token(token, keyword.name, -most, most)?,
         };
         let mut weight = Self { value: i16::try_from(value).ok()?, reverse: false };

@@ -346,9 +346,11 @@ impl Context<'_> {
         kind: Option<Kind>,
         inherited: Weight,
     ) -> Option<(Weight, Option<Span>)> {
-        let most = match kind {
-            Some(Kind::File | Kind::Process) => 254,
-            _ => 253,
+        // Scripts and interfaces once had weights up to 254, and Keepalived still takes those.
+        let (most, most_written) = match kind {
+            Some(Kind::File | Kind::Process) => (254, 254),
+            Some(Kind::Script) | None => (253, 254),
+            Some(_) => (253, 253),
         };
         let mut value: Written<i64> = None;
         let mut reverse: Written<bool> = None;
@@ -366,7 +368,9 @@ impl Context<'_> {
                 ("weight", Value::Int { .. }) => match self.option_value(words, keyword, word) {
                     Some(number) => {
                         let number = self.without_tail(number, keyword);
-                        value = self.integer_token(&number, "weight", -most, most).or(value);
+                        let read =
+                            self.integer_token(&number, "weight", -most_written, most_written);
+                        value = read.map(|read| self.weight_within(read, most)).or(value);
                     }
                     None if first => return None,
                     None => {}
@@ -381,6 +385,18 @@ impl Context<'_> {
             reverse: reverse.map_or(inherited.reverse, |(reverse, _)| reverse),
         };
         Some((weight, span))
+    }
+
+    /// The nearest weight in the range: without any, a failure would be FAULT.
+    pub(super) fn weight_within(&mut self, (value, span): (i64, Span), most: i64) -> (i64, Span) {
+        let nearest = value.clamp(-most, most);
+        if nearest != value {
+            Language::OutOfRange
+                .error(format!("`weight` must be -{most} to {most}, not {value}"))
+                .at(span, format!("{nearest} is used"))
+                .report_to(self);
+        }
+        (nearest, span)
     }
 
     /// What an instance tracks in vain: its own interface, and weights when it is the owner.
