@@ -475,6 +475,7 @@ fn every_keyword_reaches_the_model() {
         let line = format!("{} {}", keyword.name, good(block.id, keyword));
         let skip = SILENT.contains(&keyword.name) && block.id != BlockId::AddressOptions
             || (block.id, keyword.name) == (BlockId::RouteOptions, "weight")
+            || (block.id, keyword.name) == (BlockId::RuleOptions, "type")
             || matches!(keyword.standing, Standing::Obsolete(_))
             // The interface has one.
             || (block.id, keyword.name) == (BlockId::VrrpInstance, "vrf")
@@ -510,6 +511,7 @@ fn allowed_alone(at: BlockId, name: &str) -> bool {
         // Only for a router without an interface.
         || (at, name) == (BlockId::VrrpInstance, "vrf")
         || (at, name) == (BlockId::RouteOptions, "weight")
+        || (at, name) == (BlockId::RuleOptions, "type")
         || (at, name) == (BlockId::Check(Check::Http), "enable_sni")
         || (at, name) == (BlockId::Check(Check::Smtp), "host")
 }

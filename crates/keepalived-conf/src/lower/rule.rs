@@ -117,6 +117,7 @@ impl Context<'_> {
                 "inet6" => draft.family = Some(Family::V6),
                 "l3mdev" => rule.l3mdev = true,
                 "no_track" => rule.no_track = true,
+                "type" => {}
                 _ => {
                     let action = ACTIONS.iter().find(|(word, _)| *word == name);
                     draft.action = action.map(|(_, action)| *action);

@@ -204,6 +204,8 @@ fn routes() {
     let text = "static_routes {\n default dev eth0 pref high\n default dev eth0 expires 9\n}\n";
     let families: Vec<_> = read(text).model.static_routes.iter().map(|it| it.family()).collect();
     assert_eq!(families, [Family::V6; 2]);
+    let anycast = read("static_routes {\n anycast 192.0.2.0/24 dev eth0\n}\n");
+    assert_eq!(anycast.model.static_routes[0].kind, RouteKind::Anycast);
 }
 
 #[test]
@@ -221,6 +223,8 @@ fn rules() {
     assert_eq!((r[2].fwmark, r[2].iif.as_deref()), (Some((5, 255)), Some("eth0")));
     assert_eq!(r[3].sport, Some(80..=80), "a single port is a range of one");
     assert_eq!(r[4].action, RuleAction::Blackhole);
+    let typed = read("static_rules {\n from 10.0.0.0/8 type prohibit priority 5\n}\n");
+    assert_eq!(typed.model.static_rules[0].action, RuleAction::Prohibit);
     let octal = read("static_rules {\n fwmark 010/077 table 010 priority 0100 ipproto 017\n}\n");
     let r = &octal.model.static_rules[0];
     assert_eq!((r.fwmark, r.action, r.priority), (Some((8, 63)), RuleAction::Lookup(8), Some(64)));
