@@ -115,8 +115,8 @@ impl Vault {
     }
 }
 
-/// Replaces a file as a whole: a crash leaves the old one or the new one. Owner and mode stay; a new file is
-/// for its owner alone.
+/// Replaces a file as a whole: a crash leaves the old one or the new one. The owner stays, and so does the mode
+/// of a file that had a key. Any other is for its owner alone: its mode was not chosen for a secret.
 fn write(file: &Path, text: &[u8]) -> io::Result<()> {
     // An administrator's link goes on leading there.
     let file = std::fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
@@ -136,7 +136,9 @@ fn write(file: &Path, text: &[u8]) -> io::Result<()> {
             .open(&beside)?;
         if let Ok(old) = std::fs::metadata(&file) {
             fchown(&new, Some(old.uid()), Some(old.gid()))?;
-            new.set_permissions(std::fs::Permissions::from_mode(old.mode() & 0o7777))?;
+            if std::fs::read_to_string(&file).is_ok_and(|old| old.contains("PRIVATE KEY-----")) {
+                new.set_permissions(std::fs::Permissions::from_mode(old.mode() & 0o7777))?;
+            }
         }
         new.write_all(text)?;
         std::fs::rename(&beside, &file)
@@ -292,7 +294,7 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("standfast-keeper-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let (file, link) = (folder.join("a.pem"), folder.join("link.pem"));
-        std::fs::write(&file, "old").unwrap();
+        std::fs::write(&file, "-----BEGIN PRIVATE KEY-----").unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         let new = folder.join("new.pem");
