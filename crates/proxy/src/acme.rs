@@ -33,6 +33,7 @@ use haproxy_cfg::model::acme::Managed;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
+use managed::ManagedCertificate;
 pub(crate) use managed::ManagedCertificates;
 use renewer::Renewer;
 
@@ -78,11 +79,12 @@ impl Authorities {
     ) -> io::Result<Self> {
         let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
             let renewer = Rc::new(Renewer::new(running, keeper));
-            let mut tended: BTreeMap<PathBuf, AbortHandle> = BTreeMap::new();
+            let mut tended: BTreeMap<PathBuf, (Arc<ManagedCertificate>, AbortHandle)> =
+                BTreeMap::new();
             while let Some(world) = received.recv().await {
                 let certificates = world.process.acme.arrange(&world);
-                tended.retain(|file, task| {
-                    let stays = certificates.iter().any(|certificate| certificate.file == *file);
+                tended.retain(|_, (own, task)| {
+                    let stays = certificates.iter().any(|it| Arc::ptr_eq(it, own));
                     if !stays {
                         task.abort();
                     }
@@ -90,8 +92,8 @@ impl Authorities {
                 });
                 for certificate in certificates {
                     tended.entry(certificate.file.clone()).or_insert_with(|| {
-                        let tending = renewer::tend(certificate, Rc::clone(&renewer));
-                        tokio::task::spawn_local(tending).abort_handle()
+                        let tending = renewer::tend(Arc::clone(&certificate), Rc::clone(&renewer));
+                        (certificate, tokio::task::spawn_local(tending).abort_handle())
                     });
                 }
             }

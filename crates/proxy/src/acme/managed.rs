@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use acme::{Challenge, Schedule, Subject};
-use haproxy_cfg::model::Config;
-use haproxy_cfg::model::acme::Managed;
+use acme::{Challenge, ChallengeKind, Schedule, Subject};
+use haproxy_cfg::model::acme::{Authority, Managed};
+use haproxy_cfg::model::{Config, Name};
 use sample::x509;
 use tokio::sync::Notify;
 
@@ -21,11 +21,21 @@ pub(crate) struct ManagedCertificates(Mutex<BTreeMap<PathBuf, Arc<ManagedCertifi
 #[derive(Debug)]
 pub(crate) struct ManagedCertificate {
     pub(super) file: PathBuf,
+    wish: Wish,
     pub(super) state: Mutex<State>,
     /// Rings when it may be due earlier than it was.
     pub(super) soon: Notify,
     /// Rings when somebody has said that a record is there.
     pub(super) told: Notify,
+}
+
+/// What is wanted, and of whom. With another wish an order under way and earlier failures count for nothing.
+#[derive(Debug, PartialEq, Eq)]
+struct Wish {
+    subjects: Vec<Subject>,
+    section: Name,
+    directory: String,
+    challenge: ChallengeKind,
 }
 
 #[derive(Debug)]
@@ -70,6 +80,17 @@ fn pem(config: &Config, managed: &Managed) -> Arc<[u8]> {
     found.map_or_else(|| Arc::from([]), |it| Arc::clone(&it.pem))
 }
 
+impl Wish {
+    fn new(managed: &Managed, authority: &Authority) -> Self {
+        Self {
+            subjects: managed.subjects.clone(),
+            section: managed.authority.clone(),
+            directory: authority.directory.clone(),
+            challenge: authority.challenge,
+        }
+    }
+}
+
 impl State {
     fn new(managed: Arc<Managed>, pem: Arc<[u8]>) -> Self {
         let dates = dates(&pem, &managed.subjects);
@@ -108,7 +129,7 @@ impl State {
 }
 
 impl ManagedCertificates {
-    /// Takes up the certificates of a configuration; returns them.
+    /// Takes up the certificates of a configuration; returns them. One for which the wish has changed is a new one.
     pub(super) fn arrange(&self, world: &World) -> Vec<Arc<ManagedCertificate>> {
         let config = &world.config;
         let mut certificates = lock(&self.0);
@@ -116,10 +137,13 @@ impl ManagedCertificates {
         certificates.retain(|file, _| files.contains(file));
         for managed in &config.managed {
             let pem = pem(config, managed);
-            let Some(known) = certificates.get(&managed.file) else {
+            let authority = config.authorities.iter().find(|it| it.name == managed.authority);
+            let Some(wish) = authority.map(|it| Wish::new(managed, it)) else { continue };
+            let Some(known) = certificates.get(&managed.file).filter(|it| it.wish == wish) else {
                 let certificate = ManagedCertificate {
                     file: managed.file.clone(),
                     state: Mutex::new(State::new(Arc::clone(managed), pem)),
+                    wish,
                     soon: Notify::new(),
                     told: Notify::new(),
                 };
@@ -127,13 +151,11 @@ impl ManagedCertificates {
                 continue;
             };
             let mut state = lock(&known.state);
-            let is_wanted = state.managed.subjects == managed.subjects
-                && state.managed.authority == managed.authority;
-            if is_wanted && state.is_newer_than(&pem) {
+            if state.is_newer_than(&pem) {
                 state.is_displaced = true;
                 known.soon.notify_one();
-            } else if !is_wanted || *state.pem != *pem {
-                // Somebody has put another one there, or wants other names in it.
+            } else if *state.pem != *pem {
+                // Somebody has put another one there.
                 let doing = state.doing.take();
                 *state = State { doing, ..State::new(Arc::clone(managed), pem) };
                 known.soon.notify_one();
