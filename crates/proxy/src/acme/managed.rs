@@ -13,6 +13,9 @@ use tokio::sync::Notify;
 use super::now;
 use crate::state::{World, lock};
 
+/// Begins the first line of a file that we write; the authority's `directory` follows. Readers of PEM pass over it.
+pub(super) const ORIGIN: &str = "# ordered from ";
+
 /// All certificates that authorities make, by their files.
 #[derive(Debug, Default)]
 pub(crate) struct ManagedCertificates(Mutex<BTreeMap<PathBuf, Arc<ManagedCertificate>>>);
@@ -71,6 +74,12 @@ pub(super) fn dates(pem: &[u8], subjects: &[Subject]) -> Option<(i64, i64)> {
     from.zip(until).filter(|_| subjects.iter().all(has))
 }
 
+/// The `directory` that we have ordered a certificate from, if that is not this one.
+fn other_origin<'a>(pem: &'a [u8], directory: &str) -> Option<&'a str> {
+    let line = str::from_utf8(pem).ok()?.lines().next()?;
+    line.strip_prefix(ORIGIN).filter(|origin| *origin != directory)
+}
+
 /// The certificate as the configuration has it.
 fn pem(config: &Config, managed: &Managed) -> Arc<[u8]> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
@@ -92,10 +101,12 @@ impl Wish {
 }
 
 impl State {
-    fn new(managed: Arc<Managed>, pem: Arc<[u8]>) -> Self {
+    fn new(managed: Arc<Managed>, pem: Arc<[u8]>, directory: &str) -> Self {
         let dates = dates(&pem, &managed.subjects);
+        // That of an authority for trials is worth nothing, however long it lasts.
+        let is_wanted = other_origin(&pem, directory).is_none();
         Self {
-            schedule: Schedule::new(dates),
+            schedule: Schedule::new(dates.filter(|_| is_wanted)),
             managed,
             pem,
             dates,
@@ -142,7 +153,7 @@ impl ManagedCertificates {
             let Some(known) = certificates.get(&managed.file).filter(|it| it.wish == wish) else {
                 let certificate = ManagedCertificate {
                     file: managed.file.clone(),
-                    state: Mutex::new(State::new(Arc::clone(managed), pem)),
+                    state: Mutex::new(State::new(Arc::clone(managed), pem, &wish.directory)),
                     wish,
                     soon: Notify::new(),
                     told: Notify::new(),
@@ -157,7 +168,7 @@ impl ManagedCertificates {
             } else if *state.pem != *pem {
                 // Somebody has put another one there.
                 let doing = state.doing.take();
-                *state = State { doing, ..State::new(Arc::clone(managed), pem) };
+                *state = State { doing, ..State::new(Arc::clone(managed), pem, &wish.directory) };
                 known.soon.notify_one();
             }
         }
@@ -224,14 +235,14 @@ impl ManagedCertificates {
                 _ => ("Scheduled", Some(state.schedule.next())),
             };
             let [expires, scheduled] = [state.dates.map(|(_, until)| until), next].map(shown);
-            let remarks = remarks(&state);
+            let remarks = remarks(&state, &certificate.wish.directory);
             text += &format!("{name}\t{section}\t{word}\t{expires}\t{scheduled}\t{remarks}\n");
         }
         text
     }
 }
 
-fn remarks(state: &State) -> String {
+fn remarks(state: &State, directory: &str) -> String {
     let mut parts = Vec::new();
     if let Some(doing) = &state.doing {
         parts.push(doing.clone());
@@ -246,6 +257,9 @@ fn remarks(state: &State) -> String {
         Some(_) => {}
         None if state.pem.is_empty() => parts.push("a temporary certificate serves".to_owned()),
         None => parts.push("the present certificate lacks a name".to_owned()),
+    }
+    if let Some(origin) = other_origin(&state.pem, directory) {
+        parts.push(format!("the present certificate is from {origin}"));
     }
     if state.unsaved.is_some() {
         parts.push("not written to the disk yet".to_owned());

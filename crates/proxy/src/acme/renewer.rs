@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::client::Client;
-use super::managed::ManagedCertificate;
+use super::managed::{ManagedCertificate, ORIGIN};
 use super::{Keeper, challenges, now};
 use crate::api::{Running, pem_files};
 use crate::events::event;
@@ -250,7 +250,7 @@ impl Renewer {
                     order.confirmed();
                 }
                 Action::Wait(time) => sleep(time).await,
-                Action::Done(pem) => return Ok(pem),
+                Action::Done(pem) => return Ok(format!("{ORIGIN}{}\n{pem}", authority.directory)),
             }
         }
     }
