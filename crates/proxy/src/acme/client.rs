@@ -1,7 +1,7 @@
 //! Requests to an authority.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use haproxy_cfg::model::server::ClientTls;
 use http::{Head, Version, h1};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::ask;
 use crate::flow::Side;
@@ -22,6 +23,8 @@ use crate::tls;
 
 /// How long a request may take with its answer.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long one of the authority's addresses may take to accept a connection.
+const CONNECTING: Duration = Duration::from_secs(10);
 /// The longest answer.
 const LARGEST: usize = 1 << 20;
 
@@ -81,35 +84,41 @@ impl Client {
     pub(super) async fn ask(&self, request: &Request) -> Result<Answer, String> {
         let url = Url::parse(&request.url);
         let url = url.ok_or_else(|| format!("'{}' is no URL", request.url))?;
-        match tokio::time::timeout(PATIENCE, self.exchange(&url, request)).await {
+        match timeout(PATIENCE, self.exchange(&url, request)).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => Err(format!("{}: {error}", url.authority)),
             Err(_) => Err(format!("{}: no answer in {} s", url.authority, PATIENCE.as_secs())),
         }
     }
 
-    async fn address(&self, host: &str) -> io::Result<IpAddr> {
-        if let Ok(address) = host.parse() {
-            return Ok(address);
-        }
+    /// Connects to the first address that can be reached: a machine may have IPv6 only.
+    async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let is_own = Url::parse(&self.authority.directory).is_some_and(|own| own.host == host);
-        if let Some(address) = self.authority.address.filter(|_| is_own) {
-            return Ok(address);
+        if let Some(address) = host.parse().ok().or(self.authority.address.filter(|_| is_own)) {
+            return TcpStream::connect((address, port)).await;
         }
         let section = &self.authority.resolvers;
-        let found = names::look_up_host(section, host).await.first().copied();
-        found.ok_or_else(|| {
-            let text = match section.servers.is_empty() {
+        let (mut tried, mut failure) = (BTreeSet::new(), None);
+        for ipv4_first in [true, false] {
+            let found = names::look_up_host(section, ipv4_first, host).await;
+            for address in found.into_iter().filter(|it| tried.insert(*it)) {
+                let connected = timeout(CONNECTING, TcpStream::connect((address, port))).await;
+                match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+                    Ok(socket) => return Ok(socket),
+                    Err(error) => failure = failure.or(Some(error)),
+                }
+            }
+        }
+        Err(failure.unwrap_or_else(|| {
+            io::Error::other(match section.servers.is_empty() {
                 true => "no address: there is no name server in 'resolvers default'",
                 false => "the name servers have no address for it",
-            };
-            io::Error::other(text)
-        })
+            })
+        }))
     }
 
     async fn exchange(&self, url: &Url<'_>, request: &Request) -> io::Result<Answer> {
-        let address = SocketAddr::new(self.address(url.host).await?, url.port);
-        let socket = TcpStream::connect(address).await?;
+        let socket = self.connect(url.host, url.port).await?;
         socket.set_nodelay(true)?;
         let socket = Socket::from(socket);
         let stream = match url.secured {

@@ -449,10 +449,10 @@ pub(crate) async fn look_up(section: &Resolvers, ipv4_first: bool, name: &str) -
 }
 
 /// The addresses of a host that scripts or ACME connect to. Name servers need not know `localhost` (RFC 6761).
-pub(crate) async fn look_up_host(section: &Resolvers, host: &str) -> Vec<IpAddr> {
+pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &str) -> Vec<IpAddr> {
     match host.rsplit('.').next() {
         Some("localhost") => vec![Ipv4Addr::LOCALHOST.into()],
-        _ => ask_all(section, true, host).await,
+        _ => ask_all(section, ipv4_first, host).await,
     }
 }
 

@@ -133,7 +133,7 @@ async fn reach(
         tokio::net::lookup_host((host, port)).await.into_iter().flatten().collect();
     let resolvers = RESOLVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
     if let Some(resolvers) = resolvers.filter(|_| addresses.is_empty()) {
-        let found = look_up_host(&resolvers, host).await;
+        let found = look_up_host(&resolvers, true, host).await;
         addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, port)));
     }
     let mut reached = Err(io::ErrorKind::NotFound.into());
