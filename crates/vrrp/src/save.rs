@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, Family, RouterId, TrackKind, TrackerState, Version};
 use crate::engine::Engine;
-use crate::event::{Cause, EventKind, FaultReason, State};
+use crate::event::{Cause, EventKind, FaultReason, State, YieldReason};
 use crate::io::Output;
 use crate::machine::OWNER_START;
 use crate::path::Watch;
@@ -84,10 +84,13 @@ impl Engine {
     /// [`Input::Start`](crate::Input::Start), which is not needed any more. Report tracker states
     /// as they become known; until then the saved ones apply.
     ///
+    /// A MASTER that had resigned does so again and keeps its addresses: a successor answers at once.
+    ///
     /// A MASTER with `nopreempt` whose last advert is so old that another router has taken over
     /// becomes BACKUP. With AH, save at least every 65,000 adverts.
     pub fn resume(config: Config, saved: &[SavedRouter], now: Now) -> Self {
         let mut engine = Self::new(config, now);
+        let mut yielding = Vec::new();
         for id in engine.order.clone() {
             let (key, name) = (engine.routers[id].key(), &engine.routers[id].config.name);
             let match_quality =
@@ -95,6 +98,7 @@ impl Engine {
             let likest = saved.iter().filter_map(|saved| Some((match_quality(saved)?, saved)));
             if let Some((_, saved)) = likest.max_by_key(|(match_quality, _)| *match_quality) {
                 engine.restore(id, saved);
+                yielding.extend(saved.yielding.then_some(id));
             }
         }
         engine.reassess_all();
@@ -113,9 +117,13 @@ impl Engine {
                 engine.event(id, EventKind::Resumed { state });
             }
         }
+        for id in yielding {
+            engine.start_yielding(id, YieldReason::Handover);
+        }
         engine.step_down_late_masters();
         for id in engine.order.clone() {
             match engine.routers[id].state {
+                State::Master if engine.is_yielding(id) => engine.out(Output::Hold { router: id }),
                 State::Master => {
                     engine.advertise(id);
                     engine.out(Output::Hold { router: id });
@@ -152,9 +160,8 @@ impl Engine {
         }
         let now = self.now.mono;
         let router = &mut self.routers[id];
-        // A router that was yielding has a successor by now.
-        router.state = if saved.yielding { State::Backup } else { saved.state };
-        router.handed_over = saved.handed_over || saved.yielding;
+        router.state = saved.state;
+        router.handed_over = saved.handed_over;
         router.source = router.source.or(saved.source);
         router.master = saved.master.filter(|_| router.state == State::Backup);
         if router.config.version == Version::V3 && router.master.is_some() {

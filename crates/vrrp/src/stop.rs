@@ -76,7 +76,7 @@ impl Engine {
     }
 
     /// Resigns and waits. The state stays MASTER, but no adverts are sent.
-    fn start_yielding(&mut self, id: RouterId, why: YieldReason) {
+    pub(crate) fn start_yielding(&mut self, id: RouterId, why: YieldReason) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
         if let Some(yielding) = &mut router.yielding {

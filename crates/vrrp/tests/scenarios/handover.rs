@@ -98,6 +98,27 @@ fn a_handover_to_nobody_changes_nothing() {
 }
 
 #[test]
+fn a_handover_goes_on_after_a_crash() {
+    // Before the successor has answered, and without one.
+    for (is_alone, holder) in [(false, 1), (true, 0)] {
+        let mut lan = settled(pair(150, 100));
+        if is_alone {
+            lan.kill(1);
+        }
+        lan.no_gap = vec![V.into()];
+        fifo(&mut lan, 0);
+        let router = lan.id(0, V);
+        lan.input(0, Input::Handover { router });
+        lan.run(ms(100));
+        lan.crash_and_resume(0);
+        lan.run(ms(10_000));
+        assert_eq!((lan.holders(V), lan.broken.clone()), (vec![holder], None));
+        let told: &[&str] = if is_alone { &[] } else { &["INSTANCE V BACKUP 150"] };
+        assert_eq!(fifo(&mut lan, 0), told);
+    }
+}
+
+#[test]
 fn a_crash_goes_unnoticed() {
     let mut lan = settled(pair(150, 100));
     lan.no_gap = vec![V.into()];

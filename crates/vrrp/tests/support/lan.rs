@@ -340,7 +340,7 @@ impl Lan {
             };
             let id = engine.and_then(|engine| engine.routers().find(of));
             let state = id.and_then(|id| engine?.state(id));
-            let expected = if saved.yielding { State::Backup } else { saved.state };
+            let expected = saved.state;
             let went_on = state.is_none_or(|state| state == expected); // or was removed since
             let gave_way = late && state == Some(State::Backup);
             if matches!(expected, State::Backup | State::Master) && !went_on && !gave_way {
