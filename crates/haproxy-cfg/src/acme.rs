@@ -373,9 +373,11 @@ pub(crate) fn leave(
         let message = format!("no 'domains' for the certificate '{}' of acme", file.display());
         return Err(bad(word, message));
     }
+    let text = context.environment.read(file);
     let managed = Managed {
         name: name.clone(),
         file: context.overlay.whole(file),
+        pem: text.as_deref().unwrap_or_default().into(),
         authority: authority.as_str().into(),
         subjects: wish.subjects.clone(),
         place: word.place,
@@ -395,7 +397,7 @@ pub(crate) fn leave(
             managed
         }
     };
-    let is_there = match context.environment.read(file) {
+    let is_there = match text {
         Ok(pem) => !pem.trim_ascii().is_empty(),
         Err(ReadError::Missing) => false,
         Err(_) => true,

@@ -29,7 +29,9 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 
 use acme::{Curve, Key, KeyKind, certificate};
+use haproxy_cfg::model::Config;
 use haproxy_cfg::model::acme::Managed;
+use haproxy_cfg::model::bind::Certificate;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -53,6 +55,19 @@ pub trait Keeper: std::fmt::Debug + Send + Sync {
 /// Seconds after 1970.
 fn now() -> i64 {
     i64::try_from(sys::clock::unix_now().as_secs()).unwrap_or(i64::MAX)
+}
+
+/// The certificate of this file on all `bind` and `server` lines that leave it to an authority.
+pub(crate) fn in_use<'a>(
+    config: &'a Config,
+    file: &'a Path,
+) -> impl Iterator<Item = &'a Certificate> {
+    let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+    let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);
+    let of_binds = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
+    let of_servers = servers.filter_map(|server| server.tls.as_ref()?.certificate.as_ref());
+    let is_it = move |it: &&Certificate| it.managed.as_ref().is_some_and(|own| own.file == file);
+    of_binds.chain(of_servers).filter(is_it)
 }
 
 /// What serves as long as an authority has made no certificate: PEM, with its key.

@@ -68,6 +68,8 @@ pub struct Managed {
     pub name: PathBuf,
     /// The file that it is kept in, with its key.
     pub file: PathBuf,
+    /// What that file had when the configuration was read.
+    pub pem: Arc<[u8]>,
     /// The `acme` section.
     pub authority: Name,
     /// What it is for.

@@ -10,7 +10,7 @@ use haproxy_cfg::model::{Config, Name};
 use sample::x509;
 use tokio::sync::Notify;
 
-use super::now;
+use super::{in_use, now};
 use crate::state::{World, lock};
 
 /// Begins the first line of a file that we write; the authority's `directory` follows. Readers of PEM pass over it.
@@ -80,15 +80,6 @@ fn other_origin<'a>(pem: &'a [u8], directory: &str) -> Option<&'a str> {
     line.strip_prefix(ORIGIN).filter(|origin| *origin != directory)
 }
 
-/// The certificate as the configuration has it.
-fn pem(config: &Config, managed: &Managed) -> Arc<[u8]> {
-    let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
-    let mut all = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
-    let is_it = |own: &Arc<Managed>| own.file == managed.file;
-    let found = all.find(|it| it.managed.as_ref().is_some_and(is_it));
-    found.map_or_else(|| Arc::from([]), |it| Arc::clone(&it.pem))
-}
-
 impl Wish {
     fn new(managed: &Managed, authority: &Authority) -> Self {
         Self {
@@ -147,10 +138,11 @@ impl ManagedCertificates {
         let files: BTreeSet<_> = config.managed.iter().map(|it| &it.file).collect();
         certificates.retain(|file, _| files.contains(file));
         for managed in &config.managed {
-            let pem = pem(config, managed);
+            let used = in_use(config, &managed.file).next().map(|it| Arc::clone(&it.pem));
             let authority = config.authorities.iter().find(|it| it.name == managed.authority);
             let Some(wish) = authority.map(|it| Wish::new(managed, it)) else { continue };
             let Some(known) = certificates.get(&managed.file).filter(|it| it.wish == wish) else {
+                let pem = used.unwrap_or_else(|| Arc::clone(&managed.pem));
                 let certificate = ManagedCertificate {
                     file: managed.file.clone(),
                     state: Mutex::new(State::new(Arc::clone(managed), pem, &wish.directory)),
@@ -161,6 +153,8 @@ impl ManagedCertificates {
                 certificates.insert(managed.file.clone(), Arc::new(certificate));
                 continue;
             };
+            // One of a `crt-store` that no line uses: the configuration does not learn of its renewals.
+            let Some(pem) = used else { continue };
             let mut state = lock(&known.state);
             if state.is_newer_than(&pem) {
                 state.is_displaced = true;

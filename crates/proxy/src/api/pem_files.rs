@@ -411,12 +411,10 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
 /// It cannot be used.
 pub(crate) fn install(proxy: &dyn super::Running, file: &Path, pem: &str) -> Result<(), String> {
     let pem = Arc::from(pem.as_bytes());
-    let is_it = |it: &&Certificate| it.managed.as_ref().is_some_and(|own| own.file == file);
     proxy.amend(&mut |config| {
-        let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
-        let all = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
         // A `crt-store` may have several names for it.
-        let names: BTreeSet<_> = all.filter(is_it).map(|it| it.path.clone()).collect();
+        let names: BTreeSet<_> =
+            crate::acme::in_use(config, file).map(|it| it.path.clone()).collect();
         for name in &names {
             replace(config, Kind::Certificate, &name.to_string_lossy(), &pem);
         }
