@@ -159,6 +159,16 @@ pub(crate) fn examine(router: &Router, packet: &Packet<'_>, now: Now) -> Result<
     } else {
         compare_lists(router.advertised(), vrrp)
     };
+    // Who followed the master of another group would leave its own addresses to nobody. A master that is known has
+    // only got other addresses, and who sends by unicast means us.
+    let is_stranger = !known_master && packet.to.is_multicast();
+    let shares_none = |list: &ListDiffers| {
+        let ours = router.advertised().len();
+        ours > 0 && list.missing.len() == ours && !list.extra.is_empty()
+    };
+    if is_stranger && list_differs.as_ref().is_some_and(shares_none) {
+        return Err(Rejection::OtherGroup);
+    }
     Ok(Advert {
         from: packet.from,
         priority: vrrp.priority(),

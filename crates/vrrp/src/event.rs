@@ -603,6 +603,8 @@ pub enum Rejection {
     UnknownPeer,
     /// The source is not a valid router address.
     Source,
+    /// It lists none of our addresses: another group on the link has our VRID.
+    OtherGroup,
 }
 
 /// Checksum formats of v3 over IPv4.

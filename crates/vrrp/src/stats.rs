@@ -26,7 +26,7 @@ pub struct Statistics {
     pub ip_ttl_err: u64,
     /// Not an advertisement.
     pub invalid_type_rcvd: u64,
-    /// A different address list (the advert is accepted).
+    /// A different address list.
     pub addr_list_err: u64,
     /// Invalid authentication type.
     pub invalid_authtype: u64,
@@ -122,6 +122,7 @@ impl Statistics {
             | Rejection::AhReplay { .. } => &mut self.auth_failure,
             Rejection::Interval { .. } => &mut self.advert_interval_err,
             Rejection::Type { .. } => &mut self.invalid_type_rcvd,
+            Rejection::OtherGroup => &mut self.addr_list_err,
             Rejection::Checksum { .. } => &mut self.checksum_err,
             Rejection::MulticastUnexpected
             | Rejection::UnicastUnexpected

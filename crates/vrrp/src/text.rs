@@ -225,6 +225,10 @@ fn rejection_hint(reason: &Rejection) -> Option<&'static str> {
             "all routers of a group must use unicast, or all multicast"
         }
         Rejection::UnknownPeer => "name the sender in unicast_peer, or find out who it is",
+        Rejection::OtherGroup => {
+            "if it belongs to another group, give one of them another virtual_router_id; if to \
+             this one, make the virtual_ipaddress lists the same"
+        }
         _ => return None,
     })
 }
@@ -571,6 +575,7 @@ impl fmt::Display for Rejection {
             }
             Self::UnknownPeer => write!(f, "unicast source address not a unicast peer"),
             Self::Source => write!(f, "impossible source address"),
+            Self::OtherGroup => write!(f, "none of our virtual addresses is in its list"),
         }
     }
 }

@@ -6,7 +6,7 @@ use vrrp::State::{Backup, Master};
 use vrrp::{Announced, Cause, EventKind, Family, Input, Version};
 
 use crate::support::lan::{Lan, secs};
-use crate::support::{ms, router, unicast};
+use crate::support::{ms, router, unicast, vip};
 use crate::{V, cause, fifo, lan, lines, pair, settled, states, until};
 
 #[test]
@@ -357,4 +357,35 @@ fn unicast_nodes_elect_and_miss_nobody_silently() {
     lan.boot(2);
     lan.run(ms(10_000));
     assert_eq!(states(&lan), [Master, Backup, Backup]);
+}
+
+#[test]
+fn two_groups_with_one_vrid_both_hold_their_addresses() {
+    for (by_unicast, expected) in [(false, Master), (true, Backup)] {
+        let mut routers = [(0, 150), (1, 100)]
+            .map(|(node, priority)| router(V, node, Version::V2, Family::V4, priority));
+        routers[1].addresses = vec![vip(52, Family::V4)];
+        if by_unicast {
+            (0..2).for_each(|node| unicast(&mut routers[node], node, 0, 2));
+        }
+        let mut lan = lan(routers.into());
+        (0..2).for_each(|node| lan.boot(node));
+        lan.run(ms(10_000));
+        assert_eq!(states(&lan), [Master, expected]);
+        let is_told =
+            lines(&mut lan, 1).iter().any(|it| it.contains("none of our virtual addresses"));
+        assert_eq!(is_told, !by_unicast);
+    }
+}
+
+#[test]
+fn a_group_that_gets_another_address_node_by_node_has_one_master() {
+    for first in [0, 1] {
+        let mut lan = settled(pair(150, 100));
+        let mut config = lan.nodes[first].config.clone();
+        config.routers[0].addresses = vec![vip(52, Family::V4)];
+        lan.input(first, Input::Reload(Box::new(config)));
+        lan.run(ms(10_000));
+        assert_eq!(states(&lan), [Master, Backup]);
+    }
 }
