@@ -204,6 +204,10 @@ impl Health {
         if std::mem::take(&mut self.has_chance) && passed {
             self.check.doubt();
         }
+        if passed {
+            // Errors in traffic with a good check between them are not consecutive.
+            self.errors = 0;
+        }
         if self.check.count(passed) {
             changes.push(Change::Counted);
         }
