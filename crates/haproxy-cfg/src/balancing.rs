@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use balance::hash::{Function, HashType};
 use balance::select::Algorithm;
-use sample::Found;
 use sample::inputs::Inputs;
+use sample::{Found, Needs};
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
@@ -24,6 +24,8 @@ pub struct Balance {
     pub algorithm: Algorithm,
     /// What the hash is made of, for [`Algorithm::Hash`].
     pub key: Option<HashKey>,
+    /// What the expression looks at that the hash is made of.
+    pub(crate) needs: Needs,
     /// `url_param`: the parameter that may stand in the body of a `POST`.
     pub body_parameter: Option<String>,
 }
@@ -36,7 +38,7 @@ impl Default for Balance {
 
 impl From<Algorithm> for Balance {
     fn from(algorithm: Algorithm) -> Self {
-        Self { name: "", algorithm, key: None, body_parameter: None }
+        Self { name: "", algorithm, key: None, needs: Needs::empty(), body_parameter: None }
     }
 }
 
@@ -69,12 +71,14 @@ fn hashed(
 /// An algorithm that hashes the value of an expression.
 fn hashed_expression(context: &mut Context<'_>, word: &Word) -> Result<Balance, Fault> {
     let expression = context.expression(word)?;
-    hashed(move |inputs, hash| match expression.eval(inputs) {
+    let needs = expression.needs();
+    let found = hashed(move |inputs, hash| match expression.eval(inputs) {
         // `none` reads digits.
         Found::Value(value) if hash.function == Function::None => Some(hash.hash(&value.bytes())),
         Found::Value(value) => Some(hash.hash(&value.into_binary())),
         _ => None,
-    })
+    });
+    Ok(Balance { needs, ..found? })
 }
 
 /// What follows `balance`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use haproxy_cfg::model::proxy::{Mode, Switch};
+use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::spoe::Event;
 use http::h1::{self, Framing};
 use http::h2::PREFACE;
@@ -150,11 +150,10 @@ impl Session {
         }
     }
 
-    /// Where what the client says chooses the backend, and no rule has waited for it, that much is read which comes
-    /// with the connection itself.
-    async fn hear_opening(&mut self, front: &ProxyState) {
-        let asks = |switch: &Switch| switch.needs().intersects(Needs::PAYLOAD | Needs::HEAD);
-        if self.client.input.is_empty() && front.config.switching.iter().any(asks) {
+    /// Where what the client says chooses the backend or the server, and no rule has waited for it, that much is read
+    /// which comes with the connection itself.
+    async fn hear_opening(&mut self, needs: Needs) {
+        if self.client.input.is_empty() && needs.intersects(Needs::PAYLOAD | Needs::HEAD) {
             let Self { client, timer, .. } = self;
             let opening = client.input.fill(&mut client.stream);
             // Silence and ends are seen by who reads next.
@@ -172,7 +171,7 @@ impl Session {
             self.txn.inspected = true;
             return Ok(None);
         }
-        self.hear_opening(&front).await;
+        self.hear_opening(front.config.backend_needs()).await;
         self.end_inspection();
         let back = self.choose_backend()?;
         if back.config.mode != Mode::Http && !Arc::ptr_eq(&front, &back) {
@@ -185,6 +184,7 @@ impl Session {
             self.txn.inspected = true;
             return Ok(None);
         }
+        self.hear_opening(back.config.server_needs()).await;
         self.end_inspection();
         self.txn.payload = self.client.input.bytes().to_vec();
         Ok(Some(back))

@@ -53,6 +53,13 @@ pub struct When {
     pub condition: Option<Condition>,
 }
 
+impl When {
+    /// What the condition looks at.
+    fn needs(&self) -> sample::Needs {
+        self.condition.as_ref().map_or(sample::Needs::empty(), Condition::needs)
+    }
+}
+
 /// A whole configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Config {

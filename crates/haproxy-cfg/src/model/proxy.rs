@@ -12,7 +12,7 @@ use super::check::Checks;
 use super::fcgi::Application;
 use super::server::Server;
 use super::spoe::Engine;
-use super::stick::{StickRule, StickTable};
+use super::stick::{StickKind, StickRule, StickTable};
 use super::{Name, ProxyIndex, When, log, server};
 pub use crate::balancing::{Balance, HashKey};
 use crate::value::Choice;
@@ -187,6 +187,22 @@ pub enum Kind {
 }
 
 impl Proxy {
+    /// What is looked at to choose a backend.
+    pub fn backend_needs(&self) -> Needs {
+        self.switching.iter().fold(Needs::empty(), |all, switch| all | switch.needs())
+    }
+
+    /// What is looked at to choose a server, and to remember it before it has answered.
+    pub fn server_needs(&self) -> Needs {
+        let named = self.use_server.iter().map(|(choice, when)| match choice {
+            ServerChoice::Known(_) => when.needs(),
+            ServerChoice::Named(name) => when.needs() | name.needs(),
+        });
+        let rules = self.stick_rules.iter().filter(|rule| rule.kind != StickKind::StoreResponse);
+        let stuck = rules.map(|rule| rule.when.needs() | rule.key.needs());
+        named.chain(stuck).fold(self.balance.needs, |all, needs| all | needs)
+    }
+
     /// The rules on what filters may look at: messages, and the bytes of connections.
     pub(crate) fn rules_on_content(&self) -> impl Iterator<Item = &Rule> {
         let of_requests = self.request_rules.iter().chain(&self.response_rules);
@@ -258,8 +274,8 @@ pub struct Switch {
 
 impl Switch {
     /// What condition and name look at.
-    pub fn needs(&self) -> Needs {
-        let condition = self.when.condition.as_ref().map_or(Needs::empty(), Condition::needs);
+    fn needs(&self) -> Needs {
+        let condition = self.when.needs();
         match &self.to {
             BackendChoice::Known(_) => condition,
             BackendChoice::Named(name) => condition | name.needs(),
