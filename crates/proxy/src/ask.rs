@@ -119,7 +119,7 @@ impl Session {
         let retry = &back.config.retry_on;
         let mut attempts = self.attempts(back);
         let (mut link, mut slot) = self.reach(back, &mut attempts).await?;
-        let keys = self.stick_keys(back, false);
+        let keys = self.stick_keys(back, None);
         let idempotent = matches!(self.txn.request.method(), b"GET" | b"HEAD" | b"OPTIONS");
         let sent = filter::framing(&self.txn, false, rest.body);
         headers::frame(&mut self.txn.request, sent);

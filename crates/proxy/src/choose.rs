@@ -378,7 +378,13 @@ impl Session {
     }
 
     /// `stick store-request` or `store-response`: by which keys the client is to be remembered.
-    pub(crate) fn stick_keys(&self, back: &ProxyState, response: bool) -> Vec<StickKey> {
+    /// `answer`: what has come of it, for the latter.
+    pub(crate) fn stick_keys(
+        &self,
+        back: &ProxyState,
+        answer: Option<Received<'_>>,
+    ) -> Vec<StickKey> {
+        let (response, received) = (answer.is_some(), answer.unwrap_or_default());
         let mut keys: Vec<StickKey> = Vec::new();
         for rule in &back.config.stick_rules {
             let now = match rule.kind {
@@ -388,8 +394,8 @@ impl Session {
             };
             // Of the rules for one table the first with a key counts: the others are for clients without that key.
             if now
-                && applies(&rule.when, &self.txn, Received::default())
-                && let Some((table, key)) = stick_key(&self.txn, back, rule)
+                && applies(&rule.when, &self.txn, received)
+                && let Some((table, key)) = stick_key(&self.txn, back, rule, received)
                 && !keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table))
             {
                 keys.push((table, key));
@@ -422,12 +428,17 @@ fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc
     Some(format!("{}:{}", address.ip(), address.port()).into())
 }
 
-fn stick_key(txn: &Transaction, back: &ProxyState, rule: &StickRule) -> Option<StickKey> {
+fn stick_key(
+    txn: &Transaction,
+    back: &ProxyState,
+    rule: &StickRule,
+    received: Received<'_>,
+) -> Option<StickKey> {
     let table = match &rule.table {
         Some(name) => txn.world.tables.get(&**name),
         None => back.table.as_ref(),
     }?;
-    match rule.key.eval(&txn.plain()) {
+    match rule.key.eval(&received.inputs(txn)) {
         Found::Value(value) => Some((Arc::clone(table), value.key(table.settings().kind)?)),
         _ => None,
     }
@@ -506,7 +517,7 @@ impl Affinity {
             if !applies(&rule.when, txn, Received::default()) {
                 return None;
             }
-            let (table, key) = stick_key(txn, back, rule)?;
+            let (table, key) = stick_key(txn, back, rule, Received::default())?;
             // Of the lines `stick on` for one table only the first with a key counts, also if that key is new.
             if matches!(rule.kind, StickKind::On) {
                 if asked.contains(&Arc::as_ptr(&table)) {

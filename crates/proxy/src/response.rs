@@ -8,6 +8,7 @@ use std::time::Duration;
 use haproxy_cfg::model::action::Rule;
 use haproxy_cfg::model::proxy::ConnectionMode;
 use haproxy_cfg::model::spoe::Event;
+use haproxy_cfg::model::stick::StickKind;
 use http::h1::Framing;
 use sample::inputs::Bytes;
 
@@ -69,7 +70,7 @@ impl Session {
         let (rules, delay) = &back.config.answer_rules;
         self.answer_rules(rules, *delay, coming).await?;
         // By what the server sent: rules may take the key away.
-        self.remember(self.stick_keys(back, true));
+        self.remember_answer(back, coming);
         let body = Arrived(Some(&*coming.server), coming.framing);
         self.announce(Some(back), Event::HttpResponse, body).await;
         for proxy in both {
@@ -111,6 +112,16 @@ impl Session {
         }
         self.after_rules(both);
         Ok(())
+    }
+
+    /// `stick store-response`, with as much of the answer as has come.
+    pub(crate) fn remember_answer(&self, back: &ProxyState, coming: &Coming<'_>) {
+        if back.config.stick_rules.iter().any(|rule| rule.kind == StickKind::StoreResponse) {
+            let data = headers::payload(coming.server.input.bytes(), coming.framing);
+            let bytes = Bytes { data: &data, complete: true };
+            let received = Received { payload: Some(bytes), body: bytes };
+            self.remember(self.stick_keys(back, Some(received)));
+        }
     }
 
     /// Runs rules that look at an answer, and waits for what they want to see of it.

@@ -61,7 +61,7 @@ impl Session {
         let Some(back) = self.decide_stream().await? else { return Ok(true) };
         let _session = Counted::begin(&back.back);
         let (mut link, _slot) = self.reach(&back, &mut self.attempts(&back)).await?;
-        self.remember(self.stick_keys(&back, false));
+        self.remember(self.stick_keys(&back, None));
         if self.txn.front.config.options.log_early {
             self.log_early();
         }
@@ -75,10 +75,7 @@ impl Session {
         let (rules, delay) = &back.config.answer_rules;
         let mut coming = Coming { server: &mut link.side, up, framing: Framing::UntilClose };
         self.answer_rules(rules, *delay, &mut coming).await?;
-        if !link.side.input.is_empty() {
-            self.txn.payload = link.side.input.bytes().to_vec();
-            self.remember(self.stick_keys(&back, true));
-        }
+        self.remember_answer(&back, &coming);
         up.head.extend_from_slice(&std::mem::take(&mut self.txn.ahead));
         if back.config.mode != Mode::Udp {
             up.sieve = Sieve::new(&self.txn, false, Framing::UntilClose);
