@@ -211,7 +211,8 @@ impl Session {
                 }
                 continue;
             }
-            if let Some(slot) = slot.as_ref().filter(|_| !answered && self.blames_server(failed)) {
+            let at_fault = !answered && !closed && self.blames_server(failed);
+            if let Some(slot) = slot.as_ref().filter(|_| at_fault) {
                 slot.report(Duration::ZERO, true);
                 let error = match failed {
                     Halt::Server => "Close from server (http)",
