@@ -51,7 +51,7 @@ pub(crate) async fn deliver() {
     poll_fn(|context| {
         SENDER.set(Some(context.waker().clone()));
         send_all();
-        Poll::Pending
+        Poll::<()>::Pending
     })
     .await;
 }
