@@ -167,10 +167,16 @@ impl Tcp {
         })
     }
 
-    pub(crate) fn poll_shutdown(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if lock(&self.shared.unsent).bytes.is_some() {
-            ready!(self.poll_in_order(context, |_, _| Ok(())))?;
+    /// Until the system has all that was written.
+    pub(crate) fn poll_sent(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if lock(&self.shared.unsent).bytes.is_none() {
+            return Poll::Ready(Ok(()));
         }
+        self.poll_in_order(context, |_, _| Ok(()))
+    }
+
+    pub(crate) fn poll_shutdown(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_sent(context))?;
         Poll::Ready(match SockRef::from(&self.shared.stream).shutdown(Shutdown::Write) {
             // As tokio has it: the peer was first.
             Err(error) if error.kind() == ErrorKind::NotConnected => Ok(()),

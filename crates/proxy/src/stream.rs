@@ -438,16 +438,21 @@ impl Stream {
         Self::Plain(Kind::Silent.into())
     }
 
-    /// To set options of the socket underneath, if it is this connection's own.
-    pub fn options(&self) -> Option<socket2::SockRef<'_>> {
+    /// The socket underneath, if it is this connection's own.
+    fn socket(&self) -> Option<&Socket> {
         match self {
-            Self::Plain(socket) => socket.options(),
-            Self::Tls(stream, _) => stream.get_ref().0.options(),
+            Self::Plain(socket) => Some(socket),
+            Self::Tls(stream, _) => Some(stream.get_ref().0),
             Self::Http2(_) => None,
             // Other clients have the same socket.
             #[cfg(feature = "http3")]
             Self::Quic(_) => None,
         }
+    }
+
+    /// To set options of the socket underneath, if it is this connection's own.
+    pub fn options(&self) -> Option<socket2::SockRef<'_>> {
+        self.socket()?.options()
     }
 
     /// Gives packets these marks (`set-tos`, `set-mark`).
@@ -497,6 +502,14 @@ impl Stream {
             #[cfg(feature = "http3")]
             Self::Quic(_) => Poll::Ready(Ok(())),
             Self::Tls(stream, _) => Pin::new(stream).poll_flush(context),
+        }
+    }
+
+    /// Until nothing of it waits in the outbox any more.
+    pub(crate) fn poll_sent(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.socket().map(|socket| &socket.kind) {
+            Some(Kind::Tcp(stream)) => stream.poll_sent(context),
+            _ => Poll::Ready(Ok(())),
         }
     }
 

@@ -118,6 +118,21 @@ fn a_slow_peer_gets_everything_in_order() {
 }
 
 #[test]
+fn the_owner_can_wait_until_a_slow_peer_has_made_room() {
+    with_pair(async |mut ours, peer| {
+        let filled = fill(&ours);
+        write(&mut ours, &[1; SHORT]).await.unwrap();
+        assert!(ours.poll_sent(&mut Context::from_waker(Waker::noop())).is_pending());
+        let waiting = async move {
+            poll_fn(|context| ours.poll_sent(context)).await.unwrap();
+            assert!(!waits(&ours));
+        };
+        let ((), all) = tokio::join!(waiting, all(peer));
+        assert_eq!(all[filled..], [1; SHORT]);
+    });
+}
+
+#[test]
 fn a_slow_peer_gets_the_last_answer_before_the_process_ends() {
     with_pair(async |mut ours, peer| {
         let filled = fill(&ours);
