@@ -31,6 +31,9 @@ const SHORT: usize = 8192;
 const DELAY: Duration = Duration::from_micros(250);
 /// For so many seconds a connection that was dropped waits for a peer that takes nothing.
 const PATIENCE: u32 = 60;
+/// While so many connections of a thread wait for their peer, everything goes at once: once they are dropped, they hold
+/// descriptors that no `maxconn` counts.
+const MOST_BLOCKED: u32 = 16;
 
 /// How many connections wait for their peer to take the rest of a message.
 static BLOCKED: AtomicU32 = AtomicU32::new(0);
@@ -44,6 +47,8 @@ thread_local! {
     static SENDER: RefCell<Option<Waker>> = const { RefCell::new(None) };
     /// This thread has written something since it slept.
     static BUSY: Cell<bool> = const { Cell::new(false) };
+    /// This thread's share of [`BLOCKED`].
+    static BLOCKED_HERE: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Sends the messages of this thread, for ever. When it is woken it stands behind all tasks that are ready.
@@ -203,6 +208,9 @@ impl Tcp {
 
     /// Puts a message into the outbox. `false`: it must go now.
     fn keep(&self, parts: &[IoSlice<'_>], unsent: &mut Unsent) -> bool {
+        if BLOCKED_HERE.get() >= MOST_BLOCKED {
+            return false;
+        }
         // Who writes to a peer that is known to be gone must hear of it.
         if self.shared.stream.try_io(Interest::ERROR, || Ok(())).is_ok() {
             return false;
@@ -284,6 +292,7 @@ struct Blocked(());
 impl Blocked {
     fn begin() -> Self {
         BLOCKED.fetch_add(1, Ordering::SeqCst);
+        BLOCKED_HERE.set(BLOCKED_HERE.get() + 1);
         Self(())
     }
 }
@@ -291,6 +300,7 @@ impl Blocked {
 impl Drop for Blocked {
     fn drop(&mut self) {
         BLOCKED.fetch_sub(1, Ordering::SeqCst);
+        BLOCKED_HERE.set(BLOCKED_HERE.get().saturating_sub(1));
     }
 }
 

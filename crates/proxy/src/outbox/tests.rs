@@ -6,15 +6,20 @@ use super::*;
 fn with_pair(test: impl AsyncFnOnce(Tcp, std::net::TcpStream)) {
     crate::worker::runtime().unwrap().block_on(async {
         tokio::task::spawn_local(deliver());
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        peer.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-        let mut ours = Tcp::from(listener.accept().await.unwrap().0);
-        peer.write_all(b"?").unwrap();
-        assert_eq!(read(&mut ours).await.unwrap(), 1);
-        tokio::task::yield_now().await;
+        let (ours, peer) = pair().await;
         tokio::time::timeout(Duration::from_secs(30), test(ours, peer)).await.unwrap();
     });
+}
+
+async fn pair() -> (Tcp, std::net::TcpStream) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    peer.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    let mut ours = Tcp::from(listener.accept().await.unwrap().0);
+    peer.write_all(b"?").unwrap();
+    assert_eq!(read(&mut ours).await.unwrap(), 1);
+    tokio::task::yield_now().await;
+    (ours, peer)
 }
 
 async fn read(ours: &mut Tcp) -> io::Result<usize> {
@@ -140,6 +145,25 @@ fn a_slow_peer_gets_the_last_answer_before_the_process_ends() {
         drop(ours);
         assert!(!is_idle());
         assert_eq!(all(peer).await[filled..], [1; SHORT]);
+    });
+}
+
+#[test]
+fn peers_that_take_nothing_hold_few_descriptors() {
+    with_pair(async |mut ours, _peer| {
+        let mut peers = Vec::new();
+        for _ in 0..MOST_BLOCKED {
+            let (mut dropped, peer) = pair().await;
+            fill(&dropped);
+            write(&mut dropped, &[1; SHORT]).await.unwrap();
+            peers.push(peer);
+        }
+        write(&mut ours, b"a").await.unwrap();
+        assert!(!waits(&ours));
+        drop(peers);
+        while BLOCKED_HERE.get() > 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     });
 }
 
