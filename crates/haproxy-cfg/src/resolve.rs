@@ -176,6 +176,10 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
             warn(context, Consistency::NeedsHttp, at, message);
             proxy.cookie = None;
         }
+    }
+    let switches =
+        proxy.content_rules.0.iter().any(|rule| matches!(rule.action, Action::SwitchToHttp(_)));
+    if !http && !switches {
         if proxy.stats.take().is_some() {
             let message =
                 format!("'stats' statement ignored for {what} '{name}' as it requires HTTP mode");
@@ -192,10 +196,8 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
             ("http-response", &proxy.response_rules),
             ("http-after-response", &proxy.after_rules),
         ];
-        // They run where the session goes on as HTTP, by such a rule or in an HTTP backend.
-        let switches =
-            proxy.content_rules.0.iter().any(|rule| matches!(rule.action, Action::SwitchToHttp(_)));
-        for (keyword, rules) in rules.into_iter().filter(|_| !switches) {
+        // They run all the same where the session goes on in an HTTP backend.
+        for (keyword, rules) in rules {
             if let Some(first) = rules.first() {
                 let message = format!(
                     "'{keyword}' rules ignored for {what} '{name}' as they require HTTP mode"
