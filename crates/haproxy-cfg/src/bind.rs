@@ -285,6 +285,8 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
 pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind, Fault> {
     let word = args.need("an address or a path to a UNIX socket")?;
     let mut draft = draft(context, args.place.to(word.place));
+    // `unix-bind` opens the sockets of frontends to others, and not this one.
+    draft.bind.permissions = (None, None, None);
     // A file without a slash is a path as well: there is no port in it.
     let text = if word.text.contains([':', '/', '@']) {
         word.text.clone()
@@ -323,9 +325,8 @@ fn endpoints(
     }
     match (&address.host, address.port) {
         (Host::Unix(path), _) => {
-            let mut whole = context.unix.prefix.clone();
-            whole.push_str(&path.to_string_lossy());
-            list.push(Endpoint::Unix(PathBuf::from(whole)));
+            let prefix = if keyword == "stats socket" { "" } else { &context.unix.prefix };
+            list.push(Endpoint::Unix(PathBuf::from(format!("{prefix}{}", path.display()))));
         }
         (Host::Abstract(name), _) => list.push(Endpoint::Abstract(name.clone())),
         (Host::Descriptor(number), _) => list.push(Endpoint::Descriptor(*number)),
