@@ -203,11 +203,14 @@ fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
         Endpoint::Abstract(_) | Endpoint::Descriptor(_) => return true,
     };
     let hears_both = address.is_ipv6() && address.ip().is_unspecified();
-    !hears_both || SockRef::from(socket).only_v6().is_ok_and(|only| only == is_only_v6(bind))
+    let is_same = || Ok(SockRef::from(socket).only_v6()? == is_only_v6(bind));
+    !hears_both || sys::netns::within(bind.network.namespace.as_deref(), is_same).unwrap_or(false)
 }
 
+/// Without `v6only` and `v4v6`, `net.ipv6.bindv6only` decides: a new socket tells it.
 fn is_only_v6(bind: &Bind) -> bool {
-    bind.v6_only.unwrap_or(false)
+    let usual = || Socket::new(Domain::IPV6, Type::STREAM, None)?.only_v6();
+    bind.v6_only.unwrap_or_else(|| usual().unwrap_or(false))
 }
 
 /// `interface`: only clients that come through it are heard. One that is missing (a VLAN that comes later) does not keep
