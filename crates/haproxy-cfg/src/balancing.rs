@@ -30,6 +30,13 @@ pub struct Balance {
     pub body_parameter: Option<String>,
 }
 
+impl Balance {
+    /// Whether it looks at a request of HTTP.
+    pub(crate) fn needs_http(&self) -> bool {
+        matches!(self.name, "uri" | "url_param" | "hdr")
+    }
+}
+
 impl Default for Balance {
     fn default() -> Self {
         Self { name: "roundrobin", ..Algorithm::RoundRobin.into() }

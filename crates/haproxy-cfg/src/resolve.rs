@@ -19,7 +19,7 @@ use crate::lexer::Word;
 use crate::model::action::{Action, Rule};
 use crate::model::bind::{Endpoint, Verify};
 use crate::model::check::{CheckKind, StepAction};
-use crate::model::proxy::{BackendChoice, Dispatch, Kind, Mode, Switch};
+use crate::model::proxy::{BackendChoice, Balance, Dispatch, Kind, Mode, Switch};
 use crate::model::server::Host;
 use crate::model::{Config, Proxy};
 use crate::option;
@@ -175,6 +175,14 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
             let message = format!("cookie will be ignored for {what} '{name}' (needs 'mode http')");
             warn(context, Consistency::NeedsHttp, at, message);
             proxy.cookie = None;
+        }
+        if proxy.balance.needs_http() && proxy.kind.is_backend() {
+            let at = proxy.places.balance.unwrap_or(place);
+            let message = format!(
+                "Layer 7 hash not possible for {what} '{name}' (needs 'mode http'). Falling back to round robin"
+            );
+            warn(context, Consistency::NeedsHttp, at, message);
+            proxy.balance = Balance::default();
         }
     }
     let switches =
