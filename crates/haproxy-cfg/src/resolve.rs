@@ -64,13 +64,12 @@ pub(crate) fn all(drafts: Vec<Draft>, context: &mut Context<'_>, config: &mut Co
     let mut next = if config.global.api.is_empty() { 1 } else { 2 };
     for draft in drafts {
         let mut proxy = one(draft, &backends, context, config);
-        while used.contains(&next) {
-            next += 1;
-        }
         proxy.id_is_given = proxy.id > 0;
         if !proxy.id_is_given {
+            while used.contains(&next) {
+                next += 1;
+            }
             proxy.id = next;
-            next += 1;
         } else if used.iter().filter(|id| **id == proxy.id).count() > 1 {
             let message = format!(
                 "{} '{}' has the same custom id as another proxy",
@@ -79,6 +78,8 @@ pub(crate) fn all(drafts: Vec<Draft>, context: &mut Context<'_>, config: &mut Co
             );
             wrong(context, Consistency::Duplicate, proxy.place, message);
         }
+        // One with an `id` uses up a number too.
+        next += 1;
         config.proxies.push(Arc::new(proxy));
     }
     names::check(context, config);
