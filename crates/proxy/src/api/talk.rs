@@ -33,7 +33,7 @@ pub(super) struct Session {
     pub(super) level: Level,
     /// `prompt`: the connection stays open.
     pub(super) interactive: bool,
-    /// `> ` asks for each line, but after `prompt i`.
+    /// `> ` follows each answer, but after `prompt i`.
     pub(super) prompt: bool,
     /// `wait`: what has to come before its answer.
     pub(super) wait: Option<Wait>,
@@ -179,6 +179,10 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             if !std::mem::take(&mut session.bare) {
                 answer.push('\n');
             }
+            // In one piece with the answer: some clients take an empty line at the end of what they have read for its end.
+            if session.prompt {
+                answer.push_str("> ");
+            }
             match write(stream, answer.as_bytes(), session.timeout).await {
                 // Scripts send orders and close. But who leaves while it looks or waits wants nothing more.
                 Err(error) if has_left(&error) && !matches!(verb, "show" | "wait") => {}
@@ -186,9 +190,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             }
         }
         // Without a prompt only those lines count that came with the first one.
-        if session.prompt {
-            write(stream, b"> ", session.timeout).await?;
-        } else if !session.interactive && !input.has_more(stream).await {
+        if !session.interactive && !input.has_more(stream).await {
             break;
         }
         next = input.commands(stream, session.timeout).await?;
