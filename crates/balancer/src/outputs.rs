@@ -40,7 +40,7 @@ impl Balancer {
     fn tell(&mut self, event: &Event) {
         let record = event.record();
         log_record(&record);
-        self.frame.add_record_under(&event.service_name, record);
+        self.frame.add_record_under(&event.service_label, record);
         if let Some(notice) = &event.notice {
             self.notify(notice);
         }

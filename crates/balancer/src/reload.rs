@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::time::Duration;
 
-use keepalived_conf::model::Family;
 use keepalived_conf::model::global::FlushOnStop;
 use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
 use status::Severity;
 use status::api::{Reply, ServerOrder};
-use status::balancing::ServerPattern;
+use status::balancing::{ServerPattern, VirtualServer};
 
 use crate::balancer::{Balancer, now};
 use crate::core::{Input, Order, VsKey};
@@ -82,7 +81,7 @@ impl Balancer {
         }
         let (least, most) = RECORDS_OF_ONE;
         self.frame.records.keep((RECORDS / self.core.count().max(1)).clamp(least, most));
-        let names: BTreeSet<&str> = self.core.plans().map(|plan| &*plan.name).collect();
+        let names: BTreeSet<&str> = self.core.plans().map(|plan| &*plan.label).collect();
         self.frame.records.retain(|name| names.contains(name));
     }
 
@@ -125,21 +124,10 @@ impl Balancer {
                     continue;
                 }
             };
-            let keys: Vec<VsKey> = self
-                .core
-                .plans()
-                .filter(|plan| *plan.name == *service.name)
-                // A mark has one name in both families.
-                .filter(|plan| {
-                    (plan.model.family == Family::V6) == (service.settings.ip_version == 6)
-                })
-                .map(|plan| plan.key.clone())
-                .collect();
-            for key in keys {
-                match self.core.order(&key, address, order, now()) {
-                    Ok(()) => done.push(format!("{} of {}", real.name, service.name)),
-                    Err(error) => refused.push(error.to_string()),
-                }
+            let Some(key) = self.key_of(service) else { continue };
+            match self.core.order(&key, address, order, now()) {
+                Ok(()) => done.push(format!("{} of {}", real.name, service.name)),
+                Err(error) => refused.push(error.to_string()),
             }
         }
         self.carry_out();
@@ -158,6 +146,10 @@ impl Balancer {
                 refused.join("; ")
             )),
         }
+    }
+
+    fn key_of(&self, service: &VirtualServer) -> Option<VsKey> {
+        self.core.plans().find(|plan| *plan.label == *service.name).map(|plan| plan.key.clone())
     }
 
     /// The state of the matching virtual servers.
@@ -289,10 +281,7 @@ fn core_order(
 }
 
 /// Explains what happens to the clients of a draining server, where this depends on the scheduler.
-fn effect_on_clients(
-    order: ServerOrder,
-    services: &[&status::balancing::VirtualServer],
-) -> &'static str {
+fn effect_on_clients(order: ServerOrder, services: &[&VirtualServer]) -> &'static str {
     let uses = |names: &[&str]| {
         services.iter().any(|service| names.contains(&service.settings.scheduler.as_str()))
     };

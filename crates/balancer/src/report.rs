@@ -82,7 +82,7 @@ impl Balancer {
     /// The services of all virtual servers, or of those with these names.
     fn keys(&self, only: Option<&BTreeSet<String>>) -> BTreeSet<ServiceKey> {
         let plans = self.core.plans();
-        let wanted = plans.filter(|plan| only.is_none_or(|only| only.contains(&*plan.name)));
+        let wanted = plans.filter(|plan| only.is_none_or(|only| only.contains(&*plan.label)));
         wanted.flat_map(|plan| plan.services.iter().map(|(key, _)| *key)).collect()
     }
 
@@ -312,8 +312,8 @@ impl Details for CurrentDetails<'_> {
     }
 
     fn history(&mut self, plan: &VsPlan, history: &mut Vec<Record>) {
-        if (self.wanted)(&plan.name) {
-            *history = self.records.of(&plan.name);
+        if (self.wanted)(&plan.label) {
+            *history = self.records.of(&plan.label);
         }
     }
 }

@@ -446,6 +446,11 @@ fn an_order_is_for_the_family_of_a_mark_that_has_the_server() {
         let reply = stage.server(ServerOrder::Disable, "fwmark:5", server);
         assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
     }
+    for (shown, name) in stage.status().virtual_servers.iter().zip(["FWM 5", "FWM 5 IPv6"]) {
+        assert_eq!(shown.name, name);
+        let mut subjects = shown.history.iter().filter_map(|record| record.subject.as_deref());
+        assert!(!shown.history.is_empty() && subjects.all(|it| it.ends_with(name)), "{shown:?}");
+    }
 }
 
 #[test]

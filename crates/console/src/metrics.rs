@@ -193,7 +193,7 @@ fn bfd(text: &mut Text, sessions: &[Session]) {
 }
 
 fn balancer(text: &mut Text, balancing: &Balancing) {
-    let all: Vec<_> = balancing.virtual_servers.iter().map(|v| (label(v), v)).collect();
+    let all = &balancing.virtual_servers;
     text.gauge("ipvs_available", "1 if the kernel has IPVS")
         .add(&[], u8::from(balancing.ipvs.available));
     text.counter("ipvs_repairs", "Changes by others that were reverted")
@@ -210,8 +210,8 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
     ];
     for (name, help, value) in virtual_servers {
         let mut family = text.gauge(name, help);
-        for (label, v) in &all {
-            family.add(&[("virtual_server", label)], value(v));
+        for v in all {
+            family.add(&[("virtual_server", &v.name)], value(v));
         }
     }
     let real_servers: [Metric<RealServer>; 4] = [
@@ -224,8 +224,7 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
             r.checks.iter().map(|check| u64::from(check.failures)).sum()
         }),
     ];
-    let servers =
-        || all.iter().flat_map(|(label, v)| v.real_servers.iter().map(move |r| (&**label, r)));
+    let servers = || all.iter().flat_map(|v| v.real_servers.iter().map(move |r| (&*v.name, r)));
     for (name, help, value) in real_servers {
         let mut family = text.gauge(name, help);
         for (v, r) in servers() {
@@ -254,14 +253,6 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
             let labels = [("virtual_server", v), ("real_server", &*r.name)];
             family.add(&labels, value(&r.counters));
         }
-    }
-}
-
-/// The label of a virtual server. A mark has one name in both families.
-fn label(server: &VirtualServer) -> String {
-    match server.settings.mark.is_some() && server.settings.ip_version == 6 {
-        true => format!("{} IPv6", server.name),
-        false => server.name.clone(),
     }
 }
 
@@ -341,24 +332,16 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_has_samples_in_each_family_and_an_unchecked_server_is_up() {
-        let marked = |ip_version| VirtualServer {
+    fn an_unchecked_server_is_up() {
+        let virtual_servers = vec![VirtualServer {
             name: "FWM 5".into(),
-            settings: status::balancing::Settings {
-                mark: Some(5),
-                ip_version,
-                ..Default::default()
-            },
             real_servers: vec![RealServer { name: "r".into(), ..RealServer::default() }],
             ..VirtualServer::default()
-        };
-        let virtual_servers = vec![marked(4), marked(6)];
+        }];
         let balancing = Some(Balancing { virtual_servers, ..Balancing::default() });
         let text = text(&Status { balancing, ..Status::default() });
-        for label in ["FWM 5", "FWM 5 IPv6"] {
-            let sample = format!(r#"real_server_up{{virtual_server="{label}",real_server="r"}} 1"#);
-            assert!(text.contains(&sample), "{text}");
-        }
+        let sample = r#"real_server_up{virtual_server="FWM 5",real_server="r"} 1"#;
+        assert!(text.contains(sample), "{text}");
     }
 
     #[test]

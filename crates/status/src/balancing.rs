@@ -95,6 +95,7 @@ impl std::fmt::Display for Health {
 #[serde(default)]
 pub struct VirtualServer {
     /// Its name in logs and FIFO lines: `[198.51.100.1]:tcp:80`, `FWM 3`, `[GROUP]:tcp:80`.
+    /// Unlike there, a mark for IPv6 is `FWM 3 IPv6`.
     pub name: String,
     /// `tcp`, `udp`, `sctp`; empty for a firewall mark.
     pub protocol: String,

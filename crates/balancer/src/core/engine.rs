@@ -518,6 +518,7 @@ impl Core {
             time: self.now,
             service: vs.plan.key.clone(),
             service_name: vs.plan.name.clone(),
+            service_label: vs.plan.label.clone(),
             server: server
                 .map(|server| Server { address: server.address, name: vs.name_of(server).into() }),
             kind,

@@ -20,6 +20,8 @@ pub struct Event {
     pub service: VsKey,
     /// Its name in logs: `[198.51.100.1]:tcp:80`.
     pub service_name: Arc<str>,
+    /// Its name in records: [`VsPlan::label`](super::VsPlan::label).
+    pub service_label: Arc<str>,
     /// The real server concerned, if any.
     pub server: Option<Server>,
     /// What happened.

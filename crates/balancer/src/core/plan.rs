@@ -43,6 +43,9 @@ pub struct VsPlan {
     pub key: VsKey,
     /// Its name in logs and FIFO lines: `[198.51.100.1]:tcp:80`, `[GROUP]:0`, `FWM 3`.
     pub name: Arc<str>,
+    /// Its name in the status and in records. It is [`Self::name`], but that is the same for both families
+    /// of a mark, and this is `FWM 3` or `FWM 3 IPv6`.
+    pub label: Arc<str>,
     /// Its kernel services, in configuration order.
     pub services: Vec<(ServiceKey, ipvs::Service)>,
     /// With `nftables_ipvs`: how packets get to the services of a group.
@@ -251,6 +254,10 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             }
             _ => key.to_string().into(),
         };
+        let label = match server.service {
+            Service::FwMark(mark) => ServiceKey::mark(server.family, mark).to_string().into(),
+            _ => Arc::clone(&name),
+        };
         let (keys, marking) = match self.marked(&server, &key, &name) {
             Some((keys, marking)) => (keys, Some(marking)),
             None => (self.kernel_keys(&server, transport, &name), None),
@@ -311,6 +318,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             model: server,
             key,
             name,
+            label,
         }
     }
 

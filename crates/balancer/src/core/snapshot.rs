@@ -72,7 +72,7 @@ impl Core {
         let mut history = Vec::new();
         details.history(plan, &mut history);
         out::VirtualServer {
-            name: plan.name.to_string(),
+            name: plan.label.to_string(),
             protocol: plan.protocol.map_or("", |protocol| protocol.word()).to_owned(),
             services,
             state: match (vs.begun, vs.up) {

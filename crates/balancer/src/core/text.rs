@@ -134,8 +134,8 @@ impl Event {
             time: stamp(self.time),
             severity: self.severity(),
             subject: Some(match &self.server {
-                Some(server) => format!("{} of {}", server.name, self.service_name),
-                None => self.service_name.to_string(),
+                Some(server) => format!("{} of {}", server.name, self.service_label),
+                None => self.service_label.to_string(),
             }),
             kind: self.word().to_owned(),
             from: transition.map(|(from, _)| from.to_owned()),

@@ -429,11 +429,9 @@ pub(super) fn trap(world: &World, event: &Record) -> Option<Trap> {
         None => (None, subject),
     };
     let all = (0..world.model.virtual_servers.len()).filter_map(|at| world.virtual_server(at));
-    // A mark has one name in both families.
     let mut called = all.filter(|it| it.now.is_some_and(|now| now.name == service));
     let Some(server) = server else {
-        let found = called.min_by_key(|it| it.now.is_none_or(|now| now.since != event.time))?;
-        return Some(quorum_changed(world, &found, status));
+        return Some(quorum_changed(world, &called.next()?, status));
     };
     let (found, mut server) =
         called.find_map(|it| Some((it, servers::objects_of(&it, server, &[3, 4, 5])?)))?;

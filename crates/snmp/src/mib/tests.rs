@@ -148,8 +148,8 @@ fn event(subject: &str, kind: &str, from: &str, to: &str) -> Record {
 /// Both are up again when the traps are made.
 #[test]
 fn traps_of_servers_tell_what_happened_in_either_family_of_a_mark() {
-    let marked = |ip_version, server: &str| VirtualServer {
-        name: "FWM 5".to_owned(),
+    let marked = |name: &str, ip_version, server: &str| VirtualServer {
+        name: name.to_owned(),
         state: Health::Up,
         settings: Settings { mark: Some(5), ip_version, ..Settings::default() },
         real_servers: vec![RealServer {
@@ -160,11 +160,12 @@ fn traps_of_servers_tell_what_happened_in_either_family_of_a_mark() {
         }],
         ..VirtualServer::default()
     };
-    let virtual_servers = vec![marked(4, "192.0.2.1:80"), marked(6, "[2001:db8::1]:80")];
+    let virtual_servers =
+        vec![marked("FWM 5", 4, "192.0.2.1:80"), marked("FWM 5 IPv6", 6, "[2001:db8::1]:80")];
     let balancing = Some(Balancing { virtual_servers, ..Balancing::default() });
     let mib = Mib::new(World { balancing, ..mib().world });
     for (subject, kind, status, count) in [
-        ("[2001:db8::1]:80 of FWM 5", "server-down", keepalived![3, 4, 1, 6], 10),
+        ("[2001:db8::1]:80 of FWM 5 IPv6", "server-down", keepalived![3, 4, 1, 6], 10),
         ("FWM 5", "quorum-lost", keepalived![3, 3, 1, 23], 8),
     ] {
         let traps = mib.traps(&event(subject, kind, "UP", "DOWN"));

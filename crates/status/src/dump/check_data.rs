@@ -22,9 +22,11 @@ pub fn check_data(snapshot: &Balancing, globals: &[String]) -> String {
     if snapshot.virtual_servers.iter().any(|v| v.real_servers.iter().any(checks)) {
         put!(out, "------< Health checkers >------");
         for v in &snapshot.virtual_servers {
+            // Keepalived does not tell the family of a mark.
+            let name = v.settings.mark.map_or_else(|| v.name.clone(), |mark| format!("FWM {mark}"));
             for r in &v.real_servers {
                 for check in &r.checks {
-                    put!(out, " {} -> {}", v.name, r.name);
+                    put!(out, " {name} -> {}", r.name);
                     checker(&mut out, check);
                 }
             }
