@@ -440,10 +440,14 @@ fn an_order_is_for_the_family_of_a_mark_that_has_the_server() {
         let server = real_server(at(server), "");
         format!("virtual_server fwmark 5 {{\n ip_family {family}\n {server}\n}}\n")
     };
-    let text = marked("inet", "203.0.113.2:80") + &marked("inet6", "[2001:db8::2]:80");
+    let grouped = format!(
+        "virtual_server_group G {{\n fwmark 6 inet6\n}}\nvirtual_server group G {{\n {}\n}}\n",
+        real_server(at("[2001:db8::3]:80"), "")
+    );
+    let text = marked("inet", "203.0.113.2:80") + &marked("inet6", "[2001:db8::2]:80") + &grouped;
     let stage = Scene::new(&text).start();
-    for server in ["203.0.113.2", "2001:db8::2"] {
-        let reply = stage.server(ServerOrder::Disable, "fwmark:5", server);
+    for (mark, server) in [(5, "203.0.113.2"), (5, "2001:db8::2"), (6, "2001:db8::3")] {
+        let reply = stage.server(ServerOrder::Disable, &format!("fwmark:{mark}"), server);
         assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
     }
     for (shown, name) in stage.status().virtual_servers.iter().zip(["FWM 5", "FWM 5 IPv6"]) {

@@ -430,7 +430,9 @@ impl VirtualServer {
 impl Service {
     fn answers_to(&self, wanted: &ServerPattern, protocol: &str) -> bool {
         match self.text.split_once(' ') {
-            Some(("FWM", mark)) => wanted.mark.is_some() && mark.parse().ok() == wanted.mark,
+            Some(("FWM", mark)) => {
+                mark.trim_end_matches(" IPv6").parse().is_ok_and(|mark| wanted.mark == Some(mark))
+            }
             Some((_, address)) => {
                 address.parse().is_ok_and(|address| wanted.means(address, protocol))
             }
