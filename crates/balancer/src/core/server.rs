@@ -159,7 +159,8 @@ impl VirtualServer {
         let settings = &plan.settings.model;
         let out = settings.inhibit_on_failure.then_some(0);
         let weight = match server.ordered() {
-            Some(Ordered::Drained | Ordered::Disabled) => out,
+            // In spite of `inhibit_on_failure` it goes where clients would still be sent to it.
+            Some(Ordered::Drained | Ordered::Disabled) => out.filter(|_| self.plan.may_leave()),
             // Open connections continue, even while the sorry server takes new ones.
             Some(Ordered::Draining { .. }) if server.alive => Some(0),
             _ if !server.alive || sorry => out,

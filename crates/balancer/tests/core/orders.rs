@@ -129,6 +129,20 @@ fn disable_takes_out_at_once_or_weighs_nothing() {
     assert_eq!(world.servers(), [format!("{A} 0")], "it is out already");
 }
 
+/// The kernel sends the clients that are bound to a server there, whatever it weighs.
+#[test]
+fn an_inhibited_server_that_is_ordered_out_keeps_no_clients() {
+    for binding in ["lb_algo rr\n persistence_timeout 300", "lb_algo dh"] {
+        let text = vs(&format!("inhibit_on_failure\n{}{}", rs(11, ""), rs(12, "")));
+        let mut world = World::new(&text.replace("lb_algo rr", binding));
+        world.order(VS, A, Order::Disable).unwrap();
+        world.order(VS, B, Order::Drain { deadline: None }).unwrap();
+        assert_eq!(world.servers(), [format!("{B} 0")], "{binding}");
+        world.connections(VS, B, 0, 0);
+        assert!(world.servers().is_empty(), "{binding}");
+    }
+}
+
 #[test]
 fn a_weight_by_order_counts_until_enable() {
     let mut world = World::new(&two(""));
