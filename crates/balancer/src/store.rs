@@ -26,6 +26,8 @@ pub(crate) struct GeneralData {
     pub(crate) held: Vec<(String, Vec<std::net::SocketAddr>)>,
     /// The marks of groups.
     pub(crate) marks: Vec<(VsKey, u32)>,
+    /// What the kernel had before `lvs_timeouts`, in seconds: TCP, TCP after FIN, UDP. 0: not changed.
+    pub(crate) replaced_timeouts: [u32; 3],
 }
 
 impl GeneralData {

@@ -121,18 +121,29 @@ impl Balancer {
         self.tell_outcome(outcome);
     }
 
-    /// `lvs_timeouts`.
+    /// `lvs_timeouts`. One that a reload has removed becomes what it was before.
     pub(crate) fn set_timeouts(&mut self) {
         let lvs = &self.global.lvs;
         let seconds = |time: Option<Duration>| {
             time.map_or(0, |time| u32::try_from(time.as_secs()).unwrap_or(u32::MAX))
         };
-        let timeouts = Timeouts {
-            tcp: seconds(lvs.timeout_tcp),
-            tcp_fin: seconds(lvs.timeout_tcp_fin),
-            udp: seconds(lvs.timeout_udp),
-        };
-        let outcome = self.kernel.set_timeouts(timeouts);
+        let mut wanted = [lvs.timeout_tcp, lvs.timeout_tcp_fin, lvs.timeout_udp].map(seconds);
+        if let Some(Timeouts { tcp, tcp_fin, udp }) = self.kernel.timeouts() {
+            let mut replaced = self.store.kept().replaced_timeouts;
+            let each = wanted.iter_mut().zip(&mut replaced).zip([tcp, tcp_fin, udp]);
+            for ((wanted, replaced), found) in each {
+                if *wanted == 0 {
+                    *wanted = std::mem::take(replaced);
+                } else if *replaced == 0 {
+                    *replaced = found;
+                }
+            }
+            if let Err(error) = self.store.update(|kept| kept.replaced_timeouts = replaced) {
+                log::error!("state store: {error}");
+            }
+        }
+        let [tcp, tcp_fin, udp] = wanted;
+        let outcome = self.kernel.set_timeouts(Timeouts { tcp, tcp_fin, udp });
         self.tell_outcome(outcome);
     }
 

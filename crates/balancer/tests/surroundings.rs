@@ -125,7 +125,9 @@ fn checks_wait_while_the_address_is_elsewhere() {
 fn time_outs_and_daemons_are_set_and_daemons_end() {
     let text =
         "global_defs {\n lvs_timeouts tcp 900 tcpfin 60 udp 30\n lvs_sync_daemon lo id 7\n}\n";
-    let stage = Scene::new(&(text.to_owned() + &web("198.51.100.1", "", ""))).start();
+    let scene = Scene::new(&(text.to_owned() + &web("198.51.100.1", "", "")));
+    let before = scene.kernel.lock().timeouts().unwrap();
+    let stage = scene.start();
     let timeouts = stage.kernel.lock().timeouts().unwrap();
     assert_eq!(timeouts, Timeouts { tcp: 900, tcp_fin: 60, udp: 30 });
     let mut daemons: Vec<_> =
@@ -135,6 +137,7 @@ fn time_outs_and_daemons_are_set_and_daemons_end() {
     assert_eq!(stage.status().ipvs.sync_daemons, ["master lo 7", "backup lo 7"]);
     stage.reload(&web("198.51.100.1", "", ""), 2);
     assert!(stage.kernel.lock().daemons().unwrap().is_empty());
+    assert_eq!(stage.kernel.lock().timeouts().unwrap(), before);
     stage.reload(&(text.to_owned() + &web("198.51.100.1", "", "")), 3);
     assert_eq!(stage.kernel.lock().daemons().unwrap().len(), 2);
     assert!(stage.stop().lock().daemons().unwrap().is_empty());

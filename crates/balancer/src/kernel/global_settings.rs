@@ -17,6 +17,11 @@ pub(super) struct GlobalSettings {
 }
 
 impl Kernel {
+    /// The timeouts in force, if they can be read.
+    pub(crate) fn timeouts(&mut self) -> Option<Timeouts> {
+        self.ipvs.as_mut()?.timeouts().ok()
+    }
+
     /// `lvs_timeouts`.
     pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) -> Outcome {
         self.global_settings.timeouts = Some(timeouts).filter(|it| *it != Timeouts::default());
