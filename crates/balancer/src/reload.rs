@@ -9,7 +9,7 @@ use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
 use status::Severity;
 use status::api::{Reply, ServerOrder};
-use status::balancing::{ServerPattern, VirtualServer};
+use status::balancing::{ALL, ServerPattern, VirtualServer};
 
 use crate::balancer::{Balancer, now};
 use crate::core::{Input, Order, VsKey};
@@ -108,6 +108,16 @@ impl Balancer {
         }
         let mut done = Vec::new();
         let mut refused = Vec::new();
+        if matches!(order, ServerOrder::Enable) {
+            for service in services.iter().filter(|service| means_every_name(server, service)) {
+                let Some(key) = self.key_of(service) else { continue };
+                for address in self.core.parked(&key) {
+                    if self.core.order(&key, address, Order::Enable, now()).is_ok() {
+                        done.push(format!("{address} of {}", service.name));
+                    }
+                }
+            }
+        }
         for (service, real) in meant {
             let Some(address) = real.address else {
                 refused.push(format!("{} has no address", real.name));
@@ -254,6 +264,13 @@ impl Balancer {
         }
         cleared
     }
+}
+
+/// Whether `text` means all servers that DNS names stand for, and so also those that the last answers lack.
+fn means_every_name(text: &str, service: &VirtualServer) -> bool {
+    let mut named = service.real_servers.iter().filter(|real| real.found_by.is_some()).peekable();
+    let by_name = ServerPattern::of(text).address.is_none() && named.peek().is_some();
+    text.trim() == ALL || by_name && named.all(|real| real.answers_to(text))
 }
 
 /// Converts an override; `None`: nothing to do.

@@ -15,6 +15,7 @@ use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{A, AAAA, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use standfast_balancer::Source;
+use status::api::ServerOrder;
 use support::{Scene, Stage, eventually};
 
 const VIP: &str = "TCP 198.51.100.1:80";
@@ -126,6 +127,22 @@ fn destinations_come_and_go_with_the_answer() {
     let status = stage.status();
     let real = &status.virtual_servers[0].real_servers[0];
     assert_eq!(real.found_by.as_deref(), Some("web.example.com:8080"));
+}
+
+/// A registry drops a server while it is down for maintenance.
+#[test]
+fn enable_reaches_a_server_that_the_answer_lacks() {
+    let zone = Zone::default();
+    zone.addresses("web.example.com.", &["203.0.113.1", "203.0.113.2"]);
+    let stage = scene(&zone, "4", "real_server web.example.com 80 {\n }");
+    let [first, second, third] = [1, 2, 3].map(|n| (at(&format!("203.0.113.{n}:80")), 1));
+    stage.await_table(VIP, &[first, second]);
+    stage.server(ServerOrder::Disable, "all", "203.0.113.1");
+    zone.addresses("web.example.com.", &["203.0.113.2", "203.0.113.3"]);
+    stage.await_table(VIP, &[second, third]);
+    stage.server(ServerOrder::Enable, "all", "web.example.com");
+    zone.addresses("web.example.com.", &["203.0.113.1", "203.0.113.2"]);
+    stage.await_table(VIP, &[first, second]);
 }
 
 fn keeps_the_last_good_answer(break_it: fn(&Zone), wanted: &str) {

@@ -72,6 +72,12 @@ impl Core {
         }
     }
 
+    /// The addresses that have an override, and that no name of the virtual server stands for at present.
+    pub fn parked(&self, service: &VsKey) -> Vec<SocketAddr> {
+        let parked = |v: usize| self.virtual_servers[v].parked.keys().copied();
+        self.places(service).into_iter().flat_map(parked).collect()
+    }
+
     /// The virtual servers with a key: several only if the configuration repeats it.
     pub(super) fn places(&self, service: &VsKey) -> Vec<usize> {
         let all = self.virtual_servers.iter().enumerate();
