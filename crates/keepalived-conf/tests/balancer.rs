@@ -410,6 +410,10 @@ fn persistence_by_its_parts() {
         (vs.persistence_granularity, vs.persistence_timeout.unwrap().as_secs()),
         (Some(16), 360)
     );
+    assert_eq!(service("persistence_granularity 0.0.0.0", "").0.persistence_granularity, Some(0));
+    let six = "virtual_server 2001:db8::1 80 {\n persistence_granularity 255.255.255.255\n \
+               real_server 2001:db8::2 80 {\n }\n}\n";
+    assert_eq!(read(six).model.virtual_servers[0].persistence_granularity, None);
     let (vs, _) = service("persistence_engine sip", "");
     assert_eq!((vs.persistence_engine, vs.persistence_timeout), (None, None));
     let (vs, _) = service("persistence_engine sip\npersistence_timeout 9", "");

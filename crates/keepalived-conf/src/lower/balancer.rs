@@ -92,9 +92,12 @@ impl Context<'_> {
             checks: CheckSettings::new(global),
             ssl: model.ssl.as_ref(),
         };
-        let mut family = None;
+        let (mut family, mut mask) = (None, None);
         let mut servers = Vec::with_capacity(block.items().len());
         for (item, keyword) in self.lines_before_blocks(BlockId::VirtualServer, block) {
+            if keyword.name == "persistence_granularity" {
+                mask = item.args.first().filter(|word| word.contains('.')).map(|word| word.span);
+            }
             if keyword.name == "real_server" {
                 if self.argument(item, keyword).is_some() {
                     servers.push((item, self.place(&item.args)));
@@ -117,6 +120,7 @@ impl Context<'_> {
             let mut places = servers.iter().filter_map(|(_, place)| place.as_ref());
             let first = places.find_map(|(host, _)| host.family());
             self.settle_service(&mut vs, family, first);
+            self.settle_granularity(&mut vs, mask);
         } else if readable {
             self.useless(&vs, "no real servers");
         }
@@ -264,7 +268,7 @@ impl Context<'_> {
             Ok(mask) => {
                 let bits = u32::from(mask);
                 let ones = bits.leading_ones();
-                (bits.count_ones() == ones && ones > 0).then_some(ones)
+                (bits.count_ones() == ones).then_some(ones)
             }
             Err(_) => {
                 unsigned(token).filter(|n| (1..=128).contains(n)).and_then(|n| n.try_into().ok())
@@ -353,6 +357,20 @@ impl Context<'_> {
             && vs.origins.of("sorry_server_lvs_method").is_default()
         {
             sorry.forwarding = vs.forwarding;
+        }
+    }
+
+    /// `mask`: where `persistence_granularity` is written as one. As a length of a prefix it would send all
+    /// IPv6 clients of a provider to one server.
+    fn settle_granularity(&mut self, vs: &mut VirtualServer, mask: Option<Span>) {
+        if let (Some(span), Family::V6) = (mask, vs.family)
+            && vs.persistence_granularity.take().is_some()
+        {
+            Language::FamilyMismatch
+                .warning(format!("{} is IPv6, and a mask is for IPv4", Title(&vs.service)))
+                .at(span, "ignored")
+                .help("write the length of a prefix, such as 64")
+                .report_to(self);
         }
     }
 

@@ -229,14 +229,14 @@ pub enum Granularity {
 }
 
 impl Granularity {
-    /// A prefix length; larger values mean the whole address.
+    /// A prefix length; those that the kernel does not take mean the whole address.
     #[must_use]
     pub fn prefix(family: Family, len: u8) -> Self {
         match family {
             Family::V4 if len < 32 => Self::Mask(Ipv4Addr::from_bits(
                 u32::MAX.checked_shl(32 - u32::from(len)).unwrap_or(0),
             )),
-            Family::V6 if len < 128 => Self::Bits(len),
+            Family::V6 if (1..128).contains(&len) => Self::Bits(len),
             _ => Self::Host,
         }
     }
