@@ -404,6 +404,18 @@ fn wrong_weights() {
 }
 
 #[test]
+fn a_tunnel_to_the_other_family_does_not_decide_that_of_a_mark() {
+    for (kind, own) in [("TUN", ""), ("DR", "lvs_method TUN")] {
+        let lowered = read(&format!(
+            "virtual_server fwmark 1 {{\n lb_kind {kind}\n real_server 2001:db8::2 {{\n {own}\n }}\n \
+             real_server 192.0.2.2 {{\n }}\n}}\n"
+        ));
+        let vs = &lowered.model.virtual_servers[0];
+        assert_eq!((vs.family, vs.real_servers.len()), (Family::V4, 2), "{kind}");
+    }
+}
+
+#[test]
 fn persistence_by_its_parts() {
     let (vs, _) = service("persistence_granularity 255.255.0.0", "");
     assert_eq!(

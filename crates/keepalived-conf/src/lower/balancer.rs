@@ -15,7 +15,7 @@ use super::track::Kind;
 use crate::checker::CheckSettings;
 use crate::diagnostic::{Class, Diagnostic, IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword};
-use crate::model::balancer::{PERSISTENCE_DEFAULT, RealServer, Service, SorryServer};
+use crate::model::balancer::{Host, PERSISTENCE_DEFAULT, RealServer, Service, SorryServer};
 use crate::model::{Family, Model, Name, Origin, Ssl, VirtualServer};
 use crate::tree::{Item, Token};
 
@@ -117,9 +117,8 @@ impl Context<'_> {
         }
         let usable = readable && servers.iter().any(|(_, place)| place.is_some());
         if usable {
-            let mut places = servers.iter().filter_map(|(_, place)| place.as_ref());
-            let first = places.find_map(|(host, _)| host.family());
-            self.settle_service(&mut vs, family, first);
+            let of_servers = family_of_servers(&vs, &servers);
+            self.settle_service(&mut vs, family, of_servers);
             self.settle_granularity(&mut vs, mask);
         } else if readable {
             self.useless(&vs, "no real servers");
@@ -314,8 +313,8 @@ impl Context<'_> {
 
     // ── Rules across settings ─────────────────────────────────────────────────────────────────
 
-    /// What the lines of a virtual server say together. `family`: `ip_family`; `servers`: that of the
-    /// first real server.
+    /// What the lines of a virtual server say together. `family`: `ip_family`; `servers`: what its
+    /// real servers suggest.
     fn settle_service(
         &mut self,
         vs: &mut VirtualServer,
@@ -452,6 +451,26 @@ impl Context<'_> {
             vs.hysteresis = most;
         }
     }
+}
+
+/// A `real_server` block, and what stands in front of it if that can be used.
+type Placed<'i> = (&'i Item, Option<(Host, u16)>);
+
+/// The family of the first server that is not behind a tunnel. A tunnel may lead to either family: such
+/// servers count only if all agree, and not for a group.
+fn family_of_servers(vs: &VirtualServer, servers: &[Placed<'_>]) -> Option<Family> {
+    let is_tunnel = |block: &Item| {
+        let own = block.items().iter().rfind(|it| &*it.keyword == "lvs_method");
+        let inherited = matches!(vs.forwarding, Forwarding::Tunnel(_));
+        own.and_then(|it| it.args.first()).map_or(inherited, |word| &**word == "TUN")
+    };
+    let mut all =
+        servers.iter().filter_map(|(block, place)| Some((*block, place.as_ref()?.0.family()?)));
+    if let Some((_, family)) = all.clone().find(|(block, _)| !is_tunnel(block)) {
+        return Some(family);
+    }
+    let (_, first) = all.next().filter(|_| !matches!(vs.service, Service::Group(_)))?;
+    all.all(|(_, family)| family == first).then_some(first)
 }
 
 /// How a service is called in findings.
