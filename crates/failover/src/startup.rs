@@ -142,7 +142,10 @@ impl Role {
         let mut transmits = Vec::new();
         while let Some(output) = self.engine.poll_output() {
             match output {
-                Output::Transmit(transmit) => transmits.push(transmit),
+                // Who resigns must hear the answer, which comes at once: that waits until sockets are open.
+                Output::Transmit(transmit) if !self.engine.is_yielding(transmit.router) => {
+                    transmits.push(transmit);
+                }
                 other => self.begun.push(other),
             }
         }
