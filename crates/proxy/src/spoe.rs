@@ -242,7 +242,8 @@ impl Session {
         let room = tune.buffer.saturating_sub(tune.rewrite + head.size());
         let complete = data.len() <= room && headers::is_complete(input, framing);
         let received = Received {
-            payload: Some(Bytes { data: &input[..input.len().min(room)], complete: false }),
+            // Nobody waits for more of it: a condition must hold or not.
+            payload: Some(Bytes { data: &input[..input.len().min(room)], complete: true }),
             body: Bytes { data: &data[..data.len().min(room)], complete },
         };
         let wanted = |message: &&Message| match (news, &message.event) {
