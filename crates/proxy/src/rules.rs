@@ -141,7 +141,7 @@ pub fn run<'a>(
         }
         let condition = rule.condition.as_ref();
         let mut holds = condition.map_or(Holds::Yes, |it| it.holds(&received.inputs(txn)));
-        if holds == Holds::Yes && is_early(rule, txn, received) {
+        if holds == Holds::Yes && is_early(rule, &rules[*at + 1..], txn, received) {
             holds = Holds::NotYet;
         }
         if let Some(trace) = &txn.trace {
@@ -223,8 +223,15 @@ pub(crate) fn sets_early(front: &Proxy) -> bool {
 }
 
 /// The action takes a part of the stream that has not come yet. It is run only once, so it waits for that.
-fn is_early(rule: &Rule, txn: &Transaction, received: Received<'_>) -> bool {
+fn is_early(rule: &Rule, later: &[Rule], txn: &Transaction, received: Received<'_>) -> bool {
     if received.payload.is_none_or(|payload| payload.complete) {
+        return false;
+    }
+    // A text can do without it, and clients may be waiting for their server to speak: it waits only where others will.
+    let may_wait = |rule: &Rule| rule.needs.intersects(Needs::PAYLOAD | Needs::HEAD);
+    if matches!(rule.action, Action::SetVariable(_, Set::Format(_), _))
+        && !later.iter().any(may_wait)
+    {
         return false;
     }
     let waits = match txn.opening {
