@@ -179,9 +179,17 @@ impl<'l> Args<'l> {
 
     /// How much of something there may be. As in HAProxy a negative number is like 0, and more than `most` is that.
     pub(crate) fn amount(&mut self, most: u64) -> Result<u64, Fault> {
+        self.amount_or(0, most)
+    }
+
+    /// The same, where a negative number is like `negative`.
+    pub(crate) fn amount_or(&mut self, negative: u64, most: u64) -> Result<u64, Fault> {
         let at = self.at;
         let written = self.number(i128::MIN..=i128::MAX)?;
-        let amount = u64::try_from(written.max(0)).unwrap_or(most).min(most);
+        let amount = match written {
+            ..0 => negative,
+            _ => u64::try_from(written).unwrap_or(most).min(most),
+        };
         if i128::from(amount) != written {
             self.read_as(&self.words[at], amount, "it is outside of what this keyword can have");
         }

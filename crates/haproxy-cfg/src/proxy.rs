@@ -17,7 +17,8 @@ use crate::model::proxy::{Capture, Dispatch, EmailAlert, Kind, Mode, ServerState
 use crate::model::{Name, Proxy, When};
 use crate::rule::{self, list};
 use crate::value::{
-    AMOUNT, CHOICE, LIMIT, NAME, NUMBER, OFF, ON, SECONDS, TIME, push, put, range, set, text,
+    AMOUNT, CHOICE, LIMIT, NAME, NUMBER, OFF, ON, SECONDS, TIME, UNSIGNED, push, put, range, set,
+    text,
 };
 use crate::{
     balancing, bandwidth, bind, cache, check, fcgi, log, lua_files, reply, server, spoe,
@@ -303,7 +304,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         put(&mut draft.proxy.retry_on, balancing::retry_on(context, args)?)
     }),
     field_in("http-reuse", BACK, CHOICE, |it| &mut it.proxy.reuse),
-    field_in("fullconn", BACK, AMOUNT, |it| &mut it.proxy.fullconn),
+    field_in("fullconn", BACK, UNSIGNED, |it| &mut it.proxy.fullconn),
     key("max-keep-alive-queue", "<number>", BACK, |_, draft, args| {
         let number: i64 = args.number(-1..=i64::from(u32::MAX))?;
         draft.proxy.keep_alive_queue = u32::try_from(number).ok();

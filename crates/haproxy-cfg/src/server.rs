@@ -21,8 +21,8 @@ use crate::model::server::{
 };
 use crate::tls;
 use crate::value::{
-    ADDRESS, AMOUNT_OR_BLANK, CHOICE, COUNT, DELAY, EXPRESSION, FILE, NAME, NUMBER, OFF, ON,
-    PROTOCOLS, TIME, TIMEOUT, put, range, set, text, words,
+    ADDRESS, CHOICE, COUNT, DELAY, EXPRESSION, FILE, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME,
+    TIMEOUT, UNSIGNED, put, range, set, text, words,
 };
 
 /// A line while it is read, or what `default-server` gave.
@@ -136,9 +136,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
         }
         Ok(())
     }),
-    field("maxconn", AMOUNT_OR_BLANK, |it| &mut it.server.maxconn),
-    field("minconn", AMOUNT_OR_BLANK, |it| &mut it.server.minconn),
-    field("maxqueue", AMOUNT_OR_BLANK, |it| &mut it.server.maxqueue),
+    field("maxconn", UNSIGNED, |it| &mut it.server.maxconn),
+    field("minconn", UNSIGNED, |it| &mut it.server.minconn),
+    field("maxqueue", UNSIGNED, |it| &mut it.server.maxqueue),
     field("backup", ON, |it| &mut it.server.backup),
     field("no-backup", OFF, |it| &mut it.server.backup),
     field("disabled", ON, |it| &mut it.server.disabled),

@@ -29,8 +29,8 @@ enum Kind {
     Switch,
     Words(&'static [(&'static str, bool)]),
     Number(i64, u64),
-    /// Whether an empty word is 0.
-    Amount(bool),
+    Amount,
+    Unsigned,
     Size,
     Time,
     Delay,
@@ -53,9 +53,9 @@ pub(crate) const NUMBER: Value = Value::new(Kind::Number(i64::MIN, u64::MAX));
 /// At least 1.
 pub(crate) const COUNT: Value = Value::new(Kind::Number(1, u64::MAX));
 /// How much of something there may be: a negative number is like 0.
-pub(crate) const AMOUNT: Value = Value::new(Kind::Amount(false));
-/// The same, and so is an empty word.
-pub(crate) const AMOUNT_OR_BLANK: Value = Value::new(Kind::Amount(true));
+pub(crate) const AMOUNT: Value = Value::new(Kind::Amount);
+/// An amount that has no sign in HAProxy: a negative number is the largest one. An empty word is 0.
+pub(crate) const UNSIGNED: Value = Value::new(Kind::Unsigned);
 /// An amount; 0: without limit.
 pub(crate) const LIMIT: Value = AMOUNT.or_none();
 /// Bytes, as in `16k`.
@@ -119,7 +119,7 @@ impl Value {
         match self.kind {
             Kind::Flag(_) | Kind::Switch => String::new(),
             Kind::Words(words) => words.iter().map(|it| it.0).collect::<Vec<_>>().join("|"),
-            Kind::Number(_, u64::MAX) | Kind::Amount(_) => "<number>".to_owned(),
+            Kind::Number(_, u64::MAX) | Kind::Amount | Kind::Unsigned => "<number>".to_owned(),
             Kind::Number(least, most) => format!("<{least}..{most}>"),
             Kind::Size => "<size>".to_owned(),
             Kind::Time | Kind::Delay | Kind::Seconds => "<time>".to_owned(),
@@ -211,9 +211,11 @@ macro_rules! numbers {
                     Kind::Size => {
                         return args.size().map(|size| size.try_into().unwrap_or(Self::MAX));
                     }
-                    Kind::Amount(true) if args.blank() => return Ok(0),
-                    Kind::Amount(_) => {
-                        let amount = args.amount(Self::MAX.try_into().unwrap_or(u64::MAX))?;
+                    Kind::Unsigned if args.blank() => return Ok(0),
+                    Kind::Amount | Kind::Unsigned => {
+                        let most = Self::MAX.try_into().unwrap_or(u64::MAX);
+                        let negative = if matches!(value.kind, Kind::Amount) { 0 } else { most };
+                        let amount = args.amount_or(negative, most)?;
                         return Ok(amount.try_into().unwrap_or(Self::MAX));
                     }
                     Kind::Number(least, most) => (least, most),

@@ -115,13 +115,23 @@ fn numbers_end_where_their_digits_do() {
 fn a_negative_limit_is_none_and_a_negative_user_is_not_root() {
     let loaded = read(
         "global\n maxconn -1\n ulimit-n -1\n maxsessrate -1\n tune.ssl.maxrecord 32768\nlisten a\n bind :81\n \
-         maxconn -1\n default-server maxconn 5\n server s 198.51.100.1:80 maxconn \"\" maxqueue -1 weight 7",
+         maxconn -1\n default-server maxconn 5\n server s 198.51.100.1:80 maxconn \"\" maxqueue -1 weight 7\n \
+         server t 198.51.100.2:80 minconn 1 maxconn -1",
     );
-    assert!(loaded.lines(1).contains("'maxqueue' : '-1' is read as 0"), "{}", loaded.lines(1));
+    assert!(
+        loaded.lines(1).contains("'maxqueue' : '-1' is read as 4294967295"),
+        "{}",
+        loaded.lines(1)
+    );
     let config = loaded.config.expect("a configuration");
     assert_eq!((config.global.maxconn, config.proxies[0].maxconn), (None, None));
     let server = &config.proxies[0].servers[0];
-    assert_eq!((server.maxconn, server.maxqueue, server.weight), (0, 0, 7));
+    assert_eq!((server.maxconn, server.maxqueue, server.weight), (0, u32::MAX, 7));
+    assert_eq!(
+        config.proxies[0].servers[1].maxconn,
+        u32::MAX,
+        "with 0, minconn would be the limit"
+    );
     assert!(read("global\n uid -1\nlisten a\n bind :81").config.is_none());
 }
 

@@ -393,7 +393,8 @@ impl<T> Pool<T> {
             let share = u64::from(sessions) * u64::from(most) / u64::from(self.settings.fullconn);
             minconn.max(share as u32)
         };
-        Some(if it.throttle < 100 { (limit * it.throttle / 100).max(1) } else { limit })
+        let throttled = || (u64::from(limit) * u64::from(it.throttle) / 100).max(1) as u32;
+        Some(if it.throttle < 100 { throttled() } else { limit })
     }
 
     /// The server that somebody waits for. `None`: any.
