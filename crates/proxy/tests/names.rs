@@ -21,7 +21,7 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 /// the service `_told` come two other addresses of that host, and one of IPv6. Else only names that begin with `dual.` have an address of
 /// IPv6. For `dual.late.example` it is silent until it is asked for that one. `_alias` is an alias of
 /// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
-/// `twice` get each record twice.
+/// `twice` get each record twice, and `stray.example` also one of another name.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -52,6 +52,10 @@ fn name_server(zone: Zone) -> u16 {
                     let alias = RData::CNAME(CNAME(real.clone()));
                     message.add_answer(Record::from_rdata(owner, 1, alias));
                     owner = real;
+                }
+                Some("stray") => {
+                    let other = RData::A(Ipv4Addr::new(198, 51, 100, 66).into());
+                    message.add_answer(Record::from_rdata(node.clone(), 1, other));
                 }
                 Some("_cut") => message.metadata.truncation = true,
                 Some("slow") => std::thread::sleep(Duration::from_millis(100)),
@@ -175,6 +179,12 @@ fn a_record_that_comes_twice_is_one_server() {
 #[test]
 fn a_service_may_be_an_alias() {
     Stage::start(" server-template s 1 _alias._tcp.example\n").expect(&["203.0.113.1:81"]);
+}
+
+#[test]
+fn a_record_of_another_name_does_not_count() {
+    let stage = Stage::start(" server s stray.example:80 resolve-prefer ipv4\n");
+    stage.expect(&["203.0.113.1:80"]);
 }
 
 #[test]

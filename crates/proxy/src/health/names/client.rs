@@ -63,18 +63,19 @@ impl Client {
         let mut name = Name::from_str_relaxed(name).map_err(|_| Trouble::Other)?;
         name.set_fqdn(true);
         for _ in 0..MOST_ALIASES {
-            let answer = self.exchange(Query::query(name, kind)).await?;
+            let mut answer = self.exchange(Query::query(name.clone(), kind)).await?;
             if answer.response_code != ResponseCode::NoError {
                 return Err(refusal(answer.response_code));
             }
-            if answer.answers.iter().any(|record| record.record_type() == kind) {
+            let real = real_name(&answer, &name).clone();
+            answer.answers.retain(|record| record.record_type() == kind && record.name == real);
+            if !answer.answers.is_empty() {
                 return Ok(answer);
             }
-            let alias = answer.answers.iter().rev().find_map(|record| match &record.data {
-                RData::CNAME(alias) => Some(alias.0.clone()),
-                _ => None,
-            });
-            name = alias.ok_or(Trouble::NoName)?;
+            if real == name {
+                return Err(Trouble::NoName);
+            }
+            name = real;
         }
         Err(Trouble::Other)
     }
@@ -129,6 +130,18 @@ impl Client {
         }
         last
     }
+}
+
+/// Where the aliases in an answer lead from this name.
+fn real_name<'a>(answer: &'a Message, name: &'a Name) -> &'a Name {
+    let next = |name: &&'a Name| {
+        answer.answers.iter().find_map(|record| match &record.data {
+            RData::CNAME(alias) if record.name == **name => Some(&alias.0),
+            _ => None,
+        })
+    };
+    // They may go round in a circle.
+    std::iter::successors(Some(name), next).take(2 * MOST_ALIASES).last().unwrap_or(name)
 }
 
 /// Waits for the answer to this question; `None`: it cannot be read.
