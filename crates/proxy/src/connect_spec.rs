@@ -11,7 +11,6 @@ use haproxy_cfg::model::server::{
     Address, Host, Port, ProxyProtocol, Server, UseSource, WebSocket,
 };
 use http::h2::{Role, Settings};
-use rustls::ClientConfig;
 use sample::x509::Certificate;
 use sample::{Found, Needs};
 
@@ -19,6 +18,7 @@ use crate::fcgi::{self, Listener};
 use crate::h2;
 use crate::proxy_protocol::{self, ClientInfo, TlsInfo};
 use crate::state::{Counters, ProxyState, ServerState};
+use crate::tls::Connector;
 use crate::transaction::Transaction;
 
 /// What is spoken over a connection.
@@ -56,7 +56,7 @@ pub(crate) struct ConnectSpec {
     /// In which network namespace it begins.
     pub namespace: Option<String>,
     /// How TLS is spoken.
-    pub tls: Option<Arc<ClientConfig>>,
+    pub tls: Option<Arc<Connector>>,
     /// The name that the server is called by in TLS.
     pub name: Option<String>,
     /// `send-proxy…`: what is said before anything else.
@@ -224,7 +224,7 @@ impl ConnectSpec {
         };
         self.protocol = if only == b"h2" { Protocol::Http2(settings) } else { Protocol::Plain };
         if let Some(tls) = self.tls.as_mut().filter(|_| !alpn.is_empty()) {
-            Arc::make_mut(tls).alpn_protocols = vec![only.to_vec()];
+            *tls = tls.offering(vec![only.to_vec()]);
         }
     }
 

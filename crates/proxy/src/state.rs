@@ -311,7 +311,7 @@ pub struct ServerState {
     /// Connections that are kept open for later requests.
     pub idle: Arc<Idle>,
     /// How TLS is spoken with it, or why that cannot be.
-    pub tls: Option<Result<Arc<rustls::ClientConfig>, String>>,
+    pub tls: Option<Result<Arc<crate::tls::Connector>, String>>,
 }
 
 impl ProxyState {

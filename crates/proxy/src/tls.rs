@@ -21,7 +21,10 @@ use std::sync::{Arc, LazyLock, Mutex, Weak};
 use haproxy_cfg::model::bind::{Certificate, Verify};
 use haproxy_cfg::model::server::ClientTls;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, Resumption, Tls12Resumption, verify_server_name};
+use rustls::client::{
+    ClientSessionMemoryCache, ClientSessionStore as _, ResolvesClientCert, Resumption,
+    Tls12Resumption, verify_server_name,
+};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -300,10 +303,39 @@ fn openssl_name(suite: &str) -> String {
 // ---- towards servers --------------------------------------------------------------------------------
 
 /// What a `server` line with `ssl` does.
+#[derive(Debug)]
+pub struct Connector {
+    config: Arc<ClientConfig>,
+    /// Those that `config` goes on with: the library does not let us at them.
+    sessions: Arc<ClientSessionMemoryCache>,
+}
+
+impl Connector {
+    /// The library's settings.
+    pub(crate) fn config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.config)
+    }
+
+    /// The same with other protocols (ALPN).
+    pub(crate) fn offering(&self, alpn: Vec<Vec<u8>>) -> Arc<Self> {
+        let mut config = ClientConfig::clone(&self.config);
+        config.alpn_protocols = alpn;
+        Arc::new(Self { config: Arc::new(config), sessions: Arc::clone(&self.sessions) })
+    }
+
+    /// A handshake has failed, so the next one is a whole one. Some servers break off where they cannot go on with
+    /// a session, and the library would offer it for ever.
+    pub(crate) fn forget(&self, name: &ServerName<'static>) {
+        self.sessions.remove_tls12_session(name);
+        while self.sessions.take_tls13_ticket(name).is_some() {}
+    }
+}
+
+/// A connector for these settings.
 ///
 /// # Errors
 /// A certificate, key or list cannot be used; the text says which.
-pub fn connecting(tls: &ClientTls) -> Result<Arc<ClientConfig>, String> {
+pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
     let (provider, versions) = cipher::allowed(&tls.versions)?;
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)
@@ -319,13 +351,14 @@ pub fn connecting(tls: &ClientTls) -> Result<Arc<ClientConfig>, String> {
         }
     };
     config.alpn_protocols.clone_from(&tls.alpn);
-    if tls.no_reuse {
-        config.resumption = Resumption::disabled();
-    } else if tls.no_tickets {
-        let without = Resumption::in_memory_sessions(256);
-        config.resumption = without.tls12_resumption(Tls12Resumption::SessionIdOnly);
-    }
-    Ok(Arc::new(config))
+    let sessions = Arc::new(ClientSessionMemoryCache::new(256));
+    let usual = Resumption::store(Arc::clone(&sessions) as _);
+    config.resumption = match (tls.no_reuse, tls.no_tickets) {
+        (true, _) => Resumption::disabled(),
+        (false, true) => usual.tls12_resumption(Tls12Resumption::SessionIdOnly),
+        (false, false) => usual,
+    };
+    Ok(Arc::new(Connector { config: Arc::new(config), sessions }))
 }
 
 /// Our certificate, whatever the server says it wants.
@@ -374,17 +407,17 @@ pub(crate) fn server_name(name: Option<&str>) -> ServerName<'static> {
 /// # Errors
 /// It failed.
 pub async fn connect(
-    config: &Arc<ClientConfig>,
+    connector: &Connector,
     name: Option<&str>,
     socket: Socket,
 ) -> io::Result<(Stream, Box<inputs::Tls>)> {
-    let mut config = Arc::clone(config);
+    let mut config = connector.config();
     let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
     if let Some(secrets) = &secrets {
         Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
     }
-    let connector = TlsConnector::from(config);
-    let mut stream = connector.connect(server_name(name), socket).await?;
+    let made = TlsConnector::from(config).connect(server_name(name), socket).await;
+    let mut stream = made.inspect_err(|_| connector.forget(&server_name(name)))?;
     let heard = stream.get_mut().0.heard();
     let mut tls = txn(stream.get_ref().1);
     tls.sni = name.map(str::to_owned);

@@ -285,10 +285,10 @@ pub fn client_hello(name: &str, alpn: &[&str]) -> Result<Vec<u8>, String> {
     let server =
         name.to_owned().try_into().map_err(|_| format!("'{name}' is no name of a host"))?;
     let tls = haproxy_cfg::model::server::ClientTls::default();
-    let mut config = Arc::unwrap_or_clone(crate::tls::connecting(&tls)?);
-    config.alpn_protocols = alpn.iter().map(|it| it.as_bytes().to_vec()).collect();
+    let alpn = alpn.iter().map(|it| it.as_bytes().to_vec()).collect();
+    let config = crate::tls::connecting(&tls)?.offering(alpn).config();
     let mut bytes = Vec::new();
-    rustls::ClientConnection::new(Arc::new(config), server)
+    rustls::ClientConnection::new(config, server)
         .map_err(|error| error.to_string())?
         .write_tls(&mut bytes)
         .map_err(|error| error.to_string())?;

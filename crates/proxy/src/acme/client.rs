@@ -11,7 +11,6 @@ use haproxy_cfg::model::acme::Authority;
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use http::{Head, Version, h1};
-use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -31,7 +30,7 @@ const LARGEST: usize = 1 << 20;
 /// Asks one authority.
 pub(super) struct Client {
     authority: Arc<Authority>,
-    tls: Arc<ClientConfig>,
+    tls: Arc<tls::Connector>,
 }
 
 /// Parts of a URL.

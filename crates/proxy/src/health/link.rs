@@ -14,7 +14,6 @@ use http::Head;
 use http::h1::{self, Limits};
 use http::h2::Settings;
 use probe::{AfterConnect, Cause, Target};
-use rustls::ClientConfig;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, timeout_at};
 
@@ -28,6 +27,7 @@ use crate::h2::{Codec, upstream};
 use crate::proxy_protocol::{ClientInfo, write_binary, write_text};
 use crate::socks;
 use crate::stream::{Socket, Stream};
+use crate::tls::Connector;
 
 /// The time that a check has for each of its connections. `timeout check` begins anew when a connection stands, and
 /// never makes the whole shorter.
@@ -105,7 +105,7 @@ enum To<'a> {
 
 #[derive(Debug)]
 struct Tls<'a> {
-    config: Arc<ClientConfig>,
+    config: Arc<Connector>,
     name: Option<&'a str>,
 }
 

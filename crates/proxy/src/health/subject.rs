@@ -7,13 +7,13 @@ use balance::health::{Status, Verdict};
 use balance::select::Usable;
 use haproxy_cfg::model::check::{CheckKind, Conversation, ConversationStep as Step};
 use haproxy_cfg::model::server::{ClientTls, Source};
-use rustls::ClientConfig;
 use tokio::time::Instant;
 
 use super::external::{self, ChildReaper};
 use super::link::{ConnectSpec, Deadline, Link};
 use super::script;
 use crate::state::{ProxyState, ServerState, World, lock};
+use crate::tls::Connector;
 
 /// A server of a backend.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub(super) struct Subject {
     pub(super) proxy: Arc<ProxyState>,
     pub(super) server: Arc<ServerState>,
     /// Made for the first check that needs it.
-    client: OnceCell<Result<Arc<ClientConfig>, String>>,
+    client: OnceCell<Result<Arc<Connector>, String>>,
 }
 
 impl Subject {
@@ -54,7 +54,7 @@ impl Subject {
 
     /// TLS as the server line says, but for the protocols: what traffic agrees on is not what a check
     /// speaks.
-    pub(super) fn tls(&self, alpn: Option<&[Vec<u8>]>) -> Result<Arc<ClientConfig>, Verdict> {
+    pub(super) fn tls(&self, alpn: Option<&[Vec<u8>]>) -> Result<Arc<Connector>, Verdict> {
         let make = || {
             let settings = ClientTls {
                 alpn: self.server.config.check.alpn.clone(),
@@ -65,11 +65,7 @@ impl Subject {
         let config = self.client.get_or_init(make).clone();
         let config = config.map_err(|why| Verdict::new(Status::SocketError).info(why))?;
         Ok(match alpn {
-            Some(alpn) if !alpn.is_empty() => {
-                let mut other = ClientConfig::clone(&config);
-                other.alpn_protocols = alpn.to_vec();
-                Arc::new(other)
-            }
+            Some(alpn) if !alpn.is_empty() => config.offering(alpn.to_vec()),
             _ => config,
         })
     }

@@ -6,8 +6,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::model::server::ClientTls;
+use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection};
 use sample::Expression;
 
 use super::ends::{Ends, Entry};
@@ -32,7 +32,7 @@ pub(super) struct Stream {
     to: SocketAddr,
     /// The length of each line is told, instead of an end of line.
     counted: bool,
-    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    tls: Option<(Arc<tls::Connector>, ServerName<'static>)>,
     open: Option<Connection>,
     /// The log has told that handshakes fail.
     has_complained: bool,
@@ -123,12 +123,14 @@ impl Stream {
         let own = OWN.enter(socket.local_addr()?);
         socket.set_write_timeout(Some(PATIENCE))?;
         socket.set_read_timeout(Some(PATIENCE))?;
-        let Some((config, name)) = self.tls.clone() else {
+        let Some((connector, name)) = &self.tls else {
             return Ok(Connection { socket, tls: None, _own: own });
         };
-        let mut tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
+        let mut tls =
+            ClientConnection::new(connector.config(), name.clone()).map_err(io::Error::other)?;
         while tls.is_handshaking() {
             tls.complete_io(&mut socket).inspect_err(|error| {
+                connector.forget(name);
                 if !std::mem::replace(&mut self.has_complained, true) {
                     log::warn!("log lines for {} wait: {}", self.to, tls::objection(error));
                 }

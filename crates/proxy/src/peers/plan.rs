@@ -9,7 +9,6 @@ use std::sync::Arc;
 use ::peers::Shared;
 use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::server::{Host, Port, Server};
-use rustls::ClientConfig;
 use tokio::net::TcpListener;
 
 use crate::listen::{Listener, Listeners};
@@ -33,7 +32,7 @@ pub(super) struct Peer {
     /// `None`: it is this process, or `disabled`.
     pub(super) address: Option<SocketAddr>,
     pub(super) server: Server,
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(super) tls: Option<Arc<tls::Connector>>,
 }
 
 /// A socket where others come in.

@@ -11,7 +11,6 @@ use haproxy_cfg::model::server::ClientTls;
 use http::h1;
 use http::{Head, Version};
 use lua::Datum;
-use rustls::ClientConfig;
 
 use super::host::headers;
 use super::wait::{FOREVER, LARGEST, connect, within};
@@ -41,7 +40,7 @@ pub(super) async fn ask(args: &[Datum]) -> Vec<Datum> {
 }
 
 /// How servers are asked who they are: `httpclient.ssl.verify` and `httpclient.ssl.ca-file`.
-static TLS: RwLock<Option<Arc<ClientConfig>>> = RwLock::new(None);
+static TLS: RwLock<Option<Arc<tls::Connector>>> = RwLock::new(None);
 /// Who knows the addresses of servers: `resolvers default`.
 static RESOLVERS: RwLock<Option<Arc<Resolvers>>> = RwLock::new(None);
 
@@ -62,7 +61,7 @@ pub(crate) fn configure(config: &Config) {
     *TLS.write().unwrap_or_else(PoisonError::into_inner) = wanted;
 }
 
-fn client_tls() -> io::Result<Arc<ClientConfig>> {
+fn client_tls() -> io::Result<Arc<tls::Connector>> {
     let known = TLS.read().unwrap_or_else(PoisonError::into_inner).clone();
     known.ok_or_else(|| io::Error::other("no authorities are known to judge servers by"))
 }
@@ -127,7 +126,7 @@ async fn exchange(method: &Datum, about: &Datum) -> io::Result<(Head, Vec<u8>)> 
 async fn reach(
     host: &str,
     port: u16,
-    tls: Option<(&Arc<ClientConfig>, Option<&str>)>,
+    tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
 ) -> io::Result<Stream> {
     let mut addresses: Vec<SocketAddr> =
         tokio::net::lookup_host((host, port)).await.into_iter().flatten().collect();

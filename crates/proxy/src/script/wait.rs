@@ -10,7 +10,6 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use lua::Datum;
-use rustls::ClientConfig;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::client;
@@ -137,7 +136,7 @@ pub(super) async fn within<T>(
 pub(super) async fn connect(
     address: &str,
     port: Option<u16>,
-    tls: Option<(&Arc<ClientConfig>, Option<&str>)>,
+    tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
 ) -> io::Result<Stream> {
     let path = match address.strip_prefix("unix@") {
         Some(path) => Some(path.to_owned()),
@@ -166,8 +165,8 @@ pub(super) async fn connect(
 }
 
 /// As HAProxy: who opens a socket does not ask who the other side is.
-fn client_tls() -> io::Result<&'static Arc<ClientConfig>> {
-    static TLS: OnceLock<Result<Arc<ClientConfig>, String>> = OnceLock::new();
+fn client_tls() -> io::Result<&'static Arc<tls::Connector>> {
+    static TLS: OnceLock<Result<Arc<tls::Connector>, String>> = OnceLock::new();
     let made = TLS.get_or_init(|| {
         let settings = ClientTls { traffic: true, verify: Verify::None, ..ClientTls::default() };
         tls::connecting(&settings)
