@@ -48,7 +48,7 @@ use crate::acme;
 use crate::state::lock;
 use crate::stream::{Secured, Socket, Stream};
 
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(probe::tls::provider);
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(cipher::provider);
 
 /// Lets the library fill its pool of random numbers. That takes tens of milliseconds, in which a thread serves
 /// nobody: it is done before there is anybody to serve.

@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use haproxy_cfg::model::bind::Versions;
-use rustls::crypto::CryptoProvider;
-use rustls::{CipherSuite, NamedGroup, SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
+use rustls::{
+    CipherSuite, NamedGroup, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite,
+};
 
 use super::PROVIDER;
 
@@ -57,6 +59,23 @@ const ALL: &[&str] = &[
     "kEECDH",
     "TLSv1.2",
 ];
+
+/// So many records are sent on a connection of TLS 1.2, which cannot change its keys. The library would close it
+/// after 2^24, which a busy one has sent in hours; OpenSSL has no limit.
+const MOST_RECORDS: u64 = 1 << 40;
+
+/// All that the library has. It is made once: the library wants suites that last.
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    let mut provider = probe::tls::provider();
+    for suite in &mut Arc::make_mut(&mut provider).cipher_suites {
+        if let SupportedCipherSuite::Tls12(suite) = suite {
+            let confidentiality_limit = suite.common.confidentiality_limit.max(MOST_RECORDS);
+            let common = CipherSuiteCommon { confidentiality_limit, ..suite.common };
+            *suite = Box::leak(Box::new(Tls12CipherSuite { common, ..**suite }));
+        }
+    }
+    provider
+}
 
 fn is_called(suite: &(CipherSuite, &str, &str), word: &str) -> bool {
     suite.1 == word
@@ -240,6 +259,15 @@ mod tests {
         assert_eq!(chosen("HIGH:!ECDSA:-CHACHA20:@STRENGTH").0, rsa);
         assert_eq!(chosen("aRSA+AESGCM:+AES256").0, [rsa[1], rsa[0]]);
         assert_eq!(chosen("kRSA"), (vec![], vec!["kRSA"]));
+    }
+
+    #[test]
+    fn busy_connections_of_tls_12_are_not_closed() {
+        for suite in &PROVIDER.cipher_suites {
+            if let SupportedCipherSuite::Tls12(suite) = suite {
+                assert!(suite.common.confidentiality_limit >= MOST_RECORDS, "{suite:?}");
+            }
+        }
     }
 
     #[test]
