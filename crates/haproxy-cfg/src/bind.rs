@@ -27,6 +27,8 @@ pub(crate) struct Draft {
     /// `ssl`
     ssl: bool,
     tls: ServerTls,
+    /// `ecdhe`: it counts only where neither the line nor `global` has `curves`.
+    curve: Option<String>,
     /// `generate-certificates`, and where it stands.
     generates: Option<Span>,
     /// What `quic-…` says, whatever the address is.
@@ -119,7 +121,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     option("ca-ignore-err", "all|<errors>", |_, it, args| {
         ignored_errors(&mut it.tls.ignored_ca_errors, args)
     }),
-    field("ecdhe", text("<curve>", "a named curve"), |it| &mut it.tls.versions.curves),
+    field("ecdhe", text("<curve>", "a named curve"), |it| &mut it.curve),
     field("no-tls-tickets", ON, |it| &mut it.tls.no_tickets),
     field("tls-tickets", OFF, |it| &mut it.tls.no_tickets),
     option("tls-ticket-keys", "<file>", |context, it, args| {
@@ -191,6 +193,7 @@ fn draft(context: &Context<'_>, place: Span) -> Draft {
     Draft {
         bind: Bind::new(place, context.unix.permissions),
         ssl: false,
+        curve: None,
         generates: None,
         quic: Quic::default(),
         tls: ServerTls {
@@ -220,7 +223,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         }
         fault
     })?;
-    let Draft { mut bind, mut ssl, mut tls, generates, quic } = draft;
+    let Draft { mut bind, mut ssl, mut tls, curve, generates, quic } = draft;
     if bind.endpoints.iter().any(|endpoint| matches!(endpoint, Endpoint::Datagram(_))) {
         let refuse = |why: &str| Err(bad(word, format!("{what} : {why}")));
         if !cfg!(feature = "http3") {
@@ -269,6 +272,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         if !tls.versions.settle(&context.bind_tls.versions) {
             context.findings.push(tls::overruled(word));
         }
+        tls.versions.curves = tls.versions.curves.take().or(curve);
         if bind.quic.is_some() {
             // Whatever is allowed for TCP: QUIC has TLS 1.3 only.
             (tls.versions.least, tls.versions.most) = (None, None);
