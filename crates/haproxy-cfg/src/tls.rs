@@ -162,16 +162,38 @@ const SYSTEM_AUTHORITIES: [&str; 5] = [
     "/etc/ssl/cert.pem",
 ];
 
+/// Where administrators put more of them, without making that list anew. HAProxy reads only this.
+const SYSTEM_FOLDER: &str = "/etc/ssl/certs";
+
 /// What stands for the authorities that this system trusts.
 const SYSTEM: &str = "@system-ca";
 
 /// The authorities that this system trusts.
 pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
-    let own = environment.variable("SSL_CERT_FILE");
+    let read = |place: &str| environment.read(Path::new(place)).ok();
     // A process that runs keeps them by that name.
-    let mut places =
-        std::iter::once(SYSTEM).chain(own.iter().map(String::as_str)).chain(SYSTEM_AUTHORITIES);
-    places.find_map(|place| environment.read(Path::new(place)).ok())
+    if let Some(all) = read(SYSTEM).or_else(|| read(&environment.variable("SSL_CERT_FILE")?)) {
+        return Some(all);
+    }
+    let all = SYSTEM_AUTHORITIES.into_iter().find_map(read).unwrap_or_default();
+    let mut all = String::from_utf8_lossy(&all).into_owned();
+    let entries = environment.folder(Path::new(SYSTEM_FOLDER)).unwrap_or_default();
+    for entry in entries.iter().filter(|entry| is_list(entry)) {
+        let pem = environment.read(entry).unwrap_or_default();
+        let pem = String::from_utf8_lossy(&pem);
+        if let Some(first) = first_certificate(&pem).filter(|first| !all.contains(first)) {
+            all.extend(["\n", first, "\n"]);
+        }
+    }
+    (!all.is_empty()).then(|| all.into_bytes())
+}
+
+/// The first certificate of a file, if it is whole. Keys may lie beside it.
+fn first_certificate(pem: &str) -> Option<&str> {
+    const END: &str = "-----END CERTIFICATE-----";
+    let rest = &pem[pem.find("-----BEGIN CERTIFICATE-----")?..];
+    let first = &rest[..rest.find(END)? + END.len()];
+    x509::Certificate::parse(&x509::from_pem(first.as_bytes())?).map(|_| first)
 }
 
 pub(crate) fn system(context: &Context<'_>) -> Option<PemFile> {
@@ -205,12 +227,7 @@ fn read_authorities(context: &Context<'_>, word: &Word, path: &Path) -> Result<P
     let mut found = Vec::new();
     match context.environment.folder(path) {
         Some(entries) => {
-            // Those that c_rehash takes.
-            let is_list = |entry: &&std::path::PathBuf| {
-                let ending = entry.extension().unwrap_or_default();
-                !is_hidden(entry) && ["pem", "crt", "cer", "crl"].iter().any(|it| ending == *it)
-            };
-            for entry in entries.iter().filter(is_list) {
+            for entry in entries.iter().filter(|entry| is_list(entry)) {
                 found.extend(context.environment.read(entry).unwrap_or_default());
                 found.push(b'\n');
             }
@@ -218,6 +235,12 @@ fn read_authorities(context: &Context<'_>, word: &Word, path: &Path) -> Result<P
         None => found = context.file(word, &path.to_string_lossy())?.to_vec(),
     }
     Ok(PemFile { path: path.to_string_lossy().into(), pem: without_marks(found).into() })
+}
+
+/// Such an entry of a folder of authorities counts: c_rehash takes it.
+fn is_list(entry: &Path) -> bool {
+    let ending = entry.extension().unwrap_or_default();
+    !is_hidden(entry) && ["pem", "crt", "cer", "crl"].iter().any(|it| ending == *it)
 }
 
 /// Such an entry of a folder does not count.
