@@ -349,10 +349,14 @@ pub fn resolve(
     let refused = findings.iter().any(Finding::is_fatal);
     let command = match (program, walk, words) {
         (Some(written), Some(walk), [name, args @ ..]) if !refused => {
-            let program = if policy.use_symlink_paths { written } else { walk.target.clone() };
+            let program = if policy.use_symlink_paths { &written } else { &walk.target }.clone();
+            // Links are followed again only where `use_symlink_paths` would be allowed.
+            let followed = Policy { use_symlink_paths: true, ..policy.clone() };
+            let is_unsafe = runner.uid == 0 && walk.weaknesses(&followed).any(|it| it.is_fatal());
             // A program that is started through a link with another name expects that name.
             let renamed = walk.target.file_name() != Path::new(name).file_name();
             Some(ScriptCommand {
+                link: (written != program && !is_unsafe).then_some(written),
                 program,
                 name: (renamed && !policy.use_symlink_paths).then(|| name.clone()),
                 args: args.to_vec(),

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use standfast_notify::event::{
     DropReason, NotifyKind, NotifyScript, Outcome, Report, StateChange, Subject,
 };
+use standfast_notify::oneshot;
+use standfast_notify::security::{Policy, RealSystem, resolve};
 use standfast_notify::settings::{Credentials, ScriptCommand, ScriptLimits, WorkerConfig};
 use support::{
     CLEAN, Harness, PATIENCE, await_true, entered, instance, is_alive, read, script, shell,
@@ -148,6 +150,28 @@ fn what_cannot_be_started_is_told_with_a_remedy() {
         Report::ScriptFinished { outcome: Outcome::Signalled(9), .. }
     ));
     assert_eq!(harness.stop(PATIENCE), CLEAN);
+}
+
+/// As Kubernetes updates the files of a ConfigMap, and as releases are deployed behind a link `current`.
+#[test]
+fn a_script_is_found_again_when_an_update_has_moved_its_link() {
+    let dir = tempfile::tempdir().unwrap();
+    let current = dir.path().join("current");
+    let deploy = |release: &str| {
+        std::os::unix::fs::symlink(release, &current).unwrap();
+        std::fs::create_dir(dir.path().join(release)).unwrap();
+    };
+    deploy("1");
+    std::fs::copy("/bin/false", current.join("check")).unwrap();
+    let words = [current.join("check").display().to_string()];
+    let mut command =
+        resolve(&words, None, &Policy::default(), &RealSystem::default()).command.unwrap();
+    command.run_as = None;
+    std::fs::remove_file(&current).unwrap();
+    std::fs::remove_dir_all(dir.path().join("1")).unwrap();
+    deploy("2");
+    std::os::unix::fs::symlink("/bin/true", current.join("check")).unwrap();
+    assert_eq!(oneshot::run(&command, PATIENCE), Outcome::Exited(0));
 }
 
 #[test]

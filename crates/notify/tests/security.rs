@@ -244,7 +244,9 @@ fn directories_that_hold_links_matter_when_links_are_kept() {
     let mut fake = Fake::new();
     fake.add("/home/eve", Kind::Directory, 1000, 0o755);
     fake.link("/home/eve/check", "/usr/bin/check");
-    assert_eq!(as_root(&mut fake, "/home/eve/check", &policy()).findings, []);
+    let found = as_root(&mut fake, "/home/eve/check", &policy());
+    assert_eq!(found.findings, []);
+    assert_eq!(found.command.unwrap().link, None, "not even when the program has gone");
     let kept = Policy { use_symlink_paths: true, ..policy() };
     let found = as_root(&mut fake, "/home/eve/check", &kept);
     assert_eq!(

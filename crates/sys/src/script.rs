@@ -21,6 +21,8 @@ use crate::process::{Child, Command, Credentials, SpawnError, Stdio, Step};
 pub struct ScriptCommand {
     /// The absolute path of the program.
     pub program: PathBuf,
+    /// The path with links that led to `program`. It is started if that has gone: an update has moved the links.
+    pub link: Option<PathBuf>,
     /// The zeroth argument if it differs from `program`: a program started through a link gets the
     /// link's name (`pidof` is a link to `killall5`).
     pub name: Option<String>,
@@ -36,7 +38,7 @@ impl ScriptCommand {
     /// A command without arguments that runs as our user.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         let program = program.into();
-        Self { program, name: None, args: Vec::new(), run_as: None, variables: None }
+        Self { program, link: None, name: None, args: Vec::new(), run_as: None, variables: None }
     }
 
     /// The same command with these arguments appended.
@@ -123,17 +125,13 @@ impl ScriptCommand {
         &self,
         on_parent_exit: OnParentExit,
     ) -> Result<(Child, Option<Output>), NotStarted> {
-        let pipe = Output::pipe().and_then(|(output, out)| Ok((output, out.try_clone()?, out)));
-        let (output, files) = match pipe {
-            Ok((output, out, error)) => (Some(output), Some([out, error])),
-            Err(_) => (None, None),
-        };
-        Ok((self.start_writing_to(files, on_parent_exit)?, output))
+        let (output, pipe) = Output::pipe().ok().unzip();
+        Ok((self.start_writing_to(pipe.as_ref(), on_parent_exit)?, output))
     }
 
     fn start_writing_to(
         &self,
-        files: Option<[OwnedFd; 2]>,
+        pipe: Option<&OwnedFd>,
         on_parent_exit: OnParentExit,
     ) -> Result<Child, NotStarted> {
         // As usual, a file without a line such as `#!/bin/sh` is run by the shell.
@@ -147,15 +145,21 @@ impl ScriptCommand {
         if let Some(credentials) = &self.run_as {
             start = start.run_as(credentials.clone());
         }
-        if let Some([out, error]) = files {
+        if let Some([Ok(out), Ok(error)]) = pipe.map(|it| [it.try_clone(), it.try_clone()]) {
             start = start.stdout(Stdio::Descriptor(out)).stderr(Stdio::Descriptor(error));
         }
         if on_parent_exit == OnParentExit::Terminate {
             start = start.die_with_parent(Signal::SIGTERM as i32);
         }
-        start.spawn_aside().map_err(|error| NotStarted {
-            reason: explain(self, &error),
-            is_shortage: is_shortage(&error.source),
+        start.spawn_aside().or_else(|error| match &self.link {
+            Some(link) if error.source.kind() == io::ErrorKind::NotFound => {
+                let by_link = Self { program: link.clone(), link: None, ..self.clone() };
+                by_link.start_writing_to(pipe, on_parent_exit)
+            }
+            _ => Err(NotStarted {
+                reason: explain(self, &error),
+                is_shortage: is_shortage(&error.source),
+            }),
         })
     }
 }
