@@ -262,6 +262,8 @@ fn authentication() {
     assert!(matches!(pass, Auth::Pass(s) if s.bytes() == b"12345678"));
     assert_eq!(said, [Language::PasswordTruncated]);
     assert!(matches!(auth(&block("AH", "x")).0, Auth::Ah(_)));
+    let (pass, _) = auth(&format!("{}\nauthentication {{\n auth_pass y\n }}", block("PASS", "x")));
+    assert!(matches!(pass, Auth::Pass(s) if s.bytes() == b"y"), "a second block adds to the first");
     assert_eq!(
         auth("authentication {\n auth_type PASS\n }"),
         (Auth::None, vec![Language::Incomplete])

@@ -17,8 +17,10 @@ use crate::model::{Origins, Secret};
 use crate::tree::{Item, Token};
 
 impl Context<'_> {
-    pub(super) fn authentication(&mut self, block: &Item) -> AuthDraft {
-        let mut auth = AuthDraft { ah: None, password: None, span: block.keyword.span };
+    /// An `authentication` block. What it does not say stays as an `earlier` one has it.
+    pub(super) fn authentication(&mut self, block: &Item, earlier: Option<AuthDraft>) -> AuthDraft {
+        let (ah, password) = earlier.map_or((None, None), |it| (it.ah, it.password));
+        let mut auth = AuthDraft { ah, password, span: block.keyword.span };
         for item in block.items() {
             let Some(keyword) = self.keyword(BlockId::Authentication, item) else { continue };
             let Some(token) = self.argument(item, keyword) else { continue };

@@ -203,7 +203,7 @@ impl Context<'_> {
             "native_ipv6" => d.native_ipv6 = Some(item.keyword.span),
             "use_vmac" => d.device = self.device(item, false).or(d.device.take()),
             "use_ipvlan" => d.device = self.device(item, true).or(d.device.take()),
-            "authentication" => d.auth = Some(self.authentication(item)),
+            "authentication" => d.auth = Some(self.authentication(item, d.auth.take())),
             "auth_hmac" => d.hmac = Some(self.hmac(item, &mut d.instance.key_files)),
             _ => return false,
         }
