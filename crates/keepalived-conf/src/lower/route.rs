@@ -259,7 +259,9 @@ impl Context<'_> {
     }
 
     fn route_destination(&mut self, draft: &mut Draft, word: &Token) -> Option<()> {
-        if draft.destination.is_some() || draft.default {
+        // `default 0.0.0.0/0` says the same twice.
+        let is_everything = parse_network(word).is_ok_and(|(network, _)| network.prefix == 0);
+        if draft.destination.is_some() || draft.default && !is_everything {
             self.unknown_option(word, BlockId::RouteOptions, "a route");
             return None;
         }

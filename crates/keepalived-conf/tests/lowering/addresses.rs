@@ -167,6 +167,17 @@ fn routers_share_a_vmac_with_the_same_mac() {
 }
 
 #[test]
+fn a_default_route_may_name_its_network_too() {
+    let routes = |to: &str| {
+        let text = format!("static_routes {{\n {to} via 192.0.2.1 dev eth0\n}}\n");
+        let routes = read(&text).model.static_routes;
+        routes.iter().map(|it| it.destination.to_string()).collect::<Vec<_>>()
+    };
+    assert_eq!(routes("default 0.0.0.0/0"), routes("default"));
+    assert!(routes("default 192.0.2.7").is_empty());
+}
+
+#[test]
 fn routes() {
     let lowered = read(
         "static_routes {\n 10.1.0.0/16 via 192.0.2.1 dev eth0 table 77 metric 5 src 192.0.2.9\n \
