@@ -349,11 +349,19 @@ pub fn resolve(
     let refused = findings.iter().any(Finding::is_fatal);
     let command = match (program, walk, words) {
         (Some(written), Some(walk), [name, args @ ..]) if !refused => {
-            let program = if policy.use_symlink_paths { &written } else { &walk.target }.clone();
             // Links are followed again only where `use_symlink_paths` would be allowed.
             let followed = Policy { use_symlink_paths: true, ..policy.clone() };
             let is_unsafe = runner.uid == 0 && walk.weaknesses(&followed).any(|it| it.is_fatal());
-            // A program that is started through a link with another name expects that name.
+            // A program that is started through a link with another name expects that name. A script gets it only
+            // from its path, so a link beside it is kept, as in Keepalived.
+            let beside = walk.target.with_file_name(written.file_name().unwrap_or_default());
+            let program = if policy.use_symlink_paths {
+                written.clone()
+            } else if walk.links.contains(&beside) && !is_unsafe {
+                beside
+            } else {
+                walk.target.clone()
+            };
             let renamed = walk.target.file_name() != Path::new(name).file_name();
             Some(ScriptCommand {
                 link: (written != program && !is_unsafe).then_some(written),
@@ -463,6 +471,8 @@ struct Walk {
     target: PathBuf,
     /// All directories that were searched and the file itself, without duplicates.
     visited: Vec<(PathBuf, Metadata)>,
+    /// The links that were followed.
+    links: Vec<PathBuf>,
 }
 
 impl Walk {
@@ -478,7 +488,7 @@ impl Walk {
         let mut todo: VecDeque<OsString> = names(program);
         let mut at = PathBuf::from("/");
         let mut visited = vec![(at.clone(), stat(&at)?)];
-        let mut links = 0;
+        let mut links = Vec::new();
         while let Some(name) = todo.pop_front() {
             if name == ".." {
                 at.pop();
@@ -488,8 +498,8 @@ impl Walk {
             let metadata = stat(&next)?;
             match &metadata.kind {
                 Kind::Link(to) => {
-                    links += 1;
-                    if links > MOST_LINKS {
+                    links.push(next.clone());
+                    if links.len() > MOST_LINKS {
                         return Err(Finding::LinkLoop(next));
                     }
                     if to.is_absolute() {
@@ -515,7 +525,9 @@ impl Walk {
             at = next;
         }
         match visited.iter().find(|(path, _)| *path == at) {
-            Some((_, metadata)) if metadata.kind == Kind::File => Ok(Self { target: at, visited }),
+            Some((_, metadata)) if metadata.kind == Kind::File => {
+                Ok(Self { target: at, visited, links })
+            }
             _ => Err(Finding::NotAFile(at)),
         }
     }

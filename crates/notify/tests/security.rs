@@ -232,8 +232,11 @@ fn links_are_resolved_unless_told_otherwise() {
     fake.link("/usr/bin/pidof", "killall5");
     assert_eq!(program(&as_root(&mut fake, "/etc/check", &policy())), "/usr/bin/check");
     let found = as_root(&mut fake, "/bin/pidof", &policy());
+    assert_eq!(program(&found), "/usr/bin/pidof", "a script has no other way to its name");
+    fake.link("/etc/pidof", "/usr/bin/killall5");
+    let found = as_root(&mut fake, "/etc/pidof", &policy());
     assert_eq!(program(&found), "/usr/bin/killall5");
-    assert_eq!(found.command.unwrap().name.unwrap(), "/bin/pidof");
+    assert_eq!(found.command.unwrap().name.unwrap(), "/etc/pidof");
     let kept = Policy { use_symlink_paths: true, ..policy() };
     assert_eq!(program(&as_root(&mut fake, "/bin/pidof", &kept)), "/bin/pidof");
 }
