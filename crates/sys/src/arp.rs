@@ -56,6 +56,7 @@ impl FrameSocket {
                 Outgoing {
                     to: Address::link(frame.ifindex, protocol),
                     control: Control::new(),
+                    flags: 0,
                     bytes: frame.bytes,
                 }
             })

@@ -126,7 +126,12 @@ fn outgoing<'a>(packet: &Packet<'a>) -> Outgoing<'a> {
         IpAddr::V4(_) => control.push(libc::IPPROTO_IP, libc::IP_TTL, &hops),
         IpAddr::V6(_) => control.push(libc::IPPROTO_IPV6, libc::IPV6_HOPLIMIT, &hops),
     }
-    Outgoing { to: Address::socket(packet.destination, ifindex), control, bytes: packet.bytes }
+    Outgoing {
+        to: Address::socket(packet.destination, ifindex),
+        control,
+        flags: 0,
+        bytes: packet.bytes,
+    }
 }
 
 fn datagram_socket(family: Family) -> io::Result<OwnedFd> {

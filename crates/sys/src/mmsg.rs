@@ -162,6 +162,8 @@ fn int_at(bytes: &[u8], offset: usize) -> Option<c_int> {
 pub(crate) struct Outgoing<'a> {
     pub(crate) to: Address,
     pub(crate) control: Control,
+    /// Flags of `sendmsg`.
+    pub(crate) flags: c_int,
     pub(crate) bytes: &'a [u8],
 }
 
@@ -181,7 +183,10 @@ pub(crate) fn send_all(fd: BorrowedFd<'_>, messages: &[Outgoing<'_>]) -> Vec<Sen
     let mut next = 0;
     while next < messages.len() {
         let end = messages.len().min(next + CHUNK);
-        match send_chunk(fd, &messages[next..end]) {
+        // Flags hold for a whole call.
+        let flags = messages[next].flags;
+        let alike = messages[next..end].iter().take_while(|it| it.flags == flags).count();
+        match send_chunk(fd, &messages[next..next + alike], flags) {
             // Without an error at least one was sent.
             Ok(sent) => next += sent.max(1),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -202,7 +207,7 @@ pub(crate) fn send_all(fd: BorrowedFd<'_>, messages: &[Outgoing<'_>]) -> Vec<Sen
 }
 
 /// Sends up to `CHUNK` datagrams; an error concerns the first.
-fn send_chunk(fd: BorrowedFd<'_>, messages: &[Outgoing<'_>]) -> io::Result<usize> {
+fn send_chunk(fd: BorrowedFd<'_>, messages: &[Outgoing<'_>], flags: c_int) -> io::Result<usize> {
     let mut parts: Vec<libc::iovec> = messages
         .iter()
         .map(|message| libc::iovec {
@@ -236,7 +241,7 @@ fn send_chunk(fd: BorrowedFd<'_>, messages: &[Outgoing<'_>]) -> io::Result<usize
             fd.as_raw_fd(),
             headers.as_mut_ptr(),
             headers.len() as libc::c_uint,
-            (libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) as _,
+            (flags | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) as _,
         )
     })?;
     Ok(sent.unsigned_abs() as usize)

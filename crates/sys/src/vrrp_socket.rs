@@ -204,7 +204,14 @@ impl Sender {
                 control.push(libc::IPPROTO_IPV6, libc::IPV6_HOPLIMIT, &hops);
             }
         }
-        Outgoing { to: Address::ip(packet.destination, ifindex), control, bytes: packet.bytes }
+        // A route such as `224.0.0.0/4 via GATEWAY` would send those for a group outside of 224.0.0.0/24 to the gateway.
+        let flags = if packet.destination.is_multicast() { libc::MSG_DONTROUTE } else { 0 };
+        Outgoing {
+            to: Address::ip(packet.destination, ifindex),
+            control,
+            flags,
+            bytes: packet.bytes,
+        }
     }
 }
 

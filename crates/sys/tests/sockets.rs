@@ -32,12 +32,13 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 12] = [
+    let tests: [(&str, fn()); 13] = [
         ("v4_multicast_reaches_members_only", v4_multicast_reaches_members_only),
         (
             "v4_adverts_of_many_interfaces_leave_together",
             v4_adverts_of_many_interfaces_leave_together,
         ),
+        ("v4_multicast_goes_to_no_gateway", v4_multicast_goes_to_no_gateway),
         ("adverts_by_a_virtual_mac_carry_it", adverts_by_a_virtual_mac_carry_it),
         ("v4_unicast_is_heard_on_any_interface", v4_unicast_is_heard_on_any_interface),
         ("ah_has_its_own_sockets", ah_has_its_own_sockets),
@@ -255,6 +256,20 @@ fn v4_multicast_reaches_members_only() {
     // Leaving one end and arriving at the other.
     assert_eq!(seen.len(), 2);
     assert_eq!(seen[0][..6], [0x01, 0, 0x5e, 0, 0, 0x12]);
+}
+
+fn v4_multicast_goes_to_no_gateway() {
+    let (near, far) = cable(0);
+    ip("addr add 198.51.100.2/24 dev near0");
+    ip("route add 224.0.0.0/4 via 198.51.100.1");
+    let group = Ipv4Addr::new(239, 100, 100, 100);
+    let member = outsider(Family::V4, far);
+    member.join(group.into(), far).unwrap();
+    let sender = Sender::open(Family::V4, wire::vrrp::PROTOCOL).unwrap();
+    let bytes = v4_packet(wire::vrrp::PROTOCOL, group, 1);
+    let failed = sender.send(&[packet(Some(near), SOURCE.into(), group.into(), &bytes)]);
+    assert!(failed.is_empty(), "{failed:?}");
+    assert_eq!(hear(&member, 1)[0].destination, group);
 }
 
 fn v4_adverts_of_many_interfaces_leave_together() {
