@@ -19,6 +19,9 @@ const SOURCE_PORTS: RangeInclusive<u16> = 49152..=65535;
 const TRAFFIC_CLASS: i32 = 0xc0;
 /// TC_PRIO_INTERACTIVE, the highest without privileges.
 const PRIORITY: i32 = 6;
+/// Size of the send buffer in bytes. Packets to a neighbour that is switched off stay in it for seconds, while the kernel
+/// asks for its hardware address: with the usual size a hundred of them would silence all other sessions.
+const SEND_BUFFER: usize = 4 << 20;
 
 /// Receives the packets of one port.
 #[derive(Debug)]
@@ -97,6 +100,7 @@ impl Sender {
             }
         }
         ffi::set_option(socket, libc::SOL_SOCKET, libc::SO_PRIORITY, PRIORITY)?;
+        ffi::set_buffer(socket, libc::SO_SNDBUFFORCE, libc::SO_SNDBUF, SEND_BUFFER)?;
         ffi::refuse_all_input(socket)?;
         let mut last = io::Error::from(io::ErrorKind::AddrInUse);
         for port in SOURCE_PORTS {

@@ -32,7 +32,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 13] = [
+    let tests: [(&str, fn()); 14] = [
         ("v4_multicast_reaches_members_only", v4_multicast_reaches_members_only),
         (
             "v4_adverts_of_many_interfaces_leave_together",
@@ -47,6 +47,7 @@ fn main() -> ExitCode {
         ("a_failure_does_not_keep_back_the_rest", a_failure_does_not_keep_back_the_rest),
         ("only_possible_memberships_are_accepted", only_possible_memberships_are_accepted),
         ("a_thousand_frames_leave_in_order", a_thousand_frames_leave_in_order),
+        ("dead_neighbours_leave_room_for_bfd", dead_neighbours_leave_room_for_bfd),
         ("who_has_an_address_says_so", who_has_an_address_says_so),
         ("a_driver_tells_of_its_link", a_driver_tells_of_its_link),
     ];
@@ -468,6 +469,22 @@ fn a_thousand_frames_leave_in_order() {
     assert_eq!(failed.iter().map(|failure| failure.index).collect::<Vec<_>>(), [1, 5]);
     assert_eq!(failed[0].error.kind(), std::io::ErrorKind::NetworkDown);
     assert_eq!(frames(&capture, is_ours).len(), 12);
+}
+
+fn dead_neighbours_leave_room_for_bfd() {
+    cable(0);
+    ip(&format!("addr add {SOURCE}/24 dev near0"));
+    let to = |host| sys::bfd_socket::Packet {
+        ifindex: None,
+        source: SOURCE.into(),
+        destination: ([198, 51, 100, host], 3784).into(),
+        hop_limit: 255,
+        bytes: &[0; 24],
+    };
+    // Three wait for each neighbour, until the kernel gives up asking for it.
+    let packets: Vec<_> = (100..230).flat_map(|host| [to(host); 3]).collect();
+    let failed = sys::bfd_socket::Sender::open(Family::V4).unwrap().send(&packets);
+    assert_eq!(failed.len(), 0);
 }
 
 fn who_has_an_address_says_so() {
