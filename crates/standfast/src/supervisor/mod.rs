@@ -276,10 +276,12 @@ impl Supervisor {
             log::error!("{what}: {error}");
             exit::FATAL
         };
-        sys::fsafe::set_umask(settings.umask);
+        // Pid files are readable by everybody, whatever `umask` says.
+        sys::fsafe::set_umask(0o022);
         if let Some(parent) = paths.pid.parent() {
             let _ = std::fs::create_dir_all(parent);
         }
+        sys::fsafe::set_umask(settings.umask);
         let pid_file = match PidFile::create(&paths.pid, std::process::id()) {
             Ok(file) => Some(file),
             Err(error @ PidFileError::Running(_)) => {

@@ -1,5 +1,6 @@
 //! Start, pid files, background, scripts, stop.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
@@ -107,7 +108,9 @@ fn full_disk(stage: &mut Stage) {
 }
 
 fn instance_files(stage: &mut Stage) {
-    stage.start(&format!("instance blue\n{CONFIG}"));
+    stage.start(&format!("instance blue\nglobal_defs {{\n umask 077\n}}\n{CONFIG}"));
+    let directory = stage.lab.node(1).outside("/run/keepalived").metadata().expect("it is there");
+    assert_eq!(directory.mode() & 0o777, 0o755, "everybody may read pid files");
     assert_eq!(stage.wait_pid("/run/keepalived/keepalived_blue.pid"), stage.daemon().pid());
     assert_eq!(stage.wait_pid("/run/keepalived/vrrp_blue.pid"), stage.wait_role(None));
     assert!(!stage.exists("/run/keepalived.pid"));
