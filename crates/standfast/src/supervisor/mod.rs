@@ -320,6 +320,11 @@ impl Supervisor {
         for notice in &settings.notices {
             log::error!("{notice}");
         }
+        // Before the startup script, which prepares the network for the roles.
+        if let Some(name) = &namespace {
+            sys::netns::enter(name)
+                .map_err(|error| fatal(&format!("network namespace {name}"), &error))?;
+        }
         let startup = settings.startup.clone().filter(|_| predecessor.is_none());
         if let Some((script, timeout)) = startup {
             match startup::run(script, timeout, ignore, &mut events, &mut signals) {
@@ -328,10 +333,6 @@ impl Supervisor {
                 Ok(Heard::Stop) => return Err(exit::OK),
                 Err(error) => return Err(fatal("startup_script", &error)),
             }
-        }
-        if let Some(name) = &namespace {
-            sys::netns::enter(name)
-                .map_err(|error| fatal(&format!("network namespace {name}"), &error))?;
         }
         let roles: io::Result<Vec<_>> =
             Kind::all().into_iter().map(|kind| Role::new(kind, &read.model, &paths)).collect();

@@ -392,11 +392,12 @@ fn network_namespace(stage: &mut Stage) {
         "ip -n blue link add late0 type veth peer name late1",
         "ip -n blue address add 198.51.100.20/24 dev late0",
         "ip -n blue link set late1 up",
-        "ip -n blue link set late0 up",
     ] {
         node.command(line).expect("ip");
     }
-    stage.launch(&CONFIG.replace("eth0", "late0"), &["-s", "blue"]);
+    // The startup script runs there too.
+    let global = "global_defs {\n script_user root\n startup_script \"ip link set late0 up\"\n}\n";
+    stage.launch(&(global.to_owned() + &CONFIG.replace("eth0", "late0")), &["-s", "blue"]);
     stage.wait_line("Entering MASTER STATE");
     assert_eq!(stage.wait_pid("/run/keepalived/blue/keepalived.pid"), stage.daemon().pid());
     let addresses = stage.lab.node(1).command("ip -n blue -brief address show late0").expect("ip");
