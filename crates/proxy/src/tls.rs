@@ -114,13 +114,20 @@ pub(crate) fn check_pair(pem: &[u8]) -> Result<(), String> {
 const USUAL: &str = "CERTIFICATE-----";
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    Ok(with_trust_marks(pem)?.iter().map(bare).collect())
+}
+
+fn bare(der: &CertificateDer<'_>) -> CertificateDer<'static> {
+    x509::first(der).to_vec().into()
+}
+
+fn with_trust_marks(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = String::from_utf8_lossy(pem);
     let others = ["X509 CERTIFICATE-----", "TRUSTED CERTIFICATE-----"];
     let all: Result<Vec<_>, _> = if others.iter().any(|name| text.contains(name)) {
         // Other names that OpenSSL gives them; behind a trusted one stands for what it is trusted.
         let plain = others.iter().fold(text.into_owned(), |text, name| text.replace(name, USUAL));
-        let bare = |der: CertificateDer<'_>| CertificateDer::from(x509::first(&der).to_vec());
-        CertificateDer::pem_slice_iter(plain.as_bytes()).map(|der| der.map(bare)).collect()
+        CertificateDer::pem_slice_iter(plain.as_bytes()).collect()
     } else {
         CertificateDer::pem_slice_iter(pem).collect()
     };
@@ -461,7 +468,7 @@ impl Trusted {
         if let Some(known) = all.iter().find(|it| it.files == files) {
             return Ok(Arc::clone(known));
         }
-        let judge = Judge::new(authorities, tls.revoked.as_deref())?;
+        let judge = Judge::new(authorities, tls.revoked.as_deref(), x509::Purpose::Server)?;
         let made = Arc::new(Self { files, judge });
         all.push(Arc::clone(&made));
         Ok(made)

@@ -491,6 +491,23 @@ pub fn first(der: &[u8]) -> &[u8] {
     expect(der, SEQUENCE).map_or(der, |(_, rest)| &der[..der.len() - rest.len()])
 }
 
+/// Whether the marks behind a `TRUSTED CERTIFICATE` (`openssl x509 -addtrust`, `-addreject`) let it vouch for this.
+/// One without marks does.
+pub fn is_trusted_for(der: &[u8], purpose: Purpose) -> bool {
+    let Some((marks, _)) = expect(&der[first(der).len()..], SEQUENCE) else { return true };
+    let (trusted, rest) = optional(marks, SEQUENCE);
+    let (rejected, _) = optional(rest, 0xa0);
+    let names_it = |usages: &[u8]| {
+        each(usages).any(|usage| match usage {
+            [0x2b, 6, 1, 5, 5, 7, 3, 1] => purpose == Purpose::Server,
+            [0x2b, 6, 1, 5, 5, 7, 3, 2] => purpose == Purpose::Client,
+            // anyExtendedKeyUsage
+            _ => usage == [0x55, 0x1d, 0x25, 0],
+        })
+    };
+    trusted.is_none_or(names_it) && !rejected.is_some_and(names_it)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,10 +18,10 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use sample::x509::{
-    Certificate, NETSCAPE_KIND, Purpose, RevocationList, Signed, Violation, seconds,
+    Certificate, NETSCAPE_KIND, Purpose, RevocationList, Signed, Violation, is_trusted_for, seconds,
 };
 
-use super::{PROVIDER, certificates, listed};
+use super::{PROVIDER, bare, certificates, listed, with_trust_marks};
 
 /// Numbers of OpenSSL's `X509_V_ERR_…`.
 const UNSPECIFIED: u32 = 1;
@@ -110,8 +110,14 @@ fn now_of(now: UnixTime) -> i64 {
 
 impl Judge {
     /// From `ca-file` and `crl-file`.
-    pub(super) fn new(trusted: &[u8], revoked: Option<&[u8]>) -> Result<Self, String> {
-        let authorities = certificates(trusted)?;
+    pub(super) fn new(
+        trusted: &[u8],
+        revoked: Option<&[u8]>,
+        purpose: Purpose,
+    ) -> Result<Self, String> {
+        let all = with_trust_marks(trusted)?;
+        let authorities: Vec<_> =
+            all.iter().filter(|it| is_trusted_for(it, purpose)).map(bare).collect();
         listed(trusted)?;
         let lists = revoked.map(|revoked| lists([revoked, trusted], &authorities)).transpose()?;
         Ok(Self { signers: signers(&authorities), authorities, lists })
@@ -487,7 +493,7 @@ impl Clients {
     ) -> Result<Self, String> {
         let named = authorities[0].map(listed).transpose()?;
         let all = authorities.into_iter().flatten().collect::<Vec<_>>().join(&b'\n');
-        let judge = Judge::new(&all, revoked)?;
+        let judge = Judge::new(&all, revoked, Purpose::Client)?;
         let names = named.map(|named| named.subjects()).unwrap_or_default();
         Ok(Self { is_required: required, names, judge, ignored })
     }
