@@ -87,6 +87,8 @@ pub(crate) struct Context<'a> {
     pub(crate) bind_tls: ServerTls,
     /// `ssl-default-server-…`
     pub(crate) server_versions: Versions,
+    /// `no-tls-tickets` among them.
+    pub(crate) server_no_tickets: bool,
     /// `ssl-server-verify`
     pub(crate) verify_servers: bool,
     /// `unix-bind`
@@ -150,6 +152,7 @@ impl<'a> Context<'a> {
             extras: ExtraFiles::default(),
             bind_tls: ServerTls::default(),
             server_versions: Versions::default(),
+            server_no_tickets: false,
             verify_servers: !options.trusts_servers,
             unix: UnixBind::default(),
             administers_network: false,

@@ -301,10 +301,12 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     key("ssl-default-server-options", "<option>…", ANY, |context, _, args| {
         let mut versions = std::mem::take(&mut context.server_versions);
+        let mut no_tickets = context.server_no_tickets;
         let result = tls_options(context, &mut versions, args, |option| {
+            no_tickets |= option == "no-tls-tickets";
             matches!(option, "no-tls-tickets" | "tls-tickets")
         });
-        context.server_versions = versions;
+        (context.server_versions, context.server_no_tickets) = (versions, no_tickets);
         result
     }),
     key("ssl-server-verify", "none|required", ANY, |context, _, args| {

@@ -32,6 +32,8 @@ pub(crate) struct Draft {
     tls: ClientTls,
     /// `verify`
     verify: Option<Verify>,
+    /// `no-tls-tickets` and `tls-tickets`
+    no_tickets: Option<bool>,
     /// `ca-file` was there, perhaps for the system's authorities.
     authorities: bool,
     /// The port in `addr`, which counts without `port`.
@@ -300,8 +302,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("alpn", PROTOCOLS, |it| &mut it.tls.alpn),
     field("no-ssl-reuse", ON, |it| &mut it.tls.no_reuse),
     field("ssl-reuse", OFF, |it| &mut it.tls.no_reuse),
-    field("no-tls-tickets", ON, |it| &mut it.tls.no_tickets),
-    field("tls-tickets", OFF, |it| &mut it.tls.no_tickets),
+    field("no-tls-tickets", ON, |it| &mut it.no_tickets),
+    field("tls-tickets", OFF, |it| &mut it.no_tickets),
     // ---- known, and without effect here -------------------------------------------------------
     ignored_option("allow-0rtt", ""),
     ignored_option("cc", "<algorithm>"),
@@ -450,6 +452,7 @@ impl Draft {
             if !self.tls.versions.settle(&context.server_versions) && used {
                 context.findings.push(tls::overruled(word));
             }
+            self.tls.no_tickets = self.no_tickets.unwrap_or(context.server_no_tickets);
             let default = if context.verify_servers { Verify::Required } else { Verify::None };
             self.tls.verify = self.verify.unwrap_or(default);
             if used && self.tls.verify == Verify::Required && !self.authorities {

@@ -153,6 +153,18 @@ fn balance_goes_before_dispatch_also_from_defaults() {
 }
 
 #[test]
+fn servers_take_no_tickets_where_global_says_so() {
+    let loaded = read(
+        "global\n ssl-default-server-options no-tls-tickets\nlisten a\n bind :81\n default-server ssl verify none\n \
+         server s 198.51.100.1:443\n server t 198.51.100.2:443 tls-tickets",
+    );
+    let config = loaded.config.expect("a configuration");
+    let servers = config.proxies[0].servers.iter();
+    let refuse: Vec<_> = servers.map(|it| it.tls.as_ref().expect("TLS").no_tickets).collect();
+    assert_eq!(refuse, [true, false]);
+}
+
+#[test]
 fn buffers_of_size_0_are_those_of_the_system() {
     let loaded = read(
         "global\n tune.rcvbuf.client 0\n tune.sndbuf.client 0\n tune.rcvbuf.server 0\n tune.sndbuf.server 0\n \
