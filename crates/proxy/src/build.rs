@@ -383,6 +383,7 @@ fn server_state(
         checks: old.map_or_else(Arc::default, |old| Arc::clone(&old.checks)),
         address: RwLock::new(address),
         last_port: port.into(),
+        former: old.map(|old| old.former.clone()).unwrap_or_default(),
         health,
         counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
         idle: old.map_or_else(Arc::default, |old| Arc::clone(&old.idle)),

@@ -143,13 +143,13 @@ fn set_weight(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Opti
 /// Where it was. What the configuration says today is right: for a name, `init-addr last` has taken the address of this
 /// file already. Masters know more.
 fn put_back(server: &ServerState, fields: &[&str]) {
-    let ip: Option<IpAddr> = fields.get(4).and_then(|ip| ip.parse().ok());
+    let saved: Option<IpAddr> = fields.get(4).and_then(|ip| ip.parse().ok());
     let port = fields.get(18).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
     let ip = match fields.get(CONFIGURED) {
         // The file has another one since.
         Some(before) if **before != *configured(&server.config) => return,
-        Some(_) => ip.or(address.map(|at| at.ip())),
+        Some(_) => saved.or(address.map(|at| at.ip())),
         None => address.map(|at| at.ip()).or(match server.config.address.host {
             Host::Name(_, ip) => ip,
             _ => None,
@@ -158,7 +158,12 @@ fn put_back(server: &ServerState, fields: &[&str]) {
     if let Some(port) = port {
         server.last_port.store(port, Ordering::Relaxed);
     }
-    let Some(ip) = ip else { return };
+    let Some(ip) = ip else {
+        if let Some(saved) = saved {
+            let _ = server.former.set(SocketAddr::new(saved, port.unwrap_or(0)));
+        }
+        return;
+    };
     let port = port.or(address.map(|at| at.port()));
     let before = address.replace(SocketAddr::new(ip, port.unwrap_or(0)));
     if before.is_none() {

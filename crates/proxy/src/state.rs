@@ -304,6 +304,8 @@ pub struct ServerState {
     pub address: RwLock<Option<SocketAddr>>,
     /// Its port while it has no address: see [`Self::port`].
     pub(crate) last_port: AtomicU16,
+    /// Where a state file has it, if `init-addr` does not send it there: of the answers for its name it takes this one.
+    pub(crate) former: OnceLock<SocketAddr>,
     /// Its health, as checks, agents, traffic and operators say. Locked after the pool, never before.
     pub health: Arc<Mutex<Health>>,
     /// What it counts.

@@ -79,6 +79,14 @@ fn name_server(zone: Zone) -> u16 {
     port
 }
 
+/// The file `/state`, as HAProxy writes it: `s2` and `h2` had the only machine of their names.
+const STATE: &str = "1
+1 be 1 s1 - 0 32 1 1 9 1 0 0 0 0 0 0 - 0 _http._tcp.example 0 0 - - 0
+1 be 2 s2 203.0.113.1 0 65 1 1 9 1 0 0 0 0 0 0 a_node.example 81 _http._tcp.example 0 0 - - 0
+1 be 3 h1 203.0.113.7 2 0 1 1 9 1 0 0 0 0 0 0 a.example 80 - 0 0 - - 0
+1 be 4 h2 203.0.113.1 2 0 1 1 9 1 0 0 0 0 0 0 a.example 80 - 0 0 - - 0
+";
+
 /// A proxy with one backend, `be`.
 struct Stage {
     proxy: Proxy,
@@ -99,7 +107,7 @@ impl Stage {
              hold nx 10ms\nbackend be\n default-server resolvers r init-addr none\n{servers}"
         );
         let file = PathBuf::from("/haproxy.cfg");
-        let files = Memory::new().with(&file, text.as_bytes());
+        let files = Memory::new().with(&file, text.as_bytes()).with("/state", STATE.as_bytes());
         let config = haproxy_cfg::load(&[file], &Options::default(), &files).config;
         let (options, listeners) = (run::Options::default(), Listeners::default());
         let proxy = Proxy::start(config.expect("a configuration"), options, listeners);
@@ -174,6 +182,15 @@ fn a_record_that_comes_twice_is_one_server() {
         " server-template s 2 _twice._tcp.example\n server-template h 2 twice.example:80\n",
     );
     stage.expect(&["203.0.113.1:81", "-", "203.0.113.1:80", "-"]);
+}
+
+#[test]
+fn servers_get_the_machines_that_a_state_file_has_for_them() {
+    let stage = Stage::start(
+        " load-server-state-from-file global\n server-template s 2 _http._tcp.example\n \
+         server-template h 2 a.example:80\nglobal\n server-state-file /state\n",
+    );
+    stage.expect(&["-", "203.0.113.1:81", "-", "203.0.113.1:80"]);
 }
 
 #[test]

@@ -287,7 +287,12 @@ impl Group {
 
     /// Gives each server a place.
     fn assign(&self, servers: &[Arc<ServerState>], answers: &[Answer]) {
-        let now: Vec<_> = servers.iter().map(|server| server.address()).collect();
+        let taken: Vec<_> = servers.iter().map(|server| server.address()).collect();
+        // States, cookies and stick tables go by the name of a server: it is to be the machine that it was.
+        let former =
+            |it: &ServerState| it.former.get().copied().filter(|at| !taken.contains(&Some(*at)));
+        let now: Vec<_> =
+            servers.iter().zip(&taken).map(|(it, at)| at.or_else(|| former(it))).collect();
         let both = Families::of(servers, &self.section).both;
         let wishes: Vec<_> = servers.iter().map(|server| Wish::of(&server.config, both)).collect();
         for (server, answer) in servers.iter().zip(share(&now, &wishes, answers)) {
