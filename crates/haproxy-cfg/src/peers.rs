@@ -96,18 +96,14 @@ fn peer(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     if own {
         it.peers.local = Some(it.peers.peers.len());
     }
-    let server = match words {
-        [name] => server::named(&it.defaults, context, place, name)?,
-        _ => {
-            if own {
-                it.address = Some((words[1].clone(), place));
-            }
-            let mut line = Args::new(&args.keyword, place, words, args.prefix);
-            let server = server::line(&it.defaults, context, &mut line)?;
-            args.warnings.append(&mut line.warnings);
-            server
-        }
-    };
+    let address = words.get(1).filter(|word| !(own && server::is_option(word)));
+    if own {
+        it.address = address.map(|address| (address.clone(), place));
+    }
+    let read = if address.is_some() { server::line } else { server::named };
+    let mut line = Args::new(&args.keyword, place, words, args.prefix);
+    let server = read(&it.defaults, context, &mut line)?;
+    args.warnings.append(&mut line.warnings);
     it.peers.peers.push(server);
     Ok(())
 }

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use findings::source::Span;
 use sample::{Format, Makes};
 
 use crate::acme::AcmeOptions;
@@ -563,17 +562,30 @@ pub(crate) fn line(
 }
 
 /// `server <name>` of a `peers` section: on its own node its address stands in the `bind` line, and the others, which may
-/// have the same file, wait for its call.
+/// have the same file, wait for its call. Options may follow.
 pub(crate) fn named(
     defaults: &Draft,
     context: &mut Context<'_>,
-    place: Span,
-    name: &Word,
+    args: &mut Args<'_>,
 ) -> Result<Server, Fault> {
+    let place = args.place;
+    let name = args.need("<name> as argument")?;
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(name.text.as_str());
     draft.server.place = place.to(name.place);
+    options(
+        TABLES,
+        &format!("'server {}/{}'", context.name, name.text),
+        context,
+        &mut draft,
+        args,
+    )?;
     draft.finish(context, name)
+}
+
+/// Whether a word is an option of a server.
+pub(crate) fn is_option(word: &Word) -> bool {
+    TABLES.iter().copied().flatten().flat_map(Keyword::names).any(|name| name == word.text)
 }
 
 /// `server-template <prefix> <number or range> <fqdn>[:<port>] [<option>…]`
