@@ -79,11 +79,34 @@ pub(crate) enum To {
 }
 
 impl To {
+    /// The socket of this machine that a host stands for, if it does.
+    pub(crate) fn unix(host: &Host) -> Option<Self> {
+        match host {
+            Host::Unix(path) => Some(Self::Unix(path.as_os_str().as_bytes().to_vec())),
+            Host::Abstract(name) => Some(Self::Unix([b"\0", &name[..]].concat())),
+            _ => None,
+        }
+    }
+
     /// The address, if it is one of IP.
     pub(crate) fn ip(&self) -> Option<SocketAddr> {
         match self {
             Self::Ip(address) => Some(*address),
             Self::Unix(_) => None,
+        }
+    }
+}
+
+impl std::fmt::Display for To {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Ip(address) => address.fmt(f),
+            Self::Unix(path) => match path.strip_prefix(b"\0") {
+                Some(name) => {
+                    write!(f, "abns@{}", String::from_utf8_lossy(name).trim_end_matches('\0'))
+                }
+                None => String::from_utf8_lossy(path).fmt(f),
+            },
         }
     }
 }
@@ -131,10 +154,9 @@ impl ConnectSpec {
             (None, Some(Dispatch::Address(address))) => Some(address),
             (None, _) => None,
         };
-        let to = match address.map(|address| &address.host) {
-            Some(Host::Unix(path)) => To::Unix(path.as_os_str().as_bytes().to_vec()),
-            Some(Host::Abstract(name)) => To::Unix([b"\0", &name[..]].concat()),
-            _ => To::Ip(place(txn, server, address)?),
+        let to = match address.and_then(|address| To::unix(&address.host)) {
+            Some(unix) => unix,
+            None => To::Ip(place(txn, server, address)?),
         };
         let tune = &txn.world.config.global.tune;
         let mut spec = Self {

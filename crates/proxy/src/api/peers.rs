@@ -51,7 +51,7 @@ fn show(board: &Arc<Board>, date: &str, out: &mut String) {
 fn member(member: &Member, state: &State, out: &mut String) {
     let side = if member.local { "local" } else { "remote" };
     let activity = if state.active { "active" } else { "inactive" };
-    let address = member.address.map_or_else(|| "-".to_owned(), |address| address.to_string());
+    let address = member.address.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
     let status = match state.status {
         None => "NONE",
         Some(Status::Welcome) => "ESTA",

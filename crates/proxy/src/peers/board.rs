@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use ::peers::{Position, Shared, Status};
 
+use crate::connect_spec::To;
 use crate::state::{Process, lock};
 
 /// A section as others see it.
@@ -24,7 +25,7 @@ pub(crate) struct Member {
     pub(crate) name: std::sync::Arc<str>,
     /// It is this process.
     pub(crate) local: bool,
-    pub(crate) address: Option<SocketAddr>,
+    pub(crate) address: Option<To>,
     pub(crate) tls: bool,
     pub(crate) state: Mutex<State>,
 }

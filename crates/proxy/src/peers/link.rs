@@ -1,8 +1,9 @@
 //! One connection with a peer: bytes and time for its session.
 
+use std::ffi::OsStr;
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
@@ -10,14 +11,15 @@ use std::time::Duration;
 use ::peers::{Event, Fault, Position, Session};
 use haproxy_cfg::model::server::Server;
 use socket2::SockRef;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpSocket, UnixStream};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::section::Section;
 use crate::buffer::Buffer;
+use crate::connect_spec::To;
 use crate::link::bind_device;
 use crate::state::lock;
-use crate::stream::Stream;
+use crate::stream::{Socket, Stream};
 use crate::transaction::time;
 
 /// Changes are told at once, but no more often than so: those that come together go together.
@@ -48,7 +50,11 @@ pub(super) enum Ended {
 }
 
 /// Connects by the options of its line.
-pub(super) async fn connect(address: SocketAddr, server: &Server) -> io::Result<TcpStream> {
+pub(super) async fn connect(to: &To, server: &Server) -> io::Result<Socket> {
+    let address = match to {
+        To::Ip(address) => *address,
+        To::Unix(path) => return Ok(UnixStream::connect(OsStr::from_bytes(path)).await?.into()),
+    };
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if let Some(source) = &server.source {
         bind_device(&SockRef::from(&socket), source.interface.as_deref());
@@ -57,7 +63,8 @@ pub(super) async fn connect(address: SocketAddr, server: &Server) -> io::Result<
             socket.bind(from)?;
         }
     }
-    socket.connect(address).await
+    let _ = socket.set_nodelay(true);
+    Ok(socket.connect(address).await?.into())
 }
 
 /// Reads something from the beginning of what came, and says how long it is; `None`: it is not complete.

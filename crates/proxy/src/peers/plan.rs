@@ -2,16 +2,21 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use ::peers::Shared;
+use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::server::{Host, Port, Server};
-use tokio::net::TcpListener;
+use socket2::SockRef;
+use sys::readiness::Readiness;
+use tokio::net::{TcpStream, UnixStream};
 
+use crate::connect_spec::To;
 use crate::listen::{Listener, Listeners};
+use crate::stream::Socket;
 use crate::tls;
 
 /// What a section is to do.
@@ -23,14 +28,14 @@ pub(super) struct Plan {
     /// Empty as soon as nobody is to come any more.
     pub(super) bound_sockets: RefCell<Vec<Rc<BoundSocket>>>,
     /// Where this process can be reached.
-    pub(super) affinity: Option<SocketAddr>,
+    pub(super) affinity: Option<To>,
 }
 
 /// A peer by its line.
 pub(super) struct Peer {
     pub(super) name: Arc<str>,
     /// `None`: it is this process, or `disabled`.
-    pub(super) address: Option<SocketAddr>,
+    pub(super) address: Option<To>,
     pub(super) server: Server,
     pub(super) tls: Option<Arc<tls::Connector>>,
 }
@@ -43,10 +48,36 @@ pub(super) struct BoundSocket {
 }
 
 impl BoundSocket {
-    pub(super) fn listen(&self) -> io::Result<TcpListener> {
-        let socket = std::net::TcpListener::from(self.listener.socket.try_clone()?);
-        socket.set_nonblocking(true)?;
-        TcpListener::from_std(socket)
+    pub(super) fn listen(&self) -> io::Result<Readiness> {
+        SockRef::from(&self.listener.socket).set_nonblocking(true)?;
+        Readiness::new(&self.listener.socket)
+    }
+
+    /// The next caller. `listening` is from [`Self::listen`].
+    pub(super) async fn accept(&self, listening: &Readiness) -> io::Result<Socket> {
+        listening.readable().await?;
+        let (socket, from) = sys::accept::accept(&self.listener.socket)?;
+        if from.as_socket().is_none() {
+            return Ok(UnixStream::from_std(socket.into())?.into());
+        }
+        let _ = socket.set_tcp_nodelay(true);
+        Ok(TcpStream::from_std(socket.into())?.into())
+    }
+
+    /// How it is reached from this machine.
+    fn way_in(&self) -> Option<To> {
+        match &self.listener.endpoint {
+            Endpoint::Unix(path) => return To::unix(&Host::Unix(path.clone())),
+            Endpoint::Abstract(name) => return To::unix(&Host::Abstract(name.clone())),
+            _ => {}
+        }
+        let mut address = SockRef::from(&self.listener.socket).local_addr().ok()?.as_socket()?;
+        match address.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+            _ => {}
+        }
+        Some(To::Ip(address))
     }
 }
 
@@ -86,16 +117,7 @@ impl Plan {
                 tls,
             });
         }
-        let affinity = bound_sockets.first().and_then(|bound| {
-            let address = socket2::SockRef::from(&bound.listener.socket).local_addr().ok()?;
-            let mut address = address.as_socket()?;
-            match address.ip() {
-                IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-                IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
-                _ => {}
-            }
-            Some(address)
-        });
+        let affinity = bound_sockets.first().and_then(|bound| bound.way_in());
         let own = Arc::clone(&settings.peers[local].name);
         let bound_sockets = RefCell::new(bound_sockets);
         Ok(Self { name: settings.name.clone(), own, tables, peers, bound_sockets, affinity })
@@ -137,14 +159,14 @@ pub(super) fn same_tables(one: &[Shared], two: &[Shared]) -> bool {
             .all(|(one, two)| one.name == two.name && Arc::ptr_eq(&one.table, &two.table))
 }
 
-fn address(server: &Server) -> Option<SocketAddr> {
+fn address(server: &Server) -> Option<To> {
     let ip = match server.address.host {
         Host::Ip(ip) => ip,
         Host::Name(_, ip) => ip?,
-        _ => return None,
+        _ => return To::unix(&server.address.host),
     };
     match server.address.port {
-        Port::Fixed(port) => Some((ip, port).into()),
+        Port::Fixed(port) => Some(To::Ip((ip, port).into())),
         Port::Offset(_) => None,
     }
 }

@@ -2,14 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ::peers::{Greeting, Learning, Position, Status};
-use tokio::net::{TcpListener, TcpStream};
+use sys::readiness::Readiness;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -18,6 +17,7 @@ use super::TableNotifier;
 use super::board::{self, Board};
 use super::link::{self, Ended, Role};
 use super::plan::{BoundSocket, Plan, same_tables};
+use crate::connect_spec::To;
 use crate::state::lock;
 use crate::stream::{Socket, Stream};
 use crate::tls;
@@ -88,7 +88,11 @@ impl Section {
                 .map(|peer| board::Member {
                     name: Arc::clone(&peer.name),
                     local: peer.name == plan.own,
-                    address: if peer.name == plan.own { plan.affinity } else { peer.address },
+                    address: if peer.name == plan.own {
+                        plan.affinity.clone()
+                    } else {
+                        peer.address.clone()
+                    },
                     tls: peer.tls.is_some(),
                     state: std::sync::Mutex::default(),
                 })
@@ -116,7 +120,7 @@ impl Section {
             }
         }
         for (place, peer) in self.plan.peers.iter().enumerate() {
-            if let Some(address) = peer.address {
+            if let Some(address) = peer.address.clone() {
                 tasks.spawn_local(Rc::clone(self).call(place, address));
             }
         }
@@ -150,12 +154,12 @@ impl Section {
         self.turn.notify_waiters();
     }
 
-    async fn accept(self: Rc<Self>, bound: Rc<BoundSocket>, listener: TcpListener) {
+    async fn accept(self: Rc<Self>, bound: Rc<BoundSocket>, listener: Readiness) {
         let strangers = Rc::new(Semaphore::new(STRANGERS));
         let mut served = JoinSet::new();
         loop {
             while served.try_join_next().is_some() {}
-            let Ok(stream) = listener.accept().await else {
+            let Ok(socket) = bound.accept(&listener).await else {
                 sleep(Duration::from_millis(100)).await;
                 continue;
             };
@@ -166,7 +170,7 @@ impl Section {
             let bound = Rc::clone(&bound);
             served.spawn_local(async move {
                 let Ok(permit) = strangers.try_acquire() else { return };
-                let heard = timeout(PATIENCE, section.greet(&bound, stream.0)).await;
+                let heard = timeout(PATIENCE, section.greet(&bound, socket)).await;
                 drop(permit);
                 if let Ok(Ok((peer, timed, stream, early))) = heard {
                     let role = match section.plan.peers[peer].name == section.plan.own {
@@ -183,10 +187,8 @@ impl Section {
     async fn greet(
         &self,
         bound: &BoundSocket,
-        stream: TcpStream,
+        socket: Socket,
     ) -> io::Result<(usize, bool, Stream, Vec<u8>)> {
-        let _ = stream.set_nodelay(true);
-        let socket = Socket::from(stream);
         let mut stream = match &bound.tls {
             Some(acceptor) => tls::accept(acceptor, socket).await?.0,
             None => Stream::Plain(socket),
@@ -228,7 +230,7 @@ impl Section {
     }
 
     /// Calls a peer whenever there is no session with it.
-    async fn call(self: Rc<Self>, place: usize, address: SocketAddr) {
+    async fn call(self: Rc<Self>, place: usize, address: To) {
         let member = &self.members[place];
         let mut pause = PAUSES.0;
         loop {
@@ -238,7 +240,7 @@ impl Section {
                 continue;
             }
             let called =
-                timeout(PATIENCE, self.reach(place, address, &self.plan.peers[place].name));
+                timeout(PATIENCE, self.reach(place, &address, &self.plan.peers[place].name));
             lock(&self.board.members[place].state).calls += 1;
             match called.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 // It has called us meanwhile.
@@ -265,21 +267,15 @@ impl Section {
     }
 
     /// Connects and says who we are.
-    async fn reach(
-        &self,
-        place: usize,
-        address: SocketAddr,
-        name: &str,
-    ) -> io::Result<(Stream, Vec<u8>)> {
+    async fn reach(&self, place: usize, address: &To, name: &str) -> io::Result<(Stream, Vec<u8>)> {
         let peer = &self.plan.peers[place];
-        let stream = link::connect(address, &peer.server).await?;
-        let _ = stream.set_nodelay(true);
+        let socket = link::connect(address, &peer.server).await?;
         let mut stream = match &peer.tls {
             Some(config) => {
                 let name = peer.server.tls.as_ref().and_then(|tls| tls.sni.as_ref()?.constant());
-                tls::connect(config, name, stream.into()).await?.0
+                tls::connect(config, name, socket).await?.0
             }
-            None => Stream::Plain(stream.into()),
+            None => Stream::Plain(socket),
         };
         let greeting = Greeting {
             minor: 1,
@@ -374,7 +370,7 @@ impl Section {
 
     /// Calls the process that has taken our place, and tells it everything.
     pub(super) async fn find_successor(&self) {
-        let Some(affinity) = self.plan.affinity else { return };
+        let Some(affinity) = &self.plan.affinity else { return };
         let Some(place) = self.plan.peers.iter().position(|it| it.name == self.plan.own) else {
             return;
         };
@@ -394,6 +390,8 @@ impl Section {
                 }
                 // Nobody takes our place.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return,
+                // Nor can anybody be reached by a file that is gone, or outside of the `chroot`.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return,
                 // As long as our own sockets are not closed everywhere, they may get the call.
                 Err(_) => {}
             }
