@@ -42,7 +42,7 @@ fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
     let text = environment.read(file).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let mut addresses = HashMap::new();
-    for line in text.lines() {
+    for line in whole_lines(&text) {
         let fields: Vec<_> = line.split_ascii_whitespace().collect();
         let (Some(backend), Some(server)) = (fields.get(1), fields.get(3)) else { continue };
         let Some(ip) = fields.get(4).and_then(|ip| ip.parse().ok()) else { continue };
@@ -52,6 +52,11 @@ fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
         }
     }
     addresses
+}
+
+/// Without a last one that a full disk has cut off: its port may have lost digits.
+fn whole_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split_inclusive('\n').filter(|line| line.ends_with('\n'))
 }
 
 /// The lines of a state file by backend and server, cut into columns.
@@ -88,7 +93,7 @@ impl<'a> States<'a> {
     }
 
     fn add(&mut self, text: &'a str, only: Option<&str>) {
-        let mut lines = text.lines();
+        let mut lines = whole_lines(text);
         if lines.next().map(str::trim) != Some(Self::VERSION) {
             return;
         }
