@@ -349,22 +349,26 @@ pub fn resolve(
     let refused = findings.iter().any(Finding::is_fatal);
     let command = match (program, walk, words) {
         (Some(written), Some(walk), [name, args @ ..]) if !refused => {
-            // Links are followed again only where `use_symlink_paths` would be allowed.
+            // Where links lead later has not been examined.
+            let may_follow = runner.uid != 0 || !policy.script_security;
             let followed = Policy { use_symlink_paths: true, ..policy.clone() };
-            let is_unsafe = runner.uid == 0 && walk.weaknesses(&followed).any(|it| it.is_fatal());
+            let is_safe = || walk.weaknesses(&followed).next().is_none();
             // A program that is started through a link with another name expects that name. A script gets it only
             // from its path, so a link beside it is kept, as in Keepalived.
             let beside = walk.target.with_file_name(written.file_name().unwrap_or_default());
             let program = if policy.use_symlink_paths {
                 written.clone()
-            } else if walk.links.contains(&beside) && !is_unsafe {
+            } else if walk.links.contains(&beside)
+                && (may_follow || is_safe())
+                && walk.of_users.is_empty()
+            {
                 beside
             } else {
                 walk.target.clone()
             };
             let renamed = walk.target.file_name() != Path::new(name).file_name();
             Some(ScriptCommand {
-                link: (written != program && !is_unsafe).then_some(written),
+                link: (written != program && may_follow).then_some(written),
                 program,
                 name: (renamed && !policy.use_symlink_paths).then(|| name.clone()),
                 args: args.to_vec(),
@@ -473,6 +477,8 @@ struct Walk {
     visited: Vec<(PathBuf, Metadata)>,
     /// The links that were followed.
     links: Vec<PathBuf>,
+    /// Those of them that a user owns in a directory with the sticky bit, and so can replace.
+    of_users: Vec<(PathBuf, u32)>,
 }
 
 impl Walk {
@@ -488,7 +494,7 @@ impl Walk {
         let mut todo: VecDeque<OsString> = names(program);
         let mut at = PathBuf::from("/");
         let mut visited = vec![(at.clone(), stat(&at)?)];
-        let mut links = Vec::new();
+        let (mut links, mut of_users) = (Vec::new(), Vec::new());
         while let Some(name) = todo.pop_front() {
             if name == ".." {
                 at.pop();
@@ -499,6 +505,9 @@ impl Walk {
             match &metadata.kind {
                 Kind::Link(to) => {
                     links.push(next.clone());
+                    if metadata.uid != 0 && stat(&at)?.mode & 0o1000 != 0 {
+                        of_users.push((next.clone(), metadata.uid));
+                    }
                     if links.len() > MOST_LINKS {
                         return Err(Finding::LinkLoop(next));
                     }
@@ -526,7 +535,7 @@ impl Walk {
         }
         match visited.iter().find(|(path, _)| *path == at) {
             Some((_, metadata)) if metadata.kind == Kind::File => {
-                Ok(Self { target: at, visited, links })
+                Ok(Self { target: at, visited, links, of_users })
             }
             _ => Err(Finding::NotAFile(at)),
         }
@@ -551,6 +560,10 @@ impl Walk {
     /// others can add entries, but not replace root's.
     fn weaknesses(&self, policy: &Policy) -> impl Iterator<Item = Finding> {
         let refused = policy.script_security;
+        let links =
+            self.of_users.iter().filter(|_| policy.use_symlink_paths).map(move |(at, uid)| {
+                Finding::Unsafe { at: at.clone(), why: Weakness::OwnedBy(*uid), refused }
+            });
         self.visited
             .iter()
             // Links are resolved once, unless the program is started through them.
@@ -568,6 +581,7 @@ impl Walk {
                     refused,
                 })
             })
+            .chain(links)
     }
 }
 

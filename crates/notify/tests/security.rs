@@ -376,3 +376,17 @@ fn a_line_that_begins_with_a_redirection_is_the_shell_s() {
     let resolved = resolve(&["<".to_owned(), "/etc/x".to_owned()], None, &policy(), &fake);
     assert_eq!(resolved.command, None);
 }
+
+#[test]
+fn root_follows_no_link_again_that_could_lead_to_a_file_of_a_user() {
+    let mut fake = Fake::new();
+    fake.add("/shared", Kind::Directory, 0, 0o1777);
+    fake.add("/shared/real", Kind::File, 0, 0o755);
+    fake.add("/shared/check", Kind::Link("real".into()), 1000, 0o777);
+    assert_eq!(program(&as_root(&mut fake, "/shared/check", &policy())), "/shared/real");
+    let kept = Policy { use_symlink_paths: true, ..policy() };
+    assert!(as_root(&mut fake, "/shared/check", &kept).command.is_none());
+    // Root's own link: the next release behind it may belong to somebody else.
+    fake.link("/etc/check", "/usr/bin/check");
+    assert_eq!(as_root(&mut fake, "/etc/check", &policy()).command.unwrap().link, None);
+}
