@@ -1,7 +1,7 @@
 //! Servers that come and go while the proxy runs: `add server`, `del server`.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ use balance::select::Algorithm;
 use haproxy_cfg::model::Global;
 use haproxy_cfg::model::proxy::{Mode, ServerChoice};
 use haproxy_cfg::model::server::Server;
-use haproxy_cfg::{HaproxyLevel, Memory, Options};
+use haproxy_cfg::{Environment as _, HaproxyLevel, Memory, Options};
 
 use super::command::{Answer, Call};
 use super::pem_files;
@@ -55,10 +55,13 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
             true => pem_files::library(&call.world.config, &mut shelves),
             false => Memory::new(),
         };
-        // No line of the file need have named them.
+        // No line of the file need have named them. In a `chroot`, files of other lines are all that is left.
         if words.iter().any(|word| word == "@system-ca")
-            && let Some(pem) = haproxy_cfg::system_authorities(&library)
+            && let Some(pem) = library
+                .read(Path::new("@system-ca"))
+                .ok()
                 .or_else(|| haproxy_cfg::system_authorities(&haproxy_cfg::System))
+                .or_else(|| haproxy_cfg::system_authorities(&library))
         {
             library = library.with("@system-ca", pem);
         }
