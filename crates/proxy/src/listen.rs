@@ -293,7 +293,7 @@ impl Listeners {
     /// each new configuration.
     #[must_use]
     pub fn as_known(self, before: &Self) -> Self {
-        if !self.not_in_all(&[before]).contains(&true) {
+        if !self.not_in(before).contains(&true) {
             return self;
         }
         let inode = |listener: &Listener| fstat(&listener.socket).ok().map(|it| it.st_ino);
@@ -307,13 +307,10 @@ impl Listeners {
         Self(listeners.collect())
     }
 
-    /// Of each, whether it is missing in one of these.
-    pub fn not_in_all(&self, others: &[&Self]) -> Vec<bool> {
-        let sockets = |all: &Self| all.iter().map(|it| Arc::as_ptr(&it.socket)).collect();
-        let others: Vec<HashSet<_>> = others.iter().map(|other| sockets(other)).collect();
-        let is_in = |it: &Listener, other: &HashSet<_>| other.contains(&Arc::as_ptr(&it.socket));
-        let missing = |it| others.is_empty() || !others.iter().all(|other| is_in(it, other));
-        self.iter().map(missing).collect()
+    /// Of each, whether `other` lacks it.
+    pub fn not_in(&self, other: &Self) -> Vec<bool> {
+        let other: HashSet<_> = other.iter().map(|it| Arc::as_ptr(&it.socket)).collect();
+        self.iter().map(|it| !other.contains(&Arc::as_ptr(&it.socket))).collect()
     }
 
     /// Addresses that have several sockets.
@@ -515,7 +512,7 @@ mod tests {
         assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
         // Else the socket stays, where clients may be waiting, and takes what is new.
         let third = again("v4v6 backlog 7 mss 1000", &second);
-        assert_eq!(third.not_in_all(&[&second]), [false]);
+        assert_eq!(third.not_in(&second), [false]);
     }
 
     #[test]

@@ -25,6 +25,8 @@ pub(super) struct Worker {
     /// By this one it has certificates written, and tells the journal and the states of its servers.
     pub(super) files: Channel,
     pub(super) since: u64,
+    /// It has not yet said what came of the last configuration.
+    pub(super) is_loading: bool,
 }
 
 impl Worker {
@@ -55,7 +57,7 @@ impl Worker {
         }
         let child = command.spawn().map_err(io::Error::other)?;
         log::info!("New worker ({}) forked", child.id());
-        Ok(Self { child, channel: ours, files, since: now })
+        Ok(Self { child, channel: ours, files, since: now, is_loading: true })
     }
 
     /// Of its process and channels.

@@ -76,6 +76,8 @@ pub(super) struct Master {
     /// was ordered meanwhile.
     pub(super) trial: Option<Trial>,
     pub(super) reload_again: bool,
+    /// The files are to be read as soon as the worker can take another configuration.
+    pub(super) is_reload_due: bool,
     /// The exit status of a failed program: everything stops.
     failed: Option<u8>,
     /// `no-exit-on-failure`: nothing stops for a program.
@@ -153,6 +155,7 @@ pub(super) fn run(
         programs,
         trial: None,
         reload_again: false,
+        is_reload_due: false,
         failed: None,
         outlives_programs: false,
         vault: Vault::new(&config),
@@ -198,6 +201,7 @@ impl Master {
             }
             self.go_on_with_reload();
             self.hear_worker()?;
+            self.renew_if_due();
             if ready.contains(&FILES) {
                 self.keep_files();
             }
@@ -241,7 +245,7 @@ impl Master {
         worker.watch(&self.events)?;
         let (child, ours) = (&worker.child, &worker.channel);
         // If it has died already, its exit status says more than this error.
-        if let Err(error) = self.generation.send(&self.listeners, &[], ours) {
+        if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), ours) {
             log::warn!("worker {}: {error}", child.id());
         }
         orders::lock(&self.overview).worker =
@@ -367,13 +371,15 @@ impl Master {
 
     fn hear_worker(&mut self) -> Result<(), String> {
         loop {
-            let Some(worker) = &self.worker else { return Ok(()) };
+            let Some(worker) = &mut self.worker else { return Ok(()) };
             match worker.channel.receive() {
                 Ok(Incoming::Message { bytes, .. }) if bytes == SERVING => {
+                    worker.is_loading = false;
                     self.serving()?;
                     orders::confirm(&self.overview, Ok(()));
                 }
                 Ok(Incoming::Message { bytes, .. }) if bytes == REFUSED => {
+                    worker.is_loading = false;
                     orders::lock(&self.overview).reloads.1 += 1;
                     self.return_to_before();
                     self.history.refused("the log says why".to_owned());

@@ -97,12 +97,12 @@ impl Generation {
     pub(super) fn send(
         &self,
         listeners: &Listeners,
-        held: &[&Listeners],
+        held: &Listeners,
         channel: &Channel,
     ) -> io::Result<()> {
         // The worker finds its own by their addresses. Of two with the same one it might keep the one that we close.
-        let repeated: HashSet<_> = held.iter().flat_map(|held| held.repeated()).collect();
-        let new = listeners.iter().zip(listeners.not_in_all(held));
+        let repeated: HashSet<_> = held.repeated().collect();
+        let new = listeners.iter().zip(listeners.not_in(held));
         let new: Vec<_> = new.map(|(it, new)| new || repeated.contains(&it.endpoint)).collect();
         let bytes = postcard::to_stdvec(&(self, &new)).map_err(io::Error::other)?;
         let file = sys::memfd::sealed("haproxy-configuration", &bytes)?;
@@ -271,7 +271,7 @@ mod tests {
         let (master, worker) = Channel::pair().unwrap();
         let options = Options { quiet: true, ..Options::default() };
         let generation = Generation::new(options.clone(), Record::default(), &listeners);
-        generation.send(&listeners, &[], &master).unwrap();
+        generation.send(&listeners, &Listeners::default(), &master).unwrap();
         let mut inbox = Inbox::default();
         let Heard::Generation(came, sockets) = inbox.read(&worker).unwrap() else { panic!("cut") };
         let sockets = came.listeners(Listeners::default(), sockets).unwrap();
@@ -289,7 +289,7 @@ mod tests {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listeners.add(Endpoint::Ip(last), Network::default(), socket.into());
         let generation = Generation::new(options, Record::default(), &listeners);
-        generation.send(&listeners, &[&held], &master).unwrap();
+        generation.send(&listeners, &held, &master).unwrap();
         let Heard::Generation(came, new) = inbox.read(&worker).unwrap() else { panic!("cut") };
         assert_eq!(new.iter().map(|it| &it.endpoint).collect::<Vec<_>>(), [&Endpoint::Ip(last)]);
         assert!(came.listeners(Listeners::default(), new.clone()).is_err());
@@ -313,12 +313,12 @@ mod tests {
         let mut own = Listeners::default();
         for (now, held) in [(&one, &Listeners::default()), (&two, &one), (&one, &two)] {
             let generation = Generation::new(Options::default(), Record::default(), now);
-            generation.send(now, &[held], &master).unwrap();
+            generation.send(now, held, &master).unwrap();
             let Ok(Heard::Generation(came, new)) = Inbox::default().read(&worker) else {
                 panic!("cut")
             };
             own = came.listeners(own, new).unwrap();
         }
-        assert_eq!(own.as_known(&one).not_in_all(&[&one]), [false]);
+        assert_eq!(own.as_known(&one).not_in(&one), [false]);
     }
 }

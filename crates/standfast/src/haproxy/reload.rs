@@ -32,7 +32,7 @@ impl Master {
                 Err(reason) => stay(&reason),
             }
         }
-        self.renew_if_valid();
+        self.order_renewal();
     }
 
     /// Becomes the installed program, once that has said that it could run.
@@ -48,10 +48,24 @@ impl Master {
             return self.reload();
         }
         stay(&answer.map_or_else(|reason| reason, |program| self.become_program(&program)));
-        self.renew_if_valid();
+        self.order_renewal();
     }
 
-    fn renew_if_valid(&mut self) {
+    fn order_renewal(&mut self) {
+        if let Some(worker) = self.worker.as_ref().filter(|it| it.is_loading) {
+            let pid = worker.child.id();
+            log::info!("the reload waits until worker {pid} has loaded its last configuration");
+        }
+        self.is_reload_due = true;
+    }
+
+    /// The worker gets one configuration at a time: its answer does not say which one it means. Reloads that are
+    /// ordered meanwhile become one.
+    pub(super) fn renew_if_due(&mut self) {
+        let is_loading = self.worker.as_ref().is_some_and(|it| it.is_loading);
+        if is_loading || self.ending.is_some() || !std::mem::take(&mut self.is_reload_due) {
+            return;
+        }
         // Who orders one from now on may have changed a file that is read already.
         let waiting = std::mem::take(&mut orders::lock(&self.overview).waiting);
         let renewed = self.renew();
@@ -114,13 +128,12 @@ impl Master {
         let before = self.generation.record.text(&self.options.files);
         let last = std::mem::replace(&mut self.generation, generation);
         let held = std::mem::replace(&mut self.listeners, listeners);
-        // The worker has the sockets of the last configuration sent or, if it refuses that, of the
-        // one that it serves.
-        let (_, served) = self.before.get_or_insert_with(|| (last, held.clone()));
-        if let Some(worker) = &self.worker {
+        self.before.get_or_insert_with(|| (last, held.clone()));
+        if let Some(worker) = &mut self.worker {
             self.generation
-                .send(&self.listeners, &[&held, served], &worker.channel)
+                .send(&self.listeners, &held, &worker.channel)
                 .map_err(|error| format!("the worker does not respond: {error}"))?;
+            worker.is_loading = true;
         }
         // Only now: this takes time, and the worker need not wait for it.
         self.history.reloads(&self.options, &before, &self.generation.record);

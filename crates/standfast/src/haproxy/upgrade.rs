@@ -107,7 +107,7 @@ impl Predecessor {
         let worker = |&(pid, process, channel, files)| {
             let child = Child::inherited(pid, sys::inherited::take(process)?);
             let (channel, files) = (inherited(channel)?, inherited(files)?);
-            io::Result::Ok(Worker { child, channel, files, since: 0 })
+            io::Result::Ok(Worker { child, channel, files, since: 0, is_loading: false })
         };
         let complain = |error: &io::Error| log::error!("a worker before: {error}");
         self.workers.iter().filter_map(|it| worker(it).inspect_err(complain).ok()).collect()
