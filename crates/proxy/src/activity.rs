@@ -23,7 +23,7 @@ impl Activity {
         let now = (Instant::now(), sys::clock::used(), sent(world));
         let Some(before) = lock(&self.before).replace(now) else { return };
         let passed = now.0.duration_since(before.0).as_secs_f64().max(0.001);
-        let threads = f64::from(crate::worker::threads(&world.config));
+        let threads = f64::from(world.process.threads);
         let busy = now.1.saturating_sub(before.1).as_secs_f64() / passed / threads;
         self.busy.store((busy * 100.0).round().min(100.0) as u32, Relaxed);
         self.sent.store((now.2.saturating_sub(before.2) as f64 / passed) as u64, Relaxed);

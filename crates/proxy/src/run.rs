@@ -22,7 +22,7 @@ use crate::log::forward;
 use crate::retired::Retired;
 use crate::session::BindState;
 use crate::state::{Process, World, lock};
-use crate::worker::{self, BoundSocket, Order, Worker, runtime, threads};
+use crate::worker::{self, BoundSocket, Order, Worker, runtime};
 use crate::{
     accept, afresh, api, clock, guarded, health, peers, restore, script, tls, unheeded, watchers,
 };
@@ -68,7 +68,7 @@ pub fn descriptors(config: &Config) -> u64 {
         [server.check.enabled, server.check.agent.is_some(), server.resolvers.is_some()]
     });
     let questions = questions.filter(|is_asked| *is_asked).count();
-    (listeners * LISTENER + questions + threads(config) as usize * THREAD) as u64
+    (listeners * LISTENER + questions + config.global.wanted_threads() as usize * THREAD) as u64
 }
 
 /// The running proxy. It ends with the process.
@@ -103,7 +103,9 @@ impl Proxy {
         listeners: Listeners,
     ) -> Result<Self, StartError> {
         clock::tick();
-        let process = Arc::new(Process::new());
+        let mut process = Process::new();
+        process.threads = config.global.wanted_threads();
+        let process = Arc::new(process);
         process.allow(options.maxconn.max(1));
         process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
         haproxy_cfg::restore_tls(&mut config, options.states.as_deref());
@@ -120,7 +122,7 @@ impl Proxy {
         }
         script::prepare(&world).map_err(StartError)?;
         let workers: io::Result<Vec<_>> =
-            (0..threads(&config)).map(|number| worker::start(number, &config)).collect();
+            (0..process.threads).map(|number| worker::start(number, &config)).collect();
         let workers =
             workers.map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
         let shared = Arc::new(Shared {

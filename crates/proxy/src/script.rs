@@ -53,7 +53,7 @@ impl fmt::Debug for Orders {
 pub(crate) fn prepare(world: &Arc<World>) -> Result<(), String> {
     let Some(scripts) = &world.config.global.scripts else { return Ok(()) };
     let mut stage = Stage::new(world, About::Nothing);
-    scripts.spread(crate::worker::threads(&world.config), &mut stage)
+    scripts.spread(world.process.threads, &mut stage)
 }
 
 /// Runs a fetch or a converter, which cannot wait.

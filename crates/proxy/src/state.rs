@@ -117,6 +117,8 @@ pub struct Process {
     pub(crate) hard_maxconn: AtomicU32,
     /// The megabytes of `-m`; 0: without limit.
     pub(crate) memory: AtomicU64,
+    /// How many threads serve clients. No reload changes that.
+    pub(crate) threads: u32,
     /// Requests since the start; numbers `%rt`.
     pub requests: AtomicU64,
     /// New connections, sessions and TLS sessions in the last second.
@@ -187,7 +189,7 @@ pub struct Process {
 impl Process {
     /// One that has just started, without a limit for its connections.
     pub fn new() -> Self {
-        let process = Self::default();
+        let process = Self { threads: 1, ..Self::default() };
         process.allow(u32::MAX);
         process
     }

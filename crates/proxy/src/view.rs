@@ -203,7 +203,7 @@ impl inputs::World for World {
     fn process(&self) -> ProcessStatus {
         ProcessStatus {
             stopping: self.process.told_to_stop.load(Relaxed),
-            threads: crate::worker::threads(&self.config),
+            threads: self.process.threads,
             host: host().into(),
             connections: self.process.connections.load(Relaxed),
             uptime: clock::start().elapsed(),

@@ -60,12 +60,6 @@ pub(crate) struct BoundSocket {
     pub(crate) front: Arc<ProxyState>,
 }
 
-/// How many threads a configuration wants: `nbthread`, or one for each processor that we may use.
-pub(crate) fn threads(config: &Config) -> u32 {
-    let all = || std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
-    config.global.threads.unwrap_or_else(all).clamp(1, 256)
-}
-
 /// The event loop of a thread.
 ///
 /// # Errors

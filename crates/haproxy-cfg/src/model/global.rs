@@ -140,6 +140,14 @@ pub struct Global {
     pub tls: TlsGlobal,
 }
 
+impl Global {
+    /// `nbthread`, or one for each processor that this thread may use, which takes some system calls to find out.
+    pub fn wanted_threads(&self) -> u32 {
+        let all = || std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
+        self.threads.unwrap_or_else(all).clamp(1, 256)
+    }
+}
+
 /// Buffers and limits.
 #[derive(Clone, Debug)]
 pub struct Tune {

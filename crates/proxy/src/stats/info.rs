@@ -29,18 +29,13 @@ pub(super) struct Info<'a> {
 impl<'a> Info<'a> {
     pub(super) fn of(world: &'a World) -> Self {
         let global = &world.config.global;
-        let threads = global.threads.or_else(|| {
-            std::thread::available_parallelism()
-                .ok()
-                .and_then(|threads| u32::try_from(threads.get()).ok())
-        });
         let open = world.proxies.iter().filter(|proxy| !proxy.paused.load(Relaxed));
         let binds = open.flat_map(|proxy| &proxy.config.binds).chain(&global.api);
         let listeners = binds.map(|bind| bind.endpoints.len()).sum::<usize>();
         Self {
             process: &world.process,
             global,
-            threads: threads.unwrap_or(1),
+            threads: world.process.threads,
             listeners: u32::try_from(listeners).unwrap_or(u32::MAX),
             bytes_out: crate::activity::sent(world),
             seconds: crate::clock::start().elapsed().as_secs(),
