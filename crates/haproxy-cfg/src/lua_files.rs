@@ -43,13 +43,15 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
     global.scripts = Some(Arc::new(scripts));
 }
 
-/// Runs what scripts have registered for the moment when the configuration is read (`register_init`).
+/// Loads the scripts of the other threads, and runs those of `register_init`: before `chroot` and `user` count, and
+/// while a reload can be refused.
 pub(crate) fn initialize(context: &mut Context<'_>, config: &Config) {
     let Some(scripts) = &config.global.scripts else { return };
     if context.findings.iter().any(|finding| finding.class == HaproxyLevel::Alert) {
         return;
     }
-    if let Err(why) = scripts.initialize(&mut Loading { context, config: Some(config) }) {
+    let threads = config.global.wanted_threads();
+    if let Err(why) = scripts.initialize(threads, &mut Loading { context, config: Some(config) }) {
         let place = config.global.lua_files.first().map_or(Span::NOWHERE, |(_, _, place)| *place);
         let message = format!("lua init : {why}");
         context.findings.push(Finding::error(Usage::Value, message).at(place, ""));

@@ -32,19 +32,11 @@ impl Scripts {
         Err("this program was built without Lua (feature 'lua')".to_owned())
     }
 
-    /// There is nothing to give to threads.
-    ///
-    /// # Errors
-    /// None.
-    pub fn spread(&self, _: u32, _: &mut dyn Host) -> Result<(), String> {
-        Ok(())
-    }
-
     /// There is nothing to run.
     ///
     /// # Errors
     /// None.
-    pub fn initialize(&self, _: &mut dyn Host) -> Result<(), String> {
+    pub fn initialize(&self, _: u32, _: &mut dyn Host) -> Result<(), String> {
         Ok(())
     }
 

@@ -1,7 +1,6 @@
 //! States of the interpreter, what they loaded, and functions that run.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -69,8 +68,6 @@ pub struct Scripts {
     files: Vec<(String, Vec<u8>)>,
     /// And the lines `filter` that it reads then.
     lines: Mutex<Vec<(String, Vec<String>)>>,
-    /// Files that scripts have read, by their paths.
-    read: Mutex<BTreeMap<String, Vec<u8>>>,
     functions: Vec<Function>,
 }
 
@@ -143,8 +140,7 @@ impl Scripts {
             Some(state) => state,
             None => place.insert(State::new(u32::from(!shared), &self.settings)?),
         };
-        let mut library = Library { host, read: &self.read };
-        state.load(name, text, &mut library)?;
+        state.load(name, text, host)?;
         for function in state.registered(shared)? {
             let same = |it: &Function| it.kind == function.kind && it.name == function.name;
             self.functions.retain(|it| !same(it));
@@ -157,37 +153,32 @@ impl Scripts {
     }
 
     /// Gives each of so many threads the state that `lua-load-per-thread` promises.
-    ///
-    /// # Errors
-    /// What is wrong with a file, seen from another thread.
-    pub fn spread(&self, threads: u32, host: &mut dyn Host) -> Result<(), String> {
+    fn spread(&self, threads: u32, host: &mut dyn Host) -> Result<(), String> {
         if self.first.is_none() || self.others.get().is_some() {
             return Ok(());
         }
-        let mut library = Library { host, read: &self.read };
         let make = |number| {
             let state = State::new(number, &self.settings)?;
             for (name, text) in &self.files {
-                state.load(name, text, &mut library)?;
+                state.load(name, text, host)?;
             }
             for (name, args) in &*lock(&self.lines) {
-                state.configure(name, args, &mut library)?;
+                state.configure(name, args, host)?;
             }
             Ok(state)
         };
         let made = (2..=threads).map(make).collect::<Result<Vec<_>, String>>()?;
-        made.iter().try_for_each(|state| state.initialize(&mut library))?;
         let _ = self.others.set(made);
         Ok(())
     }
 
-    /// Runs what was registered to be run once the configuration is read.
+    /// The configuration is read: loads the files of the other threads, and runs what was registered for this moment.
     ///
     /// # Errors
     /// What went wrong.
-    pub fn initialize(&self, host: &mut dyn Host) -> Result<(), String> {
-        let mut library = Library { host, read: &self.read };
-        self.states().try_for_each(|state| state.initialize(&mut library))
+    pub fn initialize(&self, threads: u32, host: &mut dyn Host) -> Result<(), String> {
+        self.spread(threads, host)?;
+        self.states().try_for_each(|state| state.initialize(host))
     }
 
     /// Reads a line `filter lua.name`.
@@ -203,7 +194,7 @@ impl Scripts {
         let known = self.find(Kind::Filter, name).ok_or("no script has registered it")?;
         let state = if known.shared { &self.shared } else { &self.first };
         let state = state.as_ref().ok_or("no script has registered it")?;
-        let number = state.configure(name, args, &mut Library { host, read: &self.read })?;
+        let number = state.configure(name, args, host)?;
         if !known.shared {
             lock(&self.lines).push((name.to_owned(), args.to_vec()));
         }
@@ -556,29 +547,6 @@ pub(crate) fn search(
         });
     }
     Ok(answer)
-}
-
-/// Has files that were read before.
-struct Library<'a> {
-    host: &'a mut dyn Host,
-    read: &'a Mutex<BTreeMap<String, Vec<u8>>>,
-}
-
-impl Host for Library<'_> {
-    fn call(&mut self, name: &str, args: Vec<Datum>) -> Result<Vec<Datum>, String> {
-        let path = match (name, args.first()) {
-            ("file", Some(Datum::Text(path))) => String::from_utf8_lossy(path).into_owned(),
-            _ => return self.host.call(name, args),
-        };
-        if let Some(text) = lock(self.read).get(&path) {
-            return Ok(vec![text.clone().into()]);
-        }
-        let answer = self.host.call(name, args)?;
-        if let [Datum::Text(text), ..] = &answer[..] {
-            lock(self.read).insert(path, text.clone());
-        }
-        Ok(answer)
-    }
 }
 
 const KINDS: [Kind; 6] =

@@ -112,7 +112,7 @@ fn modules_come_from_the_host_and_each_thread_has_its_own_globals() {
         end)";
     let mut scripts = Scripts::new(Settings::default());
     scripts.load(false, "test.lua", text.as_bytes(), &mut Echo).unwrap();
-    scripts.spread(2, &mut Echo).unwrap();
+    scripts.initialize(2, &mut Echo).unwrap();
     let count = |thread| {
         let mut run = scripts.begin(Kind::Action, "http-req count", thread).unwrap();
         run.go(&mut Echo, &mut None, vec!["action".into(), "http-req count".into(), true.into()])

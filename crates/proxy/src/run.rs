@@ -120,7 +120,6 @@ impl Proxy {
         if !options.quiet {
             unheeded::warn(&config);
         }
-        script::prepare(&world).map_err(StartError)?;
         let workers: io::Result<Vec<_>> =
             (0..process.threads).map(|number| worker::start(number, &config)).collect();
         let workers =
@@ -362,9 +361,6 @@ impl Shared {
             before.config.global.scripts.as_ref().is_none_or(|old| !Arc::ptr_eq(old, scripts))
         };
         let has_scripts = world.config.global.scripts.as_ref().is_some_and(other);
-        if has_scripts {
-            script::prepare(&world)?;
-        }
         if let Some(reloaded) = reloaded {
             reloaded.give_way_to(&world);
         }

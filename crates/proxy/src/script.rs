@@ -46,16 +46,6 @@ impl fmt::Debug for Orders {
     }
 }
 
-/// Gives each thread what it loads itself.
-///
-/// # Errors
-/// What a script finds wrong.
-pub(crate) fn prepare(world: &Arc<World>) -> Result<(), String> {
-    let Some(scripts) = &world.config.global.scripts else { return Ok(()) };
-    let mut stage = Stage::new(world, About::Nothing);
-    scripts.spread(world.process.threads, &mut stage)
-}
-
 /// Runs a fetch or a converter, which cannot wait.
 pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option<Value<'static>> {
     let scripts = world.config.global.scripts.as_ref()?;
