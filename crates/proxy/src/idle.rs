@@ -25,8 +25,6 @@ pub struct Idle {
     closed: AtomicBool,
     /// How many times all of them ended at once.
     emptied: AtomicU32,
-    /// How many connections of HTTP/2 wait too.
-    shared: AtomicU32,
     need: Need,
     /// Made with the first connection that waits: most servers of a large file never have one.
     lists: OnceLock<Box<[List]>>,
@@ -64,7 +62,7 @@ impl Need {
     }
 }
 
-/// A connection of HTTP/2 that waits, until this is dropped. It is counted unless it waits for one client.
+/// A connection of HTTP/2 that waits, until its thread drops this. It is counted unless it waits for one client.
 #[derive(Debug)]
 pub(crate) struct SharedWaiting(Option<Arc<Idle>>);
 
@@ -76,7 +74,7 @@ impl SharedWaiting {
 impl Drop for SharedWaiting {
     fn drop(&mut self) {
         if let Some(idle) = &self.0 {
-            idle.shared.fetch_sub(1, Ordering::Relaxed);
+            idle.own_list().shared.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
@@ -84,7 +82,11 @@ impl Drop for SharedWaiting {
 /// Alone in its cache line, or threads would wait for each other.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct List(Mutex<VecDeque<Held>>);
+struct List {
+    links: Mutex<VecDeque<Held>>,
+    /// How many connections of HTTP/2 wait too.
+    shared: AtomicU32,
+}
 
 /// The list of this thread.
 fn own() -> usize {
@@ -112,18 +114,21 @@ impl Idle {
         self.need.raise(requests);
     }
 
-    /// With one more there are not more connections than the server needed at once lately, and `low`
-    /// (`pool-low-conn`).
-    fn has_room(&self, requests: u32, low: u32) -> bool {
-        let waiting = self.count() + self.shared.load(Ordering::Relaxed);
-        waiting + requests <= self.need.read(clock::now()).saturating_add(low)
+    /// As many connections as the server needed at once lately, and `low` (`pool-low-conn`).
+    fn most(&self, low: u32) -> u32 {
+        self.need.read(clock::now()).saturating_add(low)
     }
 
-    /// A connection of HTTP/2 is free. `None`: nobody needs it any more. `requests` are still at the server.
-    pub(crate) fn keep_shared(self: &Arc<Self>, requests: u32, low: u32) -> Option<SharedWaiting> {
-        let keep = self.shared.load(Ordering::Relaxed) == 0 || self.has_room(requests + 1, low);
-        keep.then(|| {
-            self.shared.fetch_add(1, Ordering::Relaxed);
+    fn own_list(&self) -> &List {
+        &self.lists.get_or_init(|| (0..LISTS).map(|_| List::default()).collect())[own()]
+    }
+
+    /// A connection of HTTP/2 is free. `None`: nobody needs it any more. Those of other threads do not count, since
+    /// this one cannot take them.
+    pub(crate) fn keep_shared(self: &Arc<Self>, low: u32) -> Option<SharedWaiting> {
+        let waiting = &self.own_list().shared;
+        (waiting.load(Ordering::Relaxed) < self.most(low).max(1)).then(|| {
+            waiting.fetch_add(1, Ordering::Relaxed);
             SharedWaiting(Some(Arc::clone(self)))
         })
     }
@@ -136,14 +141,14 @@ impl Idle {
         }
         let lists = self.lists.get()?;
         let own = own();
-        if let Some(link) = self.find(&mut lock(&lists[own].0), spec, least) {
+        if let Some(link) = self.find(&mut lock(&lists[own].links), spec, least) {
             return Some(link);
         }
         let low = low?;
         let others = lists[own + 1..].iter().chain(&lists[..own]);
         others.into_iter().take_while(|_| self.count() > low).find_map(|list| {
             // Who is busy with its list needs it itself.
-            let mut link = self.find(&mut *list.0.try_lock().ok()?, spec, least)?;
+            let mut link = self.find(&mut *list.links.try_lock().ok()?, spec, least)?;
             link.side.stream.come_here().ok()?;
             // What came unasked its own thread may not have noticed yet.
             link.side.stream.is_silent().then_some(link)
@@ -176,13 +181,12 @@ impl Idle {
     /// `requests` are at the server, the one that ends among them.
     pub(crate) fn keep(&self, mut link: Held, requests: u32, low: u32) {
         link.idle = clock::now();
-        let lists = self.lists.get_or_init(|| (0..LISTS).map(|_| List::default()).collect());
-        let mut list = lock(&lists[own()].0);
+        let mut list = lock(&self.own_list().links);
         // Looked at with the lock, so that `close` finds what was put there before.
         if self.closed.load(Ordering::Relaxed) {
             return;
         }
-        if !list.is_empty() && !self.has_room(requests, low) {
+        if !list.is_empty() && self.count() + requests > self.most(low) {
             // It gives way if the server has closed it, which nobody has noticed yet.
             if list.front_mut().is_some_and(|oldest| oldest.is_alive()) {
                 return;
@@ -198,7 +202,7 @@ impl Idle {
     /// closed. To be called once a second.
     pub(crate) fn purge(&self, delay: Millis) {
         let Some(lists) = self.lists.get().filter(|_| self.count() > 0) else { return };
-        let mut list = lock(&lists[own()].0);
+        let mut list = lock(&lists[own()].links);
         let before = list.len();
         list.retain_mut(|link| {
             link.idle + link.patience.unwrap_or(delay) > clock::now() && link.is_alive()
@@ -221,7 +225,7 @@ impl Idle {
 
     fn close_waiting(&self) {
         for list in self.lists.get().into_iter().flatten() {
-            let links = std::mem::take(&mut *lock(&list.0));
+            let links = std::mem::take(&mut *lock(&list.links));
             self.count.fetch_sub(links.len() as u32, Ordering::Relaxed);
         }
     }

@@ -311,7 +311,6 @@ async fn make(
                 spec: spec.clone(),
                 connection: Arc::clone(&connection),
                 idle: Arc::clone(&server.idle),
-                counters: Arc::clone(&server.counters),
                 low: server.config.pool_low,
                 delay: server.config.pool_purge.as_millis() as Millis,
                 client: Cell::new(visitor.client),

@@ -7,7 +7,6 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
@@ -20,7 +19,7 @@ use crate::clock::{self, Millis};
 use crate::connect_spec::ConnectSpec;
 use crate::flow::Side;
 use crate::idle::{Idle, SharedWaiting};
-use crate::state::{Counters, lock};
+use crate::state::lock;
 use crate::timer::Timer;
 
 thread_local! {
@@ -57,7 +56,6 @@ pub(crate) struct Waits {
     pub connection: Arc<Connection>,
     /// Of its server: it does not wait when that has gone, or needs fewer.
     pub idle: Arc<Idle>,
-    pub counters: Arc<Counters>,
     /// `pool-low-conn`
     pub low: u32,
     /// So long at most.
@@ -110,7 +108,7 @@ impl Upstream {
         if waits.private || lock(&self.shared).private {
             return Some(SharedWaiting::PRIVATE);
         }
-        waits.idle.keep_shared(waits.counters.sessions.load(Ordering::Relaxed), waits.low)
+        waits.idle.keep_shared(waits.low)
     }
 
     /// Whether this client may use it now.
