@@ -565,3 +565,16 @@ fn both_sides_of_ours_understand_each_other() {
     exchange(&mut client, &mut server);
     assert!(client.room_for_streams() == 0 && client.is_open());
 }
+
+#[test]
+fn a_closed_stream_gets_no_more_window() {
+    let [mut client, mut server] = sides();
+    let id = post(&mut client).unwrap();
+    client.send(id, b"", true);
+    exchange(&mut client, &mut server);
+    server.send_head(id, &Head::response(200, b"", http::Version::Http11), false, b"");
+    server.send(id, b"answer", true);
+    exchange(&mut client, &mut server);
+    assert_eq!(client.read(id, &mut [0; 10]), Read::Data(6));
+    assert!(frames(client.output()).iter().all(|(_, _, stream, _)| *stream == 0));
+}

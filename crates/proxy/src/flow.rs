@@ -82,6 +82,14 @@ impl Side {
         !self.input.is_empty()
     }
 
+    /// A stream gives its head apart from its body. What came with the head is to leave with it, in one packet.
+    fn take_from_stream(&mut self, context: &mut Context<'_>) {
+        if matches!(self.stream, Stream::Http2(_)) && self.input.is_empty() {
+            // It tells its end or its reset again.
+            let _ = self.input.poll_fill(context, &mut self.stream);
+        }
+    }
+
     /// Until more of an answer is there. 0: nothing more will come.
     fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
         match &self.stream {
@@ -360,6 +368,9 @@ impl Flow {
         to: &mut Side,
     ) -> Poll<Result<(), Fault>> {
         let mut came = 0;
+        if !self.head.is_empty() && !self.body.is_done() {
+            from.take_from_stream(context);
+        }
         while self.state != State::Done {
             let sends = self.pass > 0 || self.written < self.head.len();
             let most = match &mut self.brake {

@@ -454,7 +454,8 @@ fn chunk(connection: &mut Codec, id: u32, room: &mut ReadBuf<'_>, early: &mut Ve
         connection.read(id, room.initialize_unfilled_to(length));
         room.advance(length);
         room.put_slice(b"\r\n");
-    } else if connection.read(id, &mut []) == Read::End {
+    }
+    if connection.unread(id) == 0 && connection.read(id, &mut []) == Read::End {
         let trailers = connection.trailers(id);
         let parts = [b"0\r\n", &trailers[..], b"\r\n"];
         if room.remaining() < trailers.len() + AROUND {

@@ -120,7 +120,8 @@ impl<W: Default> Connection<W> {
         }
         stream.owed += length as u32;
         let owed = stream.owed;
-        if owed > window / 4 || stream.data.is_empty() {
+        // No frame may follow on a stream that both sides have ended (5.1).
+        if (owed > window / 4 || stream.data.is_empty()) && !(stream.heard && stream.said) {
             (stream.allowed, stream.owed) = (stream.allowed + i64::from(owed), 0);
             spare::make_room(&mut self.out, TURN);
             frame::number(kind::WINDOW_UPDATE, id, owed, &mut self.out);
