@@ -16,7 +16,7 @@ use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::proxy::TcpProbes;
 use sample::Needs;
 use sample::inputs::{Connection, SocketId};
-use socket2::{Domain, SockRef};
+use socket2::SockRef;
 use sys::accept::Choice;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -410,7 +410,7 @@ fn deal(
 ) -> io::Result<()> {
     let destination = match &context.bound.listening.endpoint {
         Endpoint::Ip(address) if !address.ip().is_unspecified() => Some(*address),
-        _ if client.domain()? == Domain::UNIX => None,
+        _ if source.is_none() => None,
         _ => client.local_addr()?.as_socket(),
     };
     let wanted = context.world.config.needs.contains(Needs::SOCKET);
