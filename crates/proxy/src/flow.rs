@@ -491,7 +491,7 @@ pub(crate) struct SilenceLimits {
     pub client: Millis,
     /// Of the server.
     pub server: Millis,
-    /// Of the client after its server, or it, has closed one direction.
+    /// Of the client after its server has closed its direction.
     pub client_fin: Millis,
     /// Likewise, of the server.
     pub server_fin: Millis,
@@ -653,8 +653,9 @@ impl Exchange<'_> {
                     self.server.last = clock::now();
                 }
             }
-            let client = if half { client_fin } else { client };
-            let server = if half { server_fin } else { server };
+            // Who has closed first keeps its usual time to take the rest.
+            let client = if half && back.is_ready() { client_fin } else { client };
+            let server = if half && up.is_ready() { server_fin } else { server };
             let server = deadline(waits(down, self.up), self.server.awaited_since(down), server);
             // See [`Self::answer`]. In a tunnel each side has its own limit.
             let may_pause = !self.up.tunnel && !down.is_writing() && server < NEVER;

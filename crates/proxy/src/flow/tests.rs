@@ -155,3 +155,32 @@ async fn a_source_is_not_silent_while_its_bytes_wait_for_room() {
     assert!(flow.poll(&mut context, &mut from, &mut to).is_pending() && flow.is_reading());
     assert!(from.awaited_since(&flow) > came);
 }
+
+#[test]
+fn who_has_closed_first_keeps_its_usual_time_to_take_the_rest() {
+    use tokio::io::AsyncWriteExt as _;
+    for is_client in [true, false] {
+        crate::worker::runtime().unwrap().block_on(async {
+            clock::tick();
+            let ((mut first, closed), (open, mut other)) =
+                (tokio::io::duplex(1), tokio::io::duplex(2));
+            first.shutdown().await.unwrap();
+            other.write_all(b"ab").await.unwrap();
+            let ends = if is_client { [closed, open] } else { [open, closed] };
+            let [mut client, mut server] = ends.map(|end| Side::new(Stream::Plain(end.into())));
+            let (mut up, mut down, mut timer) = (Flow::tunnel(), Flow::tunnel(), Timer::default());
+            let limits = SilenceLimits {
+                client: NEVER,
+                server: NEVER,
+                client_fin: 0,
+                server_fin: 0,
+                may_leave: false,
+                may_listen: true,
+            };
+            let mut exchange =
+                Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
+            let ended = pin!(exchange.finish(&mut down, &mut timer));
+            assert!(ended.poll(&mut Context::from_waker(std::task::Waker::noop())).is_pending());
+        });
+    }
+}
