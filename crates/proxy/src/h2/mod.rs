@@ -124,6 +124,8 @@ pub(crate) struct Carrier {
     /// TLS may still hold what was sent.
     unflushed: bool,
     closed: bool,
+    /// The other side is a server: what it has said counts also when it takes nothing more.
+    hears_out: bool,
 }
 
 /// Why a [`Carrier`] is looked at again.
@@ -209,7 +211,7 @@ impl Carrier {
             heard: clock::now(),
             held: false,
         }));
-        Self { side, shared, calm: clock::now(), unflushed: false, closed: false }
+        Self { side, shared, calm: clock::now(), unflushed: false, closed: false, hears_out: false }
     }
 
     /// A stream of it, which must be open.
@@ -319,6 +321,12 @@ impl Carrier {
                         self.side.last = clock::now();
                         moved = true;
                     }
+                    Poll::Ready(Err(_)) if self.hears_out => {
+                        // Reading finds the end, behind the answers.
+                        let lost = output.len();
+                        shared.connection.sent(lost);
+                        shared.connection.part();
+                    }
                     Poll::Ready(Err(_)) => self.closed = true,
                     Poll::Pending => break,
                 }
@@ -332,7 +340,7 @@ impl Carrier {
                 && let Poll::Ready(flushed) = self.side.stream.poll_flush(context)
             {
                 self.unflushed = false;
-                self.closed |= flushed.is_err();
+                self.closed |= flushed.is_err() && !self.hears_out;
             }
             let sent = !self.unflushed && shared.connection.output().is_empty();
             let over = !shared.connection.is_open() || shared.connection.is_left();

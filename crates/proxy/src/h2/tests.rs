@@ -122,3 +122,22 @@ fn a_connection_that_nobody_needs_ends_although_its_server_takes_nothing() {
     });
     assert!(matches!(ended, Ok(Err(_))), "{ended:?}");
 }
+
+#[test]
+fn the_answer_of_a_server_that_has_closed_is_read_although_a_write_fails() {
+    let answer = crate::worker::runtime().unwrap().block_on(async {
+        clock::tick();
+        let (ours, mut script) = tokio::io::duplex(100);
+        let said = output(b"Status: 413\r\n\r\n");
+        tokio::io::AsyncWriteExt::write_all(&mut script, &said).await.unwrap();
+        drop(script);
+        let codec = Codec::FastCgi(fcgi::Connection::new(fcgi::Settings::default()), None);
+        let side = Side::new(stream::Stream::Plain(ours.into()));
+        let mut stream = upstream::begin(side, codec, None, 0);
+        stream.begin_script(b"", false, Framing::Length(9));
+        let head = std::future::poll_fn(|context| stream.poll_head(context));
+        let _ = Timer::default().within(clock::now() + 10_000, head).await;
+        stream.take_head()
+    });
+    assert_eq!(answer.map(|(head, _)| head.status()), Some(413));
+}

@@ -75,7 +75,7 @@ pub(crate) struct Waits {
 /// Takes a connection over, and gives a stream for its first request. Without `waits` it ends with that.
 /// At its end the server may pause for `patience` before it takes what is still to be sent.
 pub(crate) fn begin(side: Side, codec: Codec, waits: Option<Waits>, patience: Millis) -> Stream {
-    let carrier = Carrier::over(side, codec);
+    let carrier = Carrier { hears_out: true, ..Carrier::over(side, codec) };
     let shared = Arc::clone(&carrier.shared);
     let stream = Stream::to_server(Arc::clone(&shared));
     let upstream = waits.map(|waits| Rc::new(Upstream { shared, waits }));
