@@ -51,7 +51,9 @@ impl Session {
                 if let Poll::Ready(news) = news {
                     return Poll::Ready(Some(news));
                 }
-                stuck = carrier.is_stuck().then(|| stuck.unwrap_or_else(clock::now));
+                // Streams that are served have their own time-outs.
+                let is_stuck = streams.is_empty() && carrier.is_stuck();
+                stuck = is_stuck.then(|| stuck.unwrap_or_else(clock::now));
                 if stuck.is_some() {
                     quiet = clock::now();
                 }

@@ -52,12 +52,17 @@ impl Streams {
         }
     }
 
+    /// None is served.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.workers.borrow().is_empty()
+    }
+
     /// Until one is over. `None`: none is served.
     pub(super) fn poll_left(&self, context: &Context<'_>) -> Poll<Option<Variables>> {
         if let Some(left) = self.0.left.borrow_mut().pop_front() {
             return Poll::Ready(Some(left));
         }
-        if self.0.workers.borrow().is_empty() {
+        if self.is_empty() {
             return Poll::Ready(None);
         }
         let waker = self.0.waker.take();

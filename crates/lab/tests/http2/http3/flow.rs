@@ -67,6 +67,31 @@ fn an_answer_may_come_later_than_timeout_client() {
 }
 
 #[test]
+fn an_answer_that_is_not_taken_costs_no_other_one() {
+    if is_other() {
+        return;
+    }
+    let config = CONFIG
+        .replace("timeout client 10s", "timeout client 1s")
+        .replace("hello", &"x".repeat(10_000))
+        .replace("SERVER proto h2", "SERVER\n  http-request pause 1300");
+    let subject = start_with("http3-paused", &config, crate::floods::origin());
+    let answer = run(async {
+        let (mut endpoint, mut config) = (endpoint(), client_config());
+        let mut transport = quinn::TransportConfig::default();
+        transport.stream_receive_window(VarInt::from_u32(8192));
+        config.transport_config(Arc::new(transport));
+        endpoint.set_default_client_config(config);
+        let connection = connect(&endpoint, subject.port).await;
+        let (mut sending, _unread) = connection.open_bi().await.expect("a stream");
+        sending.write_all(&fields(&GET)).await.expect("it reads");
+        sending.finish().expect("the end");
+        download(&connection).await.read_chunk(1, true).await
+    });
+    assert!(matches!(answer, Ok(Some(_))), "{answer:?}");
+}
+
+#[test]
 fn responses_share_a_narrow_way() {
     if is_other() {
         return;
