@@ -36,6 +36,8 @@ impl Session {
         let mut stuck = None;
         // Until when a client whose time is over may hear why.
         let mut farewell = None;
+        // Until when it stays for the rest of an answer.
+        let mut respite = 0;
         loop {
             let news = poll_fn(|context| {
                 while let Poll::Ready(Some(left)) = streams.poll_left(context) {
@@ -57,8 +59,9 @@ impl Session {
                 if stuck.is_some() {
                     quiet = clock::now();
                 }
-                let deadline = farewell
-                    .unwrap_or_else(|| self.patience_with(&carrier, quiet, stuck, stopping));
+                let deadline = farewell.unwrap_or_else(|| {
+                    self.patience_with(&carrier, quiet, stuck, stopping).max(respite)
+                });
                 self.timer.poll(context, deadline).map(|_| None)
             });
             match news.await {
@@ -69,6 +72,9 @@ impl Session {
                 }
                 Some(News::Over) => break,
                 None if farewell.is_some() => break,
+                None if stuck.is_none() && self.still_receives(&carrier) => {
+                    respite = clock::now() + PARTING
+                }
                 None => {
                     carrier.end(Reason::NoError);
                     farewell = Some(clock::now() + PARTING);
@@ -82,6 +88,13 @@ impl Session {
         self.client = Side::new(Stream::nowhere());
         // They know that the client has gone, and conclude.
         while poll_fn(|context| streams.poll_left(context)).await.is_some() {}
+    }
+
+    /// The system still sends the rest of an answer. If we closed, it would answer the client's next frame with a
+    /// reset, and throw that rest away.
+    fn still_receives(&self, carrier: &Carrier) -> bool {
+        let is_in_time = |pause| pause < self.txn.client_timeout();
+        self.timer.cut().is_none() && carrier.unsent_for().is_some_and(is_in_time)
     }
 
     /// Until when the connection may be silent.

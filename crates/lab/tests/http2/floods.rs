@@ -200,3 +200,20 @@ fn who_reads_nothing_is_sent_away() {
     let end = began + Duration::from_secs(10);
     assert!(peer.until(end, |_| false).is_none() && Instant::now() < end, "it is still served");
 }
+
+#[test]
+fn a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer() {
+    if crate::subject::is_other() {
+        return;
+    }
+    let config = CONFIG.replace("mode http", "mode http\n  timeout http-keep-alive 50ms");
+    let subject = Subject::start("rest", &config.replace("SERVER", &origin().to_string()));
+    let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
+    let mut peer = Peer::client(subject.port, &windows);
+    peer.say(get(1, "/large"));
+    // The client pauses for longer than an idle connection stays and lingers.
+    thread::sleep(Duration::from_millis(1400));
+    peer.say(number(WINDOW_UPDATE, 0, 1));
+    let deadline = Instant::now() + Duration::from_secs(10);
+    assert!(peer.until(deadline, |frame| frame.kind == DATA && frame.flags != 0).is_some());
+}

@@ -16,6 +16,7 @@ mod stream;
 pub(crate) mod upstream;
 pub(crate) mod websocket;
 
+use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
@@ -242,6 +243,16 @@ impl Carrier {
     /// Something waits to be sent that the other side does not take.
     pub(crate) fn is_stuck(&self) -> bool {
         self.unflushed || lock(&self.shared).connection.is_stuck()
+    }
+
+    /// If the system has not sent all that it got: for how long the other side has taken nothing.
+    pub(crate) fn unsent_for(&self) -> Option<Millis> {
+        let socket = self.side.stream.options()?;
+        let state =
+            sys::accept::tcp_state(socket.as_raw_fd(), sys::accept::cookie(&*socket).ok()?)?;
+        // Who has vanished gets data again and again; who reads nothing still acknowledges.
+        let pause = state.tcpi_last_data_sent.max(state.tcpi_last_ack_recv);
+        (state.tcpi_notsent_bytes > 0).then_some(pause.into())
     }
 
     /// Nothing is to be heard of the other side any more: it has closed its connection, or at least its
