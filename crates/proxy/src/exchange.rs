@@ -166,7 +166,7 @@ impl Session {
         // The head keeps its length: between two streams the chunks are ours alone.
         let has_trailers = is_http2
             && !mute
-            && matches!(parsed.framing, Framing::Length(1..))
+            && matches!(parsed.framing, Framing::Length(_))
             && link.side.await_trailers();
         let mut down = match upgraded {
             true => Flow::tunnel(),
