@@ -75,12 +75,15 @@ pub(super) fn path(text: &[u8]) -> Option<Vec<u64>> {
     text.split('.').map(|number| number.parse().ok()).collect()
 }
 
-/// The message in the first frame of gRPC.
-pub(super) fn unframed(bytes: &[u8]) -> Option<&[u8]> {
-    let (_, rest) = bytes.split_first()?;
-    let (length, rest) = rest.split_first_chunk()?;
-    // The rest of a long one may be on its way: then there is no message yet.
-    rest.get(..u32::from_be_bytes(*length) as usize)
+/// The messages in frames of gRPC.
+pub(super) fn unframed(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.get(1..)?.split_first_chunk()?;
+        // The rest of a long one may be on its way: then there is no message yet.
+        let (message, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        bytes = rest;
+        Some(message)
+    })
 }
 
 /// The field as it stands there.
@@ -152,8 +155,9 @@ mod tests {
         assert_eq!(raw(&[0xff; 20], &[1]), None);
         assert_eq!(path(b"1.2."), None);
         let framed = [&[0, 0, 0, 0, 2][..], &[8, 1, 9]].concat();
-        assert_eq!(unframed(&framed), Some(&[8, 1][..]));
-        assert_eq!(unframed(&framed[..6]), None);
-        assert_eq!(unframed(&framed[..4]), None);
+        assert_eq!(unframed(&framed).next(), Some(&[8, 1][..]));
+        assert_eq!(unframed(&framed[..7].repeat(2)).collect::<Vec<_>>(), [[8, 1]; 2]);
+        assert_eq!(unframed(&framed[..6]).next(), None);
+        assert_eq!(unframed(&framed[..4]).next(), None);
     }
 }

@@ -315,7 +315,7 @@ pub(super) static ROWS: &[Row] = &[
     })
     .args(1, &[Kind::Text, Kind::Word(protobuf::TYPES)]),
     Row::new(&["ungrpc"], Some(Binary), Some(Binary), |value, args, _| {
-        buffered(protobuf::unframed(&value.bytes())?, args)
+        protobuf::unframed(&value.bytes()).find_map(|message| buffered(message, args))
     })
     .args(1, &[Kind::Text, Kind::Word(protobuf::TYPES)]),
     // What logs show.
