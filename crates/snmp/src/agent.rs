@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use crate::master::{self, Connection};
 use crate::mib::{self, Mib, Transitions, Trap, World, subtrees};
 use crate::role::{BALANCER, FAILOVER};
+use crate::source::Source;
 use crate::weights::Weight;
 
 /// How long a snapshot is shown without `snmp_vs_stats_update_interval`, as in Keepalived.
@@ -29,9 +30,6 @@ const KNOWN_FOR: Duration = Duration::from_secs(5);
 const CHANGING: Duration = Duration::from_millis(500);
 /// The other roles have so long to tell their state. The master waits for a second.
 const PATIENCE: Duration = Duration::from_millis(800);
-/// What a role said last is shown until it has not answered for so long: it hangs, and another node has
-/// taken over.
-const SILENCE: Duration = Duration::from_secs(5);
 /// The master has so long to take what is written.
 const WRITING: Duration = Duration::from_secs(5);
 /// The most objects in an answer to GetBulk.
@@ -49,9 +47,6 @@ pub(crate) enum Told {
     Stop,
 }
 
-/// What a role says of its state: nothing if it does not run, an error if it is late.
-type Answer = Result<Option<Reply>, ()>;
-
 struct Agent {
     link: Rc<Link>,
     model: Rc<Model>,
@@ -61,8 +56,10 @@ struct Agent {
     connection: Option<Connection>,
     /// What was known when somebody asked last.
     known: Option<(Instant, Mib)>,
-    /// Since when roles have not answered.
-    silent: HashMap<&'static str, Instant>,
+    /// A weight was written since. What is known stays, for the balancer may be slow to tell more.
+    is_stale: bool,
+    failover: Source<Reply>,
+    balancer: Source<Reply>,
     /// When something happened last.
     changed_at: Instant,
     /// Weights that the master has tested, by transaction.
@@ -87,7 +84,9 @@ pub(crate) async fn run(link: Rc<Link>, model: Rc<Model>, mut told: Receiver<Tol
         began,
         connection: None,
         known: None,
-        silent: HashMap::new(),
+        is_stale: false,
+        failover: Source::new(),
+        balancer: Source::new(),
         changed_at: began,
         tested: HashMap::new(),
         transitions: Transitions::default(),
@@ -230,25 +229,24 @@ impl Agent {
             let limit = known_for(&self.model);
             at.elapsed() < if is_settled { limit } else { limit.min(CHANGING) }
         });
-        if !is_current {
+        if self.is_stale || !is_current {
             self.look().await;
         }
         let (_, mib) = self.known.as_ref().expect("it was just taken");
         mib
     }
 
-    /// Asks the other roles. One that does not answer in time shows what it said last, for [`SILENCE`].
+    /// Asks the other roles. One that does not answer in time shows what it said last.
     async fn look(&mut self) {
-        let state = async |role| {
-            let asked = timeout(PATIENCE, self.link.role(role, &Request::Status)).await;
-            match asked {
-                Ok(Ok(reply)) => Ok(reply),
-                _ => Err(()),
-            }
+        let state = |role| {
+            let link = Rc::clone(&self.link);
+            async move { link.role(role, &Request::Status).await.map_err(drop) }
         };
-        let (failover, balancing) = tokio::join!(state(FAILOVER), state(BALANCER));
-        let (failover, balancing) =
-            (self.heard(FAILOVER, failover), self.heard(BALANCER, balancing));
+        let (failover, balancing) = tokio::join!(
+            self.failover.ask(state(FAILOVER), PATIENCE),
+            self.balancer.ask(state(BALANCER), PATIENCE)
+        );
+        self.is_stale = false;
         let before = self.known.take().map(|(_, mib)| mib.world);
         let (old_failover, old_balancing) =
             before.map_or((None, None), |world| (world.failover, world.balancing));
@@ -268,16 +266,6 @@ impl Agent {
             uptime: (now, self.session.uptime(self.now())),
         };
         self.known = Some((Instant::now(), Mib::new(world)));
-    }
-
-    /// The answer of a role. One that has been silent for too long is as one that does not run.
-    fn heard(&mut self, role: &'static str, answer: Answer) -> Answer {
-        if answer.is_ok() {
-            self.silent.remove(role);
-        } else if self.silent.entry(role).or_insert_with(Instant::now).elapsed() >= SILENCE {
-            return Ok(None);
-        }
-        answer
     }
 
     async fn reload(&mut self, model: Rc<Model>) {
@@ -358,7 +346,7 @@ impl Agent {
                 return Err((error, index));
             }
         }
-        self.known = None;
+        self.is_stale = true;
         Ok(Vec::new())
     }
 

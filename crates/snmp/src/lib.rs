@@ -14,6 +14,7 @@ mod agent;
 mod master;
 mod mib;
 mod role;
+mod source;
 mod weights;
 
 pub use crate::master::master_socket;
