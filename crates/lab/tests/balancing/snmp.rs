@@ -88,7 +88,9 @@ fn servers(play: &mut Play) {
         play,
         "snmptrapd -C -c /run/snmptrapd.conf -On -F told:%v\\n -Lf /run/traps -p /run/snmptrapd.pid udp:127.0.0.1:162",
     );
-    net_snmp(play, "snmpd -C -c /run/snmpd.conf -Lf /run/snmpd.log -p /run/snmpd.pid");
+    // No modules but access control. That of interfaces reads them every three seconds; where this takes as long,
+    // as it does while other scenarios build their networks, snmpd does nothing else any more.
+    net_snmp(play, "snmpd -I vacm_conf -C -c /run/snmpd.conf -Lf /run/snmpd.log -p /run/snmpd.pid");
     play.until("snmpd listens", || {
         play.farm().director().outside("/run/agentx").exists().then_some(())
     });
