@@ -235,9 +235,13 @@ impl Acceptor {
         })
     }
 
-    /// The settings of what [`Self::choose`] has found.
+    /// The settings of what [`Self::choose`] has found, for one handshake.
     pub(super) fn config(&self, choice: Option<&Choice>) -> Arc<ServerConfig> {
-        Arc::clone(choice.map_or(&self.nobody, |choice| &choice.config))
+        match choice {
+            Some(Choice { config, clients: Some(_), .. }) => Arc::new(sessions::inheriting(config)),
+            Some(Choice { config, .. }) => Arc::clone(config),
+            None => Arc::clone(&self.nobody),
+        }
     }
 }
 

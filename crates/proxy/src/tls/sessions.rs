@@ -3,12 +3,13 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
 use haproxy_cfg::model::Global;
 use haproxy_cfg::model::bind::ServerTls;
+use rustls::ServerConfig;
 use rustls::server::{ProducesTickets, ServerSessionMemoryCache, StoresServerSessions};
 
 use crate::state::lock;
@@ -149,6 +150,74 @@ impl StoresServerSessions for Aging<Cache> {
 
     fn can_cache(&self) -> bool {
         MOST.load(Ordering::Relaxed) > 0
+    }
+}
+
+/// Settings for one handshake where clients show certificates. Who goes on with a session shows none, and gets a new
+/// ticket: that must be as old as the session, or a certificate would count for ever.
+pub(super) fn inheriting(config: &ServerConfig) -> ServerConfig {
+    let mut config = config.clone();
+    let (tickets, kept) = (config.ticketer, config.session_storage);
+    let heir = Arc::new(Heir { tickets, kept, shown: OnceLock::new() });
+    config.ticketer = Arc::clone(&heir) as _;
+    config.session_storage = heir;
+    config
+}
+
+/// Gives the session that a handshake leaves the age of the one that it has found.
+#[derive(Debug)]
+struct Heir {
+    tickets: Arc<dyn ProducesTickets>,
+    kept: Arc<dyn StoresServerSessions>,
+    /// When the certificate was shown.
+    shown: OnceLock<[u8; 8]>,
+}
+
+impl Heir {
+    fn left(&self, session: &[u8]) -> Vec<u8> {
+        self.shown.get().map_or_else(|| stamped(session), |shown| [shown, session].concat())
+    }
+
+    fn found(&self, stamped: &[u8]) -> Option<Vec<u8>> {
+        let (session, shown) = fresh(stamped).zip(stamped.first_chunk())?;
+        // A client may offer several, and the library takes one of them: all must be of one age.
+        (self.shown.get_or_init(|| *shown) == shown).then_some(session)
+    }
+}
+
+impl ProducesTickets for Heir {
+    fn enabled(&self) -> bool {
+        self.tickets.enabled()
+    }
+
+    fn lifetime(&self) -> u32 {
+        self.tickets.lifetime()
+    }
+
+    fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
+        self.tickets.encrypt(&self.left(plain))
+    }
+
+    fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
+        self.found(&self.tickets.decrypt(ticket)?)
+    }
+}
+
+impl StoresServerSessions for Heir {
+    fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
+        self.kept.put(key, self.left(&value))
+    }
+
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.found(&self.kept.get(key)?)
+    }
+
+    fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.found(&self.kept.take(key)?)
+    }
+
+    fn can_cache(&self) -> bool {
+        self.kept.can_cache()
     }
 }
 
