@@ -69,7 +69,7 @@ struct Agent {
     /// Transitions of virtual routers that are unknown here: the failover role gets a configuration first.
     early: Vec<(Instant, Record)>,
     /// What has happened and was not told to managers yet, and when that is due.
-    news: Vec<Record>,
+    news: Vec<(Instant, Record)>,
     tells_at: Option<Instant>,
 }
 
@@ -373,18 +373,22 @@ impl Agent {
             }
         }
         let model = &self.model;
-        self.news.extend(events.into_iter().filter(|event| mib::needs_facts(event, model)));
+        let news = events.into_iter().filter(|event| mib::needs_facts(event, model));
+        self.news.extend(news.map(|event| (self.changed_at, event)));
         if !self.news.is_empty() {
             let last = self.known.as_ref().map(|(at, _)| *at + CHANGING);
             self.tells_at.get_or_insert(last.unwrap_or(self.began).max(Instant::now()));
         }
     }
 
-    /// Sends what had to be looked up.
+    /// Sends what had to be looked up. What a slow role has not told of yet waits.
     async fn tell(&mut self) {
-        self.tells_at = None;
-        let news = std::mem::take(&mut self.news);
         self.look().await;
+        let roles = [&self.failover, &self.balancer];
+        let known =
+            self.news.partition_point(|(at, _)| roles.iter().all(|it| it.has_told((*at).into())));
+        let news: Vec<_> = self.news.drain(..known).map(|(_, event)| event).collect();
+        self.tells_at = (!self.news.is_empty()).then(|| Instant::now() + CHANGING);
         let Some((_, mib)) = &self.known else { return };
         let traps: Vec<_> = news.iter().flat_map(|event| mib.traps(event)).collect();
         traps.into_iter().for_each(|trap| self.notify(trap));

@@ -15,15 +15,17 @@ type Answer<T> = Result<Option<T>, ()>;
 
 /// The questions to one role.
 pub(crate) struct Source<T> {
-    /// One whose answer was not taken yet.
-    open: Option<JoinHandle<Answer<T>>>,
+    /// One whose answer was not taken yet, and when it was asked.
+    open: Option<(Instant, JoinHandle<Answer<T>>)>,
+    /// What has happened until then is in its last answer.
+    told_until: Option<Instant>,
     /// Since when it has not answered.
     silent: Option<Instant>,
 }
 
 impl<T: 'static> Source<T> {
     pub(crate) fn new() -> Self {
-        Self { open: None, silent: None }
+        Self { open: None, told_until: None, silent: None }
     }
 
     /// The newest answer that there is within `patience`. A role that has been silent for too long is as one that
@@ -35,22 +37,32 @@ impl<T: 'static> Source<T> {
     ) -> Answer<T> {
         let mut newest = Err(());
         let asking = async {
-            if let Some(earlier) = &mut self.open {
-                newest = earlier.await.unwrap_or(Err(()));
-            }
-            if let Ok(Ok(answer)) = self.open.insert(spawn_local(question)).await {
-                newest = Ok(answer);
-            }
-            self.open = None;
+            self.hear(&mut newest).await;
+            self.open = Some((Instant::now(), spawn_local(question)));
+            self.hear(&mut newest).await;
         };
         // What is not answered by then stays open.
         let _ = timeout(patience, asking).await;
-        if newest.is_ok() {
-            self.silent = None;
-        } else if self.silent.get_or_insert_with(Instant::now).elapsed() >= SILENCE {
+        if newest.is_err() && self.silent.get_or_insert_with(Instant::now).elapsed() >= SILENCE {
+            self.told_until = Some(Instant::now());
             return Ok(None);
         }
         newest
+    }
+
+    /// Whether its last answer has what happened at this time.
+    pub(crate) fn has_told(&self, time: Instant) -> bool {
+        self.told_until >= Some(time)
+    }
+
+    /// Waits for the answer to the open question.
+    async fn hear(&mut self, newest: &mut Answer<T>) {
+        if let Some((asked, question)) = &mut self.open
+            && let Ok(Ok(answer)) = question.await
+        {
+            (*newest, self.told_until, self.silent) = (Ok(answer), Some(*asked), None);
+        }
+        self.open = None;
     }
 }
 
@@ -63,7 +75,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_role_is_not_taken_for_one_that_hangs() {
-        let mut source = Source::new();
+        let (mut source, began) = (Source::new(), Instant::now());
         // A manager asks once a minute; the role answers with the seconds that it took.
         let mut ask = async |seconds| {
             sleep(Duration::from_secs(60)).await;
@@ -71,14 +83,14 @@ mod tests {
                 sleep(Duration::from_secs(seconds)).await;
                 Ok(Some(seconds))
             };
-            source.ask(question, Duration::from_secs(1)).await
+            (source.ask(question, Duration::from_secs(1)).await, source.has_told(began))
         };
         let turns = async {
-            assert_eq!(ask(2).await, Err(()));
-            assert_eq!(ask(3).await, Ok(Some(2)));
-            assert_eq!(ask(0).await, Ok(Some(0)));
-            assert_eq!(ask(1000).await, Err(()));
-            assert_eq!(ask(1000).await, Ok(None));
+            assert_eq!(ask(2).await, (Err(()), false));
+            assert_eq!(ask(3).await, (Ok(Some(2)), true));
+            assert_eq!(ask(0).await.0, Ok(Some(0)));
+            assert_eq!(ask(1000).await.0, Err(()));
+            assert_eq!(ask(1000).await.0, Ok(None));
         };
         LocalSet::new().run_until(turns).await;
     }
