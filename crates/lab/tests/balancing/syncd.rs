@@ -1,5 +1,9 @@
 //! The kernel's synchronisation daemons.
 
+use std::net::Ipv4Addr;
+
+use standfast_lab::voice::{self, Call};
+
 use crate::Scenario;
 use crate::cases::{real, server};
 use crate::play::Play;
@@ -56,15 +60,19 @@ fn following(play: &mut Play) {
     let instance = |priority: u32| {
         format!(
             "vrrp_instance V {{\n  interface front\n  virtual_router_id 51\n  version 3\n  \
-             priority {priority}\n  advert_int 3\n  virtual_ipaddress {{\n    198.51.100.111/32\n  }}\n}}\n"
+             priority {priority}\n  advert_int 40\n  virtual_ipaddress {{\n    198.51.100.111/32\n  }}\n}}\n"
         )
     };
-    play.start_with(&(text("front V id 7") + &instance(150)), &["-D"]);
-    // Until it becomes master (ten seconds) it is a backup.
+    play.start_with(&(text("front V id 7") + &instance(254)), &["-D"]);
+    // It is a backup for two minutes, or until it hears a master leave.
     let backup = wait_daemons(play, "the backup daemon", |lines| {
         lines.len() == 1 && lines[0].starts_with("backup")
     });
     play.note_all("as backup", backup);
+    play.log("Entering BACKUP STATE");
+    let farewell = Call::v3(51, 0, 4000, Ipv4Addr::new(198, 51, 100, 111));
+    voice::call(play.farm().client(), Ipv4Addr::new(198, 51, 100, 9), &farewell, 1)
+        .expect("an advert");
     let master = wait_daemons(play, "the master daemon", |lines| {
         lines.len() == 1 && lines[0].starts_with("master")
     });
