@@ -48,6 +48,8 @@ pub(super) struct Choice {
     pub(super) key: Arc<CertifiedKey>,
     /// Names that it is not for, though a wildcard says so.
     excluded: Vec<String>,
+    /// No client trusts it: its authority has made none yet.
+    is_temporary: bool,
 }
 
 /// The only certificate of a configuration.
@@ -197,7 +199,8 @@ impl Acceptor {
         }
         config.cert_resolver = Arc::new(Only::new(&key, certificate.response.as_deref()));
         let excluded = excluded.iter().map(|name| name[1..].to_ascii_lowercase()).collect();
-        let choice = Arc::new(Choice { config: Arc::new(config), clients, own, key, excluded });
+        let (config, is_temporary) = (Arc::new(config), certificate.pem.is_empty());
+        let choice = Arc::new(Choice { config, clients, own, key, excluded, is_temporary });
         for name in names {
             self.names.entry(name.to_ascii_lowercase()).or_default().push(Arc::clone(&choice));
         }
@@ -228,11 +231,19 @@ impl Acceptor {
         {
             return issuer.choice(&name, self.default.first()?);
         }
-        let own = own.into_iter().flatten().map(|list| list.iter().filter(fits).collect());
-        best(own, hello).or_else(|| {
+        let own = own.into_iter().flatten().map(|list| list.iter().filter(fits));
+        let Some(found) = best(own.clone().map(Iterator::collect), hello) else {
             let default = (!self.strict).then(|| self.default.iter().collect());
-            best(default.into_iter(), hello)
-        })
+            return best(default.into_iter(), hello);
+        };
+        // What has served the name until now goes on until the authority has made the new one.
+        if found.is_temporary
+            && let Some(real) =
+                best(own.map(|list| list.filter(|it| !it.is_temporary).collect()), hello)
+        {
+            return Some(Arc::new(found.with(CertifiedKey::clone(&real.key))));
+        }
+        Some(found)
     }
 
     /// The settings of what [`Self::choose`] has found, for one handshake.
@@ -290,7 +301,14 @@ impl Choice {
         let mut config = ServerConfig::clone(&self.config);
         config.cert_resolver = Arc::new(Only::new(&key, None));
         let clients = self.clients.clone();
-        Self { config: Arc::new(config), clients, own, key, excluded: Vec::new() }
+        Self {
+            config: Arc::new(config),
+            clients,
+            own,
+            key,
+            excluded: Vec::new(),
+            is_temporary: false,
+        }
     }
 
     /// What is known of a session with it: the certificate, and what is wrong with the client's.
