@@ -11,10 +11,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::op::ResponseCode;
+use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
-use hickory_resolver::proto::rr::{Name, RData};
-use hickory_resolver::{TokioResolver, lookup};
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::{Hosts, TokioResolver, lookup};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::AbortHandle;
 
@@ -96,7 +96,8 @@ impl Drop for Names {
 async fn follow(lookup: Lookup, source: Source, answers: UnboundedSender<Input>) {
     let mut failures = 0;
     loop {
-        let asked = tokio::time::timeout(PATIENCE, ask(&lookup, &source)).await;
+        let hosts = Hosts::from_system().unwrap_or_default();
+        let asked = tokio::time::timeout(PATIENCE, ask(&lookup, hosts, &source)).await;
         let lookup = lookup.clone();
         let (answer, pause) = match asked.unwrap_or(Err(LookupError::TooSlow)) {
             Ok((answers, until)) => {
@@ -152,7 +153,17 @@ impl From<NetError> for LookupError {
     }
 }
 
-async fn ask(lookup: &Lookup, source: &Source) -> Result<(Vec<Answer>, Instant), LookupError> {
+async fn ask(
+    lookup: &Lookup,
+    hosts: Hosts,
+    source: &Source,
+) -> Result<(Vec<Answer>, Instant), LookupError> {
+    // The resolver would ask for the name with each search domain first, and needs a name server.
+    let name = parse(&lookup.name)?;
+    let listed = listed(&hosts, &name, lookup);
+    if !listed.is_empty() {
+        return Ok((listed, Instant::now() + LATEST));
+    }
     let resolver = source()?;
     let mut all = Collected::default();
     if lookup.is_srv() {
@@ -164,7 +175,6 @@ async fn ask(lookup: &Lookup, source: &Source) -> Result<(Vec<Answer>, Instant),
             }
         }
     } else {
-        let name = parse(&lookup.name)?;
         for ip in addresses(&resolver, &name, lookup, &mut all).await? {
             all.answers.insert(Answer::address(ip));
         }
@@ -175,6 +185,14 @@ async fn ask(lookup: &Lookup, source: &Source) -> Result<(Vec<Answer>, Instant),
         (many, _) if many > MOST_ANSWERS => Err(LookupError::TooMany(many)),
         (_, Some(until)) => Ok((all.answers.into_iter().collect(), until)),
     }
+}
+
+/// The addresses that `/etc/hosts` has for a name, in the required families.
+fn listed(hosts: &Hosts, name: &Name, lookup: &Lookup) -> Vec<Answer> {
+    let kinds = [lookup.ipv4.then_some(RecordType::A), lookup.ipv6.then_some(RecordType::AAAA)];
+    let find = |kind| hosts.lookup_static_host(&Query::query(name.clone(), kind));
+    let found: Vec<_> = kinds.into_iter().flatten().filter_map(find).collect();
+    usable(&found).map(Answer::address).collect()
 }
 
 /// The results so far.
@@ -266,8 +284,12 @@ async fn addresses(
         let answer = resolver.ipv6_lookup(name.clone()).await;
         found.extend(all.sort_out(answer)?);
     }
+    Ok(usable(&found).collect())
+}
+
+fn usable(found: &[lookup::Lookup]) -> impl Iterator<Item = IpAddr> {
     let records = found.iter().flat_map(lookup::Lookup::answers);
-    Ok(records.filter_map(|record| record.data.ip_addr()).filter(|ip| is_host(*ip)).collect())
+    records.filter_map(|record| record.data.ip_addr()).filter(|ip| is_host(*ip))
 }
 
 /// Whether a server can have that address. Blocking DNS servers answer 0.0.0.0, and a check of that
@@ -275,4 +297,19 @@ async fn addresses(
 fn is_host(ip: IpAddr) -> bool {
     let broadcast = matches!(ip, IpAddr::V4(ip) if ip.is_broadcast());
     !(ip.is_unspecified() || ip.is_multicast() || broadcast)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_name_in_the_file_of_hosts_needs_no_name_server() {
+        let mut hosts = Hosts::default();
+        hosts.read_hosts_conf(&b"203.0.113.5 web1\n"[..]).unwrap();
+        let source: Source = Rc::new(|| Err(std::io::Error::other("no name server").into()));
+        let lookup = Lookup { name: "web1".to_owned(), ipv4: true, ipv6: true };
+        let (answers, _) = ask(&lookup, hosts, &source).await.unwrap();
+        assert_eq!(answers, [Answer::address([203, 0, 113, 5].into())]);
+    }
 }
