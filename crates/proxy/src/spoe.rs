@@ -5,14 +5,13 @@
 
 pub(crate) mod frame;
 mod line;
+mod way;
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use balance::select::Wish;
 use haproxy_cfg::model::spoe::{Engine, Event, Message};
 use http::h1::Framing;
 use sample::inputs::Bytes;
@@ -21,7 +20,6 @@ use sample::{Found, Value};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::clock::{self, Millis};
-use crate::connect_spec::ConnectSpec;
 use crate::flow::Side;
 use crate::headers;
 use crate::link::{self, Held};
@@ -29,21 +27,14 @@ use crate::log::level;
 use crate::rules::{self, Received, set_variable};
 use crate::session::Session;
 use crate::slot::Slot;
-use crate::state::{Counted, ProxyState, Rate, ServerState, World, count, lock};
-use crate::timer::Timer;
+use crate::state::{Counted, ProxyState, Rate, ServerState, count, lock};
 use crate::transaction::Transaction;
 use crate::worker::here;
 pub use frame::frames;
-use frame::{Action, Agreed, Frame, Status};
+use frame::{Action, Frame, Status};
 use line::Line;
 pub(crate) use line::end_former;
-
-/// A question that may make no connection looks again after the first time, then ever more rarely up to the second.
-const PAUSES: [Millis; 2] = [2, 128];
-/// So many connections that no question waits for are made at a time.
-const SPARES: usize = 16;
-/// Each is given up after this time, also without `timeout hello`.
-const SPARE_PATIENCE: Duration = Duration::from_secs(5);
+use way::{SPARES, Search, Way};
 
 /// An engine of a proxy at work.
 #[derive(Debug)]
@@ -56,7 +47,7 @@ pub struct EngineState {
     /// Rings for one of the questions that wait for a connection, when one has become free.
     freed: Notify,
     /// See [`SPARES`].
-    spares: Arc<Semaphore>,
+    spares: Semaphore,
     /// Errors in the last second.
     errors: Rate,
     /// Answers in the last second.
@@ -75,7 +66,7 @@ impl EngineState {
             id: format!("{:032x}", fastrand::u128(..)),
             connections: Mutex::default(),
             freed: Notify::new(),
-            spares: Arc::new(Semaphore::new(SPARES)),
+            spares: Semaphore::new(SPARES),
             errors: Rate::default(),
             answers: Rate::default(),
             busy: AtomicU32::default(),
@@ -102,6 +93,12 @@ impl EngineState {
             rate.count();
         }
         may
+    }
+
+    /// Keeps a connection for the next question.
+    fn keep(&self, link: Held, server: &ServerState) {
+        link::keep(link, server);
+        self.freed.notify_one();
     }
 
     /// Questions of the last second went wrong, and none was answered.
@@ -224,13 +221,9 @@ impl Session {
         count(&engine.asked);
         let busy = Busy::begin(engine);
         let deadline = began.saturating_add(clock::span(config.timeouts[2]));
-        let (mut times, mut call) = (Times::default(), None);
-        let asking = ask(&self.txn, engine, &payload, &mut times, &mut call);
-        let answer = self.timer.within(deadline, asking).await;
-        if let Some(call) = call.filter(|_| answer.is_err() && self.timer.cut().is_none()) {
-            call.make_spare(engine);
-        }
-        let answer = answer.unwrap_or(Err(Code::TIME));
+        let mut times = Times::default();
+        let asking = ask(&self.txn, engine, &payload, &mut times);
+        let answer = self.timer.within(deadline, asking).await.unwrap_or(Err(Code::TIME));
         drop(busy);
         // That is no failure of the agent: with `maxerrrate` it would not be asked about others.
         if answer.is_err() && self.timer.cut().is_some() {
@@ -373,215 +366,63 @@ impl Session {
     }
 }
 
-/// Asks an agent, and the next one if that cannot be reached.
+/// Asks an agent. A connection that it closed just now is nobody's fault: another one is taken.
 async fn ask(
     txn: &Transaction,
     engine: &Arc<EngineState>,
     payload: &[u8],
     times: &mut Times,
-    call: &mut Option<Call>,
 ) -> Result<Vec<Action>, Code> {
     let world = &txn.world;
     let back = world.backends.get(&engine.config.backend).ok_or(Code::TIME)?;
     let back = &world.proxies[*back];
-    let mut missed = Vec::new();
-    loop {
-        let before = missed.len();
-        let answer = ask_one(txn, engine, back, payload, times, call, &mut missed).await;
-        // When the same one is missed again, there is no other.
-        let is_new = missed.get(before).is_some_and(|place| !missed[..before].contains(place));
-        if answer.is_ok() || !is_new {
-            return answer;
-        }
-    }
-}
-
-/// A connection that its agent closed just now is nobody's fault: another one is made. `missed` gets the places of
-/// those who cannot be reached.
-async fn ask_one(
-    txn: &Transaction,
-    engine: &Arc<EngineState>,
-    back: &Arc<ProxyState>,
-    payload: &[u8],
-    times: &mut Times,
-    call: &mut Option<Call>,
-    missed: &mut Vec<usize>,
-) -> Result<Vec<Action>, Code> {
     let stream = txn.record.number + 1;
-    let mut timer = Timer::default();
-    let mut asked = async |line: &Line| {
-        times.sent = Some(clock::now());
-        let answer = line.ask(stream, payload).await;
-        times.answered = answer.is_ok().then(clock::now);
-        answer
-    };
-    let mut pause = PAUSES[0];
-    let (mut link, slot) = loop {
-        let line = Line::find(engine);
-        if let Some(line) = &line
-            && !engine.needs_more()
-        {
-            match asked(line).await {
-                Err(code) if code == Status::IO.into() => continue,
-                answer => return answer,
-            }
-        }
-        // Where questions can wait for their answers they do not wait for a connection.
-        let deadline = if line.is_some() { clock::now() } else { clock::NEVER };
-        let wish = Wish { avoid: missed.last().copied(), ..Wish::default() };
-        let slot = Slot::take(back, &wish, None, &mut timer, deadline, &mut [0; 2]).await.ok();
-        let made = match slot {
-            Some(slot) => {
-                let link = reach(txn, engine, back, slot.server(), &mut timer, call).await;
-                let is_missed = link.as_ref().is_err_and(|code| *code != Code::NONE_FREE);
-                missed.extend(is_missed.then(|| slot.seat().0));
-                link.map(|link| (link, slot))
-            }
-            None => Err(Code::TIME),
-        };
-        match (made, line) {
-            (Ok((link, slot)), _) if link.agreed.pipelines => {
-                return asked(&Line::begin(engine, link, slot)).await;
-            }
-            (Ok(made), _) => break made,
-            (Err(_), Some(line)) => match asked(&line).await {
-                Err(code) if code == Status::IO.into() => {}
-                answer => return answer,
-            },
-            (Err(Code::NONE_FREE), None) if !engine.is_away() => {
-                let _ = timer.within(clock::now() + pause, engine.freed.notified()).await;
-                pause = PAUSES[1].min(2 * pause);
-            }
-            (Err(code), None) => return Err(code),
-        }
-    };
-    let _session = Counted::begin(&back.back);
     loop {
-        let reused = link.reused;
-        let of = (stream, link.uses.into());
-        let question = match frame::notify(of, payload, link.agreed) {
-            Ok(question) => question,
-            Err(_) => {
-                link::keep(link, slot.server());
-                return Err(Code::TOO_BIG);
+        let way = Search { txn, engine, back }.find().await?;
+        let is_new = matches!(&way, Way::Own(link, _) if !link.reused);
+        times.sent = Some(clock::now());
+        let answer = match way {
+            Way::Shared(line) => line.ask(stream, payload).await,
+            Way::Own(link, slot) if link.agreed.pipelines => {
+                Line::begin(engine, link, slot).ask(stream, payload).await
+            }
+            Way::Own(link, slot) => {
+                let _session = Counted::begin(&back.back);
+                ask_alone(engine, link, &slot, stream, payload).await
             }
         };
-        let answer = match link.side.stream.send(&question).await {
-            Ok(()) => {
-                times.sent = Some(clock::now());
-                answer(&mut link, of).await
-            }
-            Err(_) => Err(Status::IO),
-        };
+        times.answered = answer.is_ok().then(clock::now);
         match answer {
-            Ok(actions) => {
-                times.answered = Some(clock::now());
-                link.uses += 1;
-                link::keep(link, slot.server());
-                engine.freed.notify_one();
-                return Ok(actions);
-            }
-            Err(Status::IO) if reused => {}
-            Err(status) => {
-                // It may have gone already.
-                let _ = link.side.stream.send(&frame::disconnect(status)).await;
-                return Err(status.into());
-            }
+            Err(code) if code == Status::IO.into() && !is_new => {}
+            answer => return answer,
         }
-        let fresh = reach(txn, engine, back, slot.server(), &mut timer, call).await;
-        link = fresh.inspect_err(|_| missed.push(slot.seat().0))?;
     }
 }
 
-/// A connection to an agent that has said hello. `call` gets how it is made, if it is a new one.
-async fn reach(
-    txn: &Transaction,
+/// Asks over a connection that takes one question at a time.
+async fn ask_alone(
     engine: &EngineState,
-    back: &Arc<ProxyState>,
-    server: &Arc<ServerState>,
-    timer: &mut Timer,
-    call: &mut Option<Call>,
-) -> Result<Held, Code> {
-    let config = &engine.config;
-    let most = txn.world.config.global.tune.buffer.saturating_sub(4).max(frame::SMALLEST);
-    let largest = config.largest_frame.unwrap_or(most).min(most);
-    let mut spec = ConnectSpec::new(txn, back, Some(server)).map_err(|_| Code::TIME)?;
-    // Said at the beginning of each connection: so nobody gets one that belongs to another engine.
-    spec.header.extend(frame::hello(largest, &engine.id, config.pipelines));
-    let mut free = server.idle.take(&spec, 0, None);
-    if free.is_none() && !engine.may_connect() {
-        // That of another thread is better than none.
-        free = Some(server.idle.take(&spec, 0, Some(0)).ok_or(Code::NONE_FREE)?);
-    }
-    if let Some(mut link) = free {
-        link.reused = true;
-        return Ok(link);
-    }
-    let (world, back, server) = (Arc::clone(&txn.world), Arc::clone(back), Arc::clone(server));
-    call.insert(Call { world, back, server, spec, largest }).connect(config, timer).await
-}
-
-/// What it takes to make a connection to an agent.
-struct Call {
-    world: Arc<World>,
-    back: Arc<ProxyState>,
-    server: Arc<ServerState>,
-    spec: ConnectSpec,
-    /// The largest frame that we take.
-    largest: usize,
-}
-
-impl Call {
-    /// Makes a connection for a later question. `timeout processing` may be enough for an answer, but not for
-    /// connection, hello and answer.
-    fn make_spare(self, engine: &Arc<EngineState>) {
-        let Ok(permit) = Arc::clone(&engine.spares).try_acquire_owned() else { return };
-        let engine = Arc::clone(engine);
-        tokio::task::spawn_local(async move {
-            let mut timer = Timer::default();
-            let connecting = self.connect(&engine.config, &mut timer);
-            if engine.may_connect()
-                && let Ok(Ok(link)) = tokio::time::timeout(SPARE_PATIENCE, connecting).await
-            {
-                // Questions that are still connecting count as if they had a connection: it would be one too many.
-                let questions = self.server.counters.sessions.load(Ordering::Relaxed);
-                self.server.idle.needed(2 * questions);
-                link::keep(link, &self.server);
-                engine.freed.notify_one();
-            }
-            drop(permit);
-        });
-    }
-
-    /// Connects, and waits for the agent's hello.
-    async fn connect(&self, config: &Engine, timer: &mut Timer) -> Result<Held, Code> {
-        let (spec, largest) = (self.spec.clone(), self.largest);
-        let deadline = clock::now().saturating_add(clock::span(config.timeouts[0]));
-        let mut link =
-            link::connect(spec, &self.world, &self.back, Some(&self.server), None, timer)
-                .await
-                .map_err(|_| Code::TIME)?;
-        link.agreed.largest = largest;
-        let agreed = match timer.within(deadline, next(&mut link)).await {
-            Err(_) => Err(Status::TIMEOUT),
-            Ok(Ok(Frame::Hello(agreed))) => Ok(agreed),
-            Ok(Ok(Frame::Disconnect(status)) | Err(status)) => Err(status),
-            Ok(Ok(_)) => Err(Status::INVALID),
-        };
-        match agreed {
-            Ok(Agreed { largest: theirs, fragments, pipelines }) => {
-                link.agreed = Agreed {
-                    largest: theirs.min(largest),
-                    fragments: fragments && config.fragments,
-                    pipelines: pipelines && config.pipelines,
-                };
-                link.patience = config.timeouts[1].map(|time| time.as_millis() as Millis);
-                Ok(link)
-            }
-            Err(status) => {
-                let _ = link.side.stream.send(&frame::disconnect(status)).await;
-                Err(status.into())
-            }
+    mut link: Held,
+    slot: &Slot,
+    stream: u64,
+    payload: &[u8],
+) -> Result<Vec<Action>, Code> {
+    let of = (stream, link.uses.into());
+    let Ok(question) = frame::notify(of, payload, link.agreed) else {
+        engine.keep(link, slot.server());
+        return Err(Code::TOO_BIG);
+    };
+    link.side.stream.send(&question).await.map_err(|_| Status::IO)?;
+    match answer(&mut link, of).await {
+        Ok(actions) => {
+            link.uses += 1;
+            engine.keep(link, slot.server());
+            Ok(actions)
+        }
+        Err(status) => {
+            // It may have gone already.
+            let _ = link.side.stream.send(&frame::disconnect(status)).await;
+            Err(status.into())
         }
     }
 }

@@ -91,6 +91,7 @@ impl Line {
         let line = Rc::new(Self { engine, agreed, slot, emptied, state });
         LINES.with_borrow_mut(|lines| lines.push(Rc::clone(&line)));
         tokio::task::spawn_local(Rc::clone(&line).carry(link));
+        line.engine.freed.notify_waiters();
         line
     }
 

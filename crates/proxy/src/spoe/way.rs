@@ -1,0 +1,246 @@
+//! Which connection a question gets. Where none is free a new one is made, but the question takes any other that becomes
+//! free before: an agent may hang, or say no hello while each of its few workers has a connection.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use balance::select::Wish;
+use haproxy_cfg::model::spoe::Engine;
+use tokio::sync::oneshot;
+
+use super::frame::{self, Agreed, Frame, Status};
+use super::line::Line;
+use super::{Code, EngineState, next};
+use crate::clock::{self, Millis};
+use crate::connect_spec::ConnectSpec;
+use crate::link::{self, Held};
+use crate::slot::Slot;
+use crate::state::{ProxyState, World, lock};
+use crate::timer::Timer;
+use crate::transaction::Transaction;
+
+/// A question without a connection looks again after the first time, then ever more rarely up to the second.
+const PAUSES: [Millis; 2] = [2, 128];
+/// So many connections that no question waits for are made at a time.
+pub(super) const SPARES: usize = 16;
+/// Each is given up after this time, also without `timeout hello`.
+const SPARE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A connection to an agent that has said hello.
+pub(super) enum Way {
+    /// One that other questions have had, or still have.
+    Shared(Rc<Line>),
+    /// One that nobody else has now.
+    Own(Held, Slot),
+}
+
+/// A question that needs a connection.
+pub(super) struct Search<'a> {
+    pub(super) txn: &'a Transaction,
+    pub(super) engine: &'a Arc<EngineState>,
+    /// The backend of the agents.
+    pub(super) back: &'a Arc<ProxyState>,
+}
+
+impl Search<'_> {
+    /// The first connection that can be had.
+    ///
+    /// # Errors
+    /// No agent can be reached.
+    pub(super) async fn find(&self) -> Result<Way, Code> {
+        if let Some(line) = Line::find(self.engine) {
+            let another = if self.engine.needs_more() { self.another().await } else { None };
+            return Ok(another.unwrap_or(Way::Shared(line)));
+        }
+        tokio::select! {
+            biased;
+            way = self.chosen() => way,
+            way = self.freed() => Ok(way),
+        }
+    }
+
+    /// One more for an agent that takes several questions at a time. Nobody waits until it is made.
+    async fn another(&self) -> Option<Way> {
+        let call = self.call(&Wish::default(), clock::now()).await?;
+        if let Some(link) = call.waiting(None) {
+            return Some(Way::Own(link, call.slot));
+        }
+        if self.engine.may_connect() {
+            drop(call.begin());
+        }
+        None
+    }
+
+    /// One to the agent that the backend chooses, or to the next one if that cannot be reached.
+    async fn chosen(&self) -> Result<Way, Code> {
+        let (mut wish, mut missed, mut pause) = (Wish::default(), Vec::new(), PAUSES[0]);
+        loop {
+            let call = self.call(&wish, clock::NEVER).await.ok_or(Code::TIME)?;
+            let place = call.slot.seat().0;
+            match call.reach().await {
+                Err(Code::NONE_FREE) if !self.engine.is_away() => {
+                    Timer::default().until(clock::now() + pause).await;
+                    pause = PAUSES[1].min(2 * pause);
+                }
+                // When the same one is missed again, there is no other.
+                Err(code) if code != Code::NONE_FREE && !missed.contains(&place) => {
+                    missed.push(place);
+                    wish.avoid = Some(place);
+                }
+                way => return way,
+            }
+        }
+    }
+
+    /// Waits until one to any agent is free.
+    async fn freed(&self) -> Way {
+        let (mut timer, mut pause) = (Timer::default(), PAUSES[0]);
+        // Most new connections are made by then.
+        timer.until(clock::now() + pause).await;
+        loop {
+            if let Some(line) = Line::find(self.engine) {
+                return Way::Shared(line);
+            }
+            let has_one =
+                |at: usize| self.back.servers.get(at).is_some_and(|it| it.idle.count() > 0);
+            for place in self.agents(has_one) {
+                let wish = Wish { server: Some(place), ..Wish::default() };
+                if let Some(call) = self.call(&wish, clock::now()).await
+                    && let Some(link) = call.waiting(Some(0))
+                {
+                    return Way::Own(link, call.slot);
+                }
+            }
+            let _ = timer.within(clock::now() + pause, self.engine.freed.notified()).await;
+            pause = PAUSES[1].min(2 * pause);
+        }
+    }
+
+    /// The places of the wanted ones among the agents that get questions now.
+    fn agents(&self, is_wanted: impl Fn(usize) -> bool) -> Vec<usize> {
+        lock(&self.back.pool).in_use().iter().copied().filter(|place| is_wanted(*place)).collect()
+    }
+
+    /// Takes a slot of an agent, if one is free before `deadline`.
+    async fn call(&self, wish: &Wish, deadline: Millis) -> Option<Call> {
+        let Self { txn, engine, back } = *self;
+        let slot = Slot::take(back, wish, None, &mut Timer::default(), deadline, &mut [0; 2])
+            .await
+            .ok()?;
+        let mut spec = ConnectSpec::new(txn, back, Some(slot.server())).ok()?;
+        let largest = largest_frame(&txn.world, &engine.config);
+        // Said at the beginning of each connection: so nobody gets one that belongs to another engine.
+        spec.header.extend(frame::hello(largest, &engine.id, engine.config.pipelines));
+        let (world, back, engine) = (Arc::clone(&txn.world), Arc::clone(back), Arc::clone(engine));
+        Some(Call { world, back, engine, slot, spec })
+    }
+}
+
+/// The largest frame that we take.
+fn largest_frame(world: &World, engine: &Engine) -> usize {
+    let most = world.config.global.tune.buffer.saturating_sub(4).max(frame::SMALLEST);
+    engine.largest_frame.unwrap_or(most).min(most)
+}
+
+/// What it takes to make a connection to an agent.
+struct Call {
+    world: Arc<World>,
+    back: Arc<ProxyState>,
+    engine: Arc<EngineState>,
+    slot: Slot,
+    spec: ConnectSpec,
+}
+
+impl Call {
+    /// A connection that waits, or a new one.
+    async fn reach(self) -> Result<Way, Code> {
+        let link = match self.waiting(None) {
+            Some(link) => link,
+            None if self.engine.may_connect() => {
+                return self.begin().await.unwrap_or(Err(Code::TIME));
+            }
+            // That of another thread is better than none.
+            None => self.waiting(Some(0)).ok_or(Code::NONE_FREE)?,
+        };
+        Ok(Way::Own(link, self.slot))
+    }
+
+    /// See [`Idle::take`](crate::idle::Idle::take).
+    fn waiting(&self, low: Option<u32>) -> Option<Held> {
+        let mut link = self.slot.server().idle.take(&self.spec, 0, low)?;
+        link.reused = true;
+        Some(link)
+    }
+
+    /// Makes a connection. If nobody waits for it any more, it is for a later question: `timeout processing` may be
+    /// enough for an answer, but not for connection, hello and answer.
+    fn begin(self) -> oneshot::Receiver<Result<Way, Code>> {
+        let (mut question, way) = oneshot::channel();
+        tokio::task::spawn_local(async move {
+            let made = {
+                let mut connecting = pin!(self.connect());
+                tokio::select! {
+                    biased;
+                    () = question.closed() => {
+                        let Ok(_permit) = self.engine.spares.try_acquire() else { return };
+                        let made = tokio::time::timeout(SPARE_PATIENCE, connecting).await;
+                        made.unwrap_or(Err(Code::TIME))
+                    }
+                    made = &mut connecting => made,
+                }
+            };
+            match made {
+                Ok(link) if question.is_closed() => self.keep_spare(link),
+                made => drop(question.send(made.map(|link| Way::Own(link, self.slot)))),
+            }
+        });
+        way
+    }
+
+    fn keep_spare(self, link: Held) {
+        if link.agreed.pipelines {
+            Line::begin(&self.engine, link, self.slot);
+            return;
+        }
+        let server = self.slot.server();
+        // Questions that are still connecting count as if they had a connection: it would be one too many.
+        server.idle.needed(2 * server.counters.sessions.load(Ordering::Relaxed));
+        self.engine.keep(link, server);
+    }
+
+    /// Connects, and waits for the agent's hello.
+    async fn connect(&self) -> Result<Held, Code> {
+        let (config, timer) = (&self.engine.config, &mut Timer::default());
+        let (spec, largest) = (self.spec.clone(), largest_frame(&self.world, config));
+        let deadline = clock::now().saturating_add(clock::span(config.timeouts[0]));
+        let mut link =
+            link::connect(spec, &self.world, &self.back, Some(self.slot.server()), None, timer)
+                .await
+                .map_err(|_| Code::TIME)?;
+        link.agreed.largest = largest;
+        let agreed = match timer.within(deadline, next(&mut link)).await {
+            Err(_) => Err(Status::TIMEOUT),
+            Ok(Ok(Frame::Hello(agreed))) => Ok(agreed),
+            Ok(Ok(Frame::Disconnect(status)) | Err(status)) => Err(status),
+            Ok(Ok(_)) => Err(Status::INVALID),
+        };
+        match agreed {
+            Ok(Agreed { largest: theirs, fragments, pipelines }) => {
+                link.agreed = Agreed {
+                    largest: theirs.min(largest),
+                    fragments: fragments && config.fragments,
+                    pipelines: pipelines && config.pipelines,
+                };
+                link.patience = config.timeouts[1].map(|time| time.as_millis() as Millis);
+                Ok(link)
+            }
+            Err(status) => {
+                let _ = link.side.stream.send(&frame::disconnect(status)).await;
+                Err(status.into())
+            }
+        }
+    }
+}
