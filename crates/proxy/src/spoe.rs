@@ -9,7 +9,7 @@ mod way;
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use haproxy_cfg::model::spoe::{Engine, Event, Message};
@@ -27,7 +27,7 @@ use crate::log::level;
 use crate::rules::{self, Received, set_variable};
 use crate::session::Session;
 use crate::slot::Slot;
-use crate::state::{Counted, ProxyState, Rate, ServerState, count, lock};
+use crate::state::{Counted, ProxyState, Rate, ServerState, World, count, lock};
 use crate::transaction::Transaction;
 use crate::worker::here;
 pub use frame::frames;
@@ -42,6 +42,8 @@ pub struct EngineState {
     config: Arc<Engine>,
     /// No other one calls itself so.
     id: String,
+    /// The configuration in force has other engines.
+    is_retired: AtomicBool,
     /// New connections in the last second, by thread: `maxconnrate` is for each.
     connections: Mutex<HashMap<u32, Rate>>,
     /// Rings for one of the questions that wait for a connection, when one has become free.
@@ -64,6 +66,7 @@ impl EngineState {
         Self {
             config,
             id: format!("{:032x}", fastrand::u128(..)),
+            is_retired: AtomicBool::default(),
             connections: Mutex::default(),
             freed: Notify::new(),
             spares: Semaphore::new(SPARES),
@@ -97,8 +100,19 @@ impl EngineState {
 
     /// Keeps a connection for the next question.
     fn keep(&self, link: Held, server: &ServerState) {
-        link::keep(link, server);
-        self.freed.notify_one();
+        if !self.is_retired.load(Ordering::Relaxed) {
+            link::keep(link, server);
+            self.freed.notify_one();
+        }
+    }
+
+    /// Its configuration has been replaced. No other engine can use its connections, which would take the places of
+    /// their own, here and at the agent.
+    pub(crate) fn retire(&self, world: &World) {
+        self.is_retired.store(true, Ordering::Relaxed);
+        let back = world.backends.get(&self.config.backend);
+        let servers = back.into_iter().flat_map(|at| &world.proxies[*at].servers);
+        servers.for_each(|server| server.idle.empty());
     }
 
     /// Questions of the last second went wrong, and none was answered.

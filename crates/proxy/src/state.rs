@@ -69,13 +69,15 @@ impl World {
         self.proxies.iter().flat_map(|proxy| &proxy.servers)
     }
 
-    /// Closes connections that wait at servers which another configuration does not have, and empties such caches: one
-    /// client that stays may hold this configuration for days.
+    /// Closes connections that wait at servers or for engines which another configuration does not have, and empties such
+    /// caches: one client that stays may hold this configuration for days.
     pub fn close_what_is_not_in(&self, other: &Self) {
         let idle = |server: &ServerState| Arc::as_ptr(&server.idle);
         let known: HashSet<_> = other.servers_apart_from(self).map(|it| idle(it)).collect();
         let gone = self.servers_apart_from(other).filter(|it| !known.contains(&idle(it)));
         gone.for_each(|server| server.idle.close());
+        let engines = self.proxies_apart_from(other).flat_map(|proxy| &proxy.engines);
+        engines.for_each(|engine| engine.retire(self));
         for (name, cache) in &self.caches {
             if other.caches.get(name).is_none_or(|it| !Arc::ptr_eq(it, cache)) {
                 cache.clear();
@@ -88,9 +90,15 @@ impl World {
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = &'a Arc<ServerState>> {
+        self.proxies_apart_from(other).flat_map(|proxy| &proxy.servers)
+    }
+
+    fn proxies_apart_from<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a Arc<ProxyState>> {
         let all = self.proxies.iter().enumerate();
-        let own = all.filter(|(place, proxy)| !other.has_at(*place, proxy));
-        own.flat_map(|(_, proxy)| &proxy.servers)
+        all.filter(|(place, proxy)| !other.has_at(*place, proxy)).map(|(_, proxy)| proxy)
     }
 
     /// Whether this very proxy stands at that place.
