@@ -88,7 +88,7 @@ impl Search<'_> {
                 // When the same one is missed again, there is no other.
                 Err(code) if code != Code::NONE_FREE && !missed.contains(&place) => {
                     missed.push(place);
-                    wish.avoid = Some(place);
+                    wish.server = fastrand::choice(self.agents(|it| !missed.contains(&it)));
                 }
                 way => return way,
             }
