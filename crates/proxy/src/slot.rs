@@ -163,6 +163,16 @@ impl Slot {
         }
     }
 
+    /// Its server has a `maxconn`, and no slot is free.
+    pub(crate) fn is_last(&self) -> bool {
+        if self.server().config.maxconn == 0 {
+            return false;
+        }
+        let pool = lock(&self.back.pool);
+        let place = pool.find(self.seat.0, |it| it.is(&self.seat.1));
+        place.is_some_and(|at| pool.limit(at).is_some_and(|limit| pool.served(at) >= limit))
+    }
+
     /// The server, and where it stands in the backend.
     pub(crate) fn seat(&self) -> &Seat {
         &self.seat

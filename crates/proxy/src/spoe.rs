@@ -391,14 +391,19 @@ async fn ask(
     let back = world.backends.get(&engine.config.backend).ok_or(Code::TIME)?;
     let back = &world.proxies[*back];
     let stream = txn.record.number + 1;
+    let ask_shared = async |line: &Line| {
+        let answer = line.ask(stream, payload).await;
+        line.make_way(world);
+        answer
+    };
     loop {
         let way = Search { txn, engine, back }.find().await?;
         let is_new = matches!(&way, Way::Own(link, _) if !link.reused);
         times.sent = Some(clock::now());
         let answer = match way {
-            Way::Shared(line) => line.ask(stream, payload).await,
+            Way::Shared(line) => ask_shared(&line).await,
             Way::Own(link, slot) if link.agreed.pipelines => {
-                Line::begin(engine, link, slot).ask(stream, payload).await
+                ask_shared(&Line::begin(engine, link, slot)).await
             }
             Way::Own(link, slot) => {
                 let _session = Counted::begin(&back.back);

@@ -131,6 +131,13 @@ impl Line {
         answer.map_err(Code::from)
     }
 
+    /// Gives up its slot if no other is free: another thread may have no connection at all.
+    pub(super) fn make_way(&self, world: &World) {
+        if world.config.global.threads != Some(1) && self.slot.is_last() {
+            self.end();
+        }
+    }
+
     /// Takes no more questions, and closes the connection when nobody waits any more.
     fn end(&self) {
         let mut state = self.state.borrow_mut();

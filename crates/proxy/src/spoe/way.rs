@@ -201,7 +201,7 @@ impl Call {
     }
 
     fn keep_spare(self, link: Held) {
-        if link.agreed.pipelines {
+        if link.agreed.pipelines && !self.slot.is_last() {
             Line::begin(&self.engine, link, self.slot);
             return;
         }
