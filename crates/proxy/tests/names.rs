@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
-use hickory_resolver::proto::op::Message;
+use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{CNAME, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use standfast_proxy::listen::Listeners;
@@ -21,12 +21,13 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 /// the service `_told` come two other addresses of that host, and one of IPv6. Else only names that begin with `dual.` have an address of
 /// IPv6. For `dual.late.example` it is silent until it is asked for that one. `_alias` is an alias of
 /// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
-/// `twice` get each record twice, and `stray.example` also one of another name.
+/// `twice` get each record twice, and `stray.example` also one of another name. The first two questions for
+/// `busy.example` are refused.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
     std::thread::spawn(move || {
-        let (mut buffer, mut is_back) = ([0; 4096], false);
+        let (mut buffer, mut is_back, mut refused) = ([0; 4096], false, 0);
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let mut message =
                 Message::from_vec(&buffer[..length]).expect("a question").into_response();
@@ -56,6 +57,10 @@ fn name_server(zone: Zone) -> u16 {
                 Some("stray") => {
                     let other = RData::A(Ipv4Addr::new(198, 51, 100, 66).into());
                     message.add_answer(Record::from_rdata(node.clone(), 1, other));
+                }
+                Some("busy") if refused < 2 => {
+                    refused += 1;
+                    message.metadata.response_code = ResponseCode::Refused;
                 }
                 Some("_cut") => message.metadata.truncation = true,
                 Some("slow") => std::thread::sleep(Duration::from_millis(100)),
@@ -336,4 +341,11 @@ fn a_backend_that_is_new_to_a_name_gets_no_old_answer() {
     *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
     stage.say("set server b/s fqdn a.example");
     stage.expect(&["203.0.113.1:80", "203.0.113.2:81"]);
+}
+
+#[test]
+fn after_an_error_the_name_server_is_asked_again_before_the_next_round() {
+    let times = "timeout resolve 1h\n timeout retry 300ms";
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {times}");
+    Stage::asking(lines, " server s busy.example:80\n").expect(&["203.0.113.1:80"]);
 }

@@ -10,7 +10,7 @@ use haproxy_cfg::model::section::Resolvers;
 use hickory_resolver::net::NetError;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::{Families, Question, Record, Trouble, first_answer};
@@ -93,7 +93,14 @@ impl Lookup {
         if let Some(round) = last.as_ref().filter(|it| it.due > least && Some(it.due) != known) {
             return round.clone();
         }
-        let answers = self.ask(families).await;
+        let mut answers = self.ask(families).await;
+        // A moment's trouble must not count for a whole round, which may be longer than `hold`. Who is silent has been
+        // asked again already.
+        let is_news = last.as_ref().is_none_or(|it| it.answers.is_ok());
+        if is_news && answers.as_ref().is_err_and(|why| *why != Trouble::Timeout) {
+            sleep(self.section.timeout.min(interval)).await;
+            answers = self.ask(families).await;
+        }
         let due = Instant::now() + interval;
         last.insert(Round { answers, due }).clone()
     }
