@@ -109,7 +109,7 @@ impl Stage {
         let lines = lines(name_server(Arc::clone(&zone)));
         let text = format!(
             "global\n nbthread 1\nresolvers r\n timeout resolve 10ms\n {lines}\n \
-             hold nx 10ms\nbackend be\n default-server resolvers r init-addr none\n{servers}"
+             hold other 10ms\nbackend be\n default-server resolvers r init-addr none\n{servers}"
         );
         let file = PathBuf::from("/haproxy.cfg");
         let files = Memory::new().with(&file, text.as_bytes()).with("/state", STATE.as_bytes());

@@ -90,19 +90,26 @@ impl Targets {
 pub(super) enum Trouble {
     /// The name does not exist.
     NoName,
+    /// It has no record of the kind.
+    NoRecord,
     Refused,
     Timeout,
     Other,
 }
 
 impl Trouble {
+    /// The name server knows that there is nothing.
+    fn is_denial(self) -> bool {
+        matches!(self, Self::NoName | Self::NoRecord)
+    }
+
     /// How long what was known before still counts.
     fn hold(self, hold: &Hold) -> Duration {
         match self {
             Self::NoName => hold.nx,
             Self::Refused => hold.refused,
             Self::Timeout => hold.timeout,
-            Self::Other => hold.other,
+            Self::NoRecord | Self::Other => hold.other,
         }
     }
 
@@ -112,7 +119,7 @@ impl Trouble {
             Self::NoName => "DNS NX status",
             Self::Refused => "DNS refused status",
             Self::Timeout => "DNS timeout status",
-            Self::Other => "unspecified DNS error",
+            Self::NoRecord | Self::Other => "unspecified DNS error",
         }
     }
 }
@@ -447,7 +454,7 @@ async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<
         // The name server may have come back between the two questions.
         Ok(others) if why == Trouble::Timeout => Ok(ask(order[0]).await.unwrap_or(others)),
         // That one family does not exist says nothing if the other was not answered.
-        Err(_) if why != Trouble::NoName => Err(why),
+        Err(_) if !why.is_denial() => Err(why),
         second => second,
     }
 }
@@ -490,7 +497,7 @@ async fn first_answer<T: 'static>(
             Err(Trouble::Timeout) => {}
             Err(why) => trouble = why,
         }
-        if trouble == Trouble::NoName {
+        if trouble.is_denial() {
             limit = patience;
         }
     }
@@ -509,7 +516,7 @@ pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
                 });
                 return texts.map(|text| String::from_utf8_lossy(&text).into_owned()).collect();
             }
-            Err(Trouble::NoName) => return Vec::new(),
+            Err(why) if why.is_denial() => return Vec::new(),
             Err(_) => {}
         }
     }

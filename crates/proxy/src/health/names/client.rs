@@ -73,7 +73,7 @@ impl Client {
                 return Ok(answer);
             }
             if real == name {
-                return Err(Trouble::NoName);
+                return Err(Trouble::NoRecord);
             }
             name = real;
         }
@@ -176,7 +176,8 @@ fn trouble(error: &NetError) -> Trouble {
 /// What the code of an answer without records says.
 fn refusal(code: ResponseCode) -> Trouble {
     match code {
-        ResponseCode::NXDomain | ResponseCode::NoError => Trouble::NoName,
+        ResponseCode::NXDomain => Trouble::NoName,
+        ResponseCode::NoError => Trouble::NoRecord,
         ResponseCode::Refused => Trouble::Refused,
         _ => Trouble::Other,
     }
