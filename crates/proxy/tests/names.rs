@@ -349,3 +349,10 @@ fn after_an_error_the_name_server_is_asked_again_before_the_next_round() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {times}");
     Stage::asking(lines, " server s busy.example:80\n").expect(&["203.0.113.1:80"]);
 }
+
+#[test]
+fn names_of_a_disabled_backend_are_not_asked_for() {
+    let servers = " disabled\n server s a.example:80\nbackend b\n \
+                   server s a.example:81 resolvers r init-addr none\n";
+    Stage::start(servers).expect(&["-", "203.0.113.1:81"]);
+}

@@ -170,7 +170,7 @@ pub(super) struct Group {
 /// All names of a configuration that are to be followed.
 pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
     let mut all = Vec::new();
-    for proxy in &world.proxies {
+    for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
         let mut known: BTreeSet<(&str, &str)> = BTreeSet::new();
         for server in &proxy.servers {
             if let (Some(section), Host::Name(name, _)) =
