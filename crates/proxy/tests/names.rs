@@ -22,7 +22,7 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 /// IPv6. For `dual.late.example` it is silent until it is asked for that one. `_alias` is an alias of
 /// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
 /// `twice` get each record twice, and `stray.example` also one of another name. The first two questions for
-/// `busy.example` are refused.
+/// `busy.example` are refused. The host of `_pods` is called by its address.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -36,7 +36,7 @@ fn name_server(zone: Zone) -> u16 {
             if !is_back && query.name().to_ascii().starts_with("dual.late.") {
                 continue;
             }
-            let node = Name::from_ascii("a_node.example.").expect("a name");
+            let mut node = Name::from_ascii("a_node.example.").expect("a name");
             if query.name().to_ascii().starts_with("_told.") {
                 // Name servers turn the order round from one answer to the next: it must not count.
                 for last in [10, 9] {
@@ -61,6 +61,15 @@ fn name_server(zone: Zone) -> u16 {
                 Some("busy") if refused < 2 => {
                     refused += 1;
                     message.metadata.response_code = ResponseCode::Refused;
+                }
+                Some("_pods") => {
+                    let ip = zone.lock().expect("not poisoned").expect("an address");
+                    node = Name::from_ascii(format!("{ip}.example.")).expect("a name");
+                    message.add_additional(Record::from_rdata(
+                        node.clone(),
+                        1,
+                        RData::A(ip.into()),
+                    ));
                 }
                 Some("_cut") => message.metadata.truncation = true,
                 Some("slow") => std::thread::sleep(Duration::from_millis(100)),
@@ -355,4 +364,19 @@ fn names_of_a_disabled_backend_are_not_asked_for() {
     let servers = " disabled\n server s a.example:80\nbackend b\n \
                    server s a.example:81 resolvers r init-addr none\n";
     Stage::start(servers).expect(&["-", "203.0.113.1:81"]);
+}
+
+#[test]
+fn the_host_of_a_new_srv_record_does_not_inherit_the_health_of_the_last_one() {
+    let stage = Stage::start(
+        " server-template only 1 _pods._tcp.a.example\n server-template two 2 _pods._tcp.b.example\n \
+         server-template same 2 _http._tcp.example\n",
+    );
+    let [old, new] = ["203.0.113.1:81", "203.0.113.2:81"];
+    stage.expect(&[old, old, "-", old, "-"]);
+    stage.say("set server be/only1 health down");
+    *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
+    stage.expect(&[new, "-", new, new, "-"]);
+    let said = stage.say("show stat be 4 -1");
+    assert!(!said.contains(",DOWN,"), "{said}");
 }

@@ -294,20 +294,37 @@ impl Group {
 
     /// Gives each server a place.
     fn assign(&self, servers: &[Arc<ServerState>], answers: &[Answer]) {
+        // A new SRV record is another machine. Health and sessions of one that is gone end, and its server is the last to
+        // get a new one: so the backend is not empty in between.
+        let (gone, mut servers): (Vec<_>, Vec<_>) =
+            servers.iter().cloned().partition(|it| self.is_gone(it, answers));
+        let staying = servers.len();
+        servers.extend(gone);
         let taken: Vec<_> = servers.iter().map(|server| server.address()).collect();
         // States, cookies and stick tables go by the name of a server: it is to be the machine that it was.
         let former =
             |it: &ServerState| it.former.get().copied().filter(|at| !taken.contains(&Some(*at)));
         let now: Vec<_> =
             servers.iter().zip(&taken).map(|(it, at)| at.or_else(|| former(it))).collect();
-        let both = Families::of(servers, &self.section).both;
+        let both = Families::of(&servers, &self.section).both;
         let wishes: Vec<_> = servers.iter().map(|server| Wish::of(&server.config, both)).collect();
-        for (server, answer) in servers.iter().zip(share(&now, &wishes, answers)) {
-            match answer {
-                Some(answer) => self.move_to(server, answer),
-                None => self.lose(server, "No IP for server"),
+        for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
+        {
+            if answer.is_none() || at >= staying {
+                self.lose(server, "No IP for server");
+            }
+            if let Some(answer) = answer {
+                self.move_to(server, answer);
             }
         }
+    }
+
+    /// Whether a server had an SRV record, and none with that port has its host or its address now.
+    fn is_gone(&self, server: &ServerState, answers: &[Answer]) -> bool {
+        let host = lock(&server.target).clone();
+        let Some((host, at)) = host.zip(server.address()) else { return false };
+        let mut places = answers.iter().map(Answer::place).filter(|it| it.1 == Some(at.port()));
+        !places.any(|place| place.0 == at.ip() || self.hosts.get(&place) == Some(&host))
     }
 
     fn move_to(&self, server: &ServerState, answer: Answer) {
