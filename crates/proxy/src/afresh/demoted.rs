@@ -21,9 +21,12 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
         let Some(old) = old else { continue };
         let (were, are) = (preferred(&old.config), preferred(proxy));
         let stay: HashSet<&str> = proxy.servers.iter().map(|it| &*it.name).collect();
+        let numbered: HashMap<_, _> = proxy.servers.iter().map(|it| (it.id, &*it.name)).collect();
         for server in &old.servers {
             let name = &*server.config.name;
-            if !were.contains(name) || are.contains(name) || !stay.contains(name) {
+            // The clients of a server that is removed go to the one that has its number.
+            let heir = stay.get(name).or_else(|| numbered.get(&server.config.id));
+            if !were.contains(name) || heir.is_none_or(|heir| are.contains(heir)) {
                 continue;
             }
             for rule in &proxy.stick_rules {
