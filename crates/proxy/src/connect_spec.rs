@@ -17,7 +17,7 @@ use sample::{Found, Needs};
 use crate::fcgi::{self, Listener};
 use crate::h2;
 use crate::proxy_protocol::{self, ClientInfo, TlsInfo};
-use crate::state::{Counters, ProxyState, ServerState};
+use crate::state::{ProxyState, ServerState};
 use crate::tls::Connector;
 use crate::transaction::Transaction;
 
@@ -37,7 +37,7 @@ pub(crate) enum Protocol {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectSpec {
-    /// Whose connection it is, by the place of its counters, which stay over a reload.
+    /// Whose connection it is: a server's ([`owner`]) or, without one, a backend's.
     owner: usize,
     /// Where it leads.
     pub to: To,
@@ -160,7 +160,7 @@ impl ConnectSpec {
         };
         let tune = &txn.world.config.global.tune;
         let mut spec = Self {
-            owner: owner(server.map_or(&back.back, |server| &server.counters)),
+            owner: server.map_or_else(|| Arc::as_ptr(&back.back).addr(), owner),
             to,
             via: server.and_then(|server| server.config.socks4),
             from: None,
@@ -252,7 +252,7 @@ impl ConnectSpec {
 
     /// It leads to this server.
     pub(crate) fn is_of(&self, server: &ServerState) -> bool {
-        self.owner == owner(&server.counters)
+        self.owner == owner(server)
     }
 }
 
@@ -268,9 +268,9 @@ fn namespace(txn: &Transaction, server: &ServerState) -> Option<String> {
     }
 }
 
-/// Whose connection it is: a server or, without one, a backend.
-fn owner(counters: &Arc<Counters>) -> usize {
-    Arc::as_ptr(counters).addr()
+/// What connections know their server by. It stays over a reload if those that wait there do.
+fn owner(server: &ServerState) -> usize {
+    Arc::as_ptr(&server.idle).addr()
 }
 
 /// Where a server is for this client.
