@@ -133,7 +133,7 @@ impl Line {
 
     /// Gives up its slot if no other is free: another thread may have no connection at all.
     pub(super) fn make_way(&self, world: &World) {
-        if world.config.global.threads != Some(1) && self.slot.is_last() {
+        if world.process.threads > 1 && self.slot.is_last() {
             self.end();
         }
     }
