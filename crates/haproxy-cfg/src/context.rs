@@ -80,6 +80,8 @@ pub(crate) struct Context<'a> {
     pub(crate) saved: SavedAddresses,
     /// `default-path`
     pub(crate) overlay: &'a Overlay<'a>,
+    /// What it was at each of [`Global::lua_files`].
+    pub(crate) lua_folders: Vec<PathBuf>,
     pub(crate) ca_base: Option<PathBuf>,
     pub(crate) crt_base: Option<PathBuf>,
     pub(crate) key_base: Option<PathBuf>,
@@ -149,6 +151,7 @@ impl<'a> Context<'a> {
             state_files: BTreeMap::new(),
             saved: SavedAddresses::default(),
             overlay: environment,
+            lua_folders: Vec::new(),
             ca_base: None,
             crt_base: None,
             key_base: None,

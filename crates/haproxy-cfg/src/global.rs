@@ -371,8 +371,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.sndbuf.server", SIZE.or_none(), |it| &mut it.tune.server_send),
     field("tune.idle-pool.shared", ON_OFF, |it| &mut it.tune.shared_idle),
     // ---- scripts ------------------------------------------------------------------------------
-    key("lua-load", "<file>", ANY, |_, it, args| script(it, args, true)),
-    key("lua-load-per-thread", "<file>", ANY, |_, it, args| script(it, args, false)),
+    key("lua-load", "<file>", ANY, |context, it, args| script(context, it, args, true)),
+    key("lua-load-per-thread", "<file>", ANY, |context, it, args| script(context, it, args, false)),
     key("lua-prepend-path", "<pattern> [path|cpath]", ANY, |_, it, args| {
         let pattern = args.text("a path")?;
         let is_c = args.peek().is_some() && args.choice(&[("path", false), ("cpath", true)])?;
@@ -432,8 +432,14 @@ fn codes(set: &mut Vec<(RangeInclusive<u16>, bool)>, args: &mut Args<'_>) -> Res
 }
 
 /// A file of Lua; it is loaded once `global` is read.
-fn script(it: &mut Global, args: &mut Args<'_>, shared: bool) -> Result<(), Fault> {
+fn script(
+    context: &mut Context<'_>,
+    it: &mut Global,
+    args: &mut Args<'_>,
+    shared: bool,
+) -> Result<(), Fault> {
     let word = args.need("one argument: a file name")?;
+    context.lua_folders.push(context.overlay.base());
     it.lua_files.push((Path::new(&word.text).to_owned(), shared, word.place));
     Ok(())
 }

@@ -24,9 +24,10 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
         return;
     }
     let mut scripts = Scripts::new(global.lua.clone());
-    for (path, shared, place) in &global.lua_files {
-        let text = context.environment.read(path).map_err(|error| error.to_string());
-        let loaded = text.and_then(|text| {
+    let (overlay, folders) = (context.overlay, std::mem::take(&mut context.lua_folders));
+    for ((path, shared, place), folder) in global.lua_files.iter().zip(folders) {
+        let loaded = overlay.within(folder, || {
+            let text = context.environment.read(path).map_err(|error| error.to_string())?;
             let mut host = Loading { context, config: None };
             scripts.load(*shared, &path.to_string_lossy(), &text, &mut host)
         });

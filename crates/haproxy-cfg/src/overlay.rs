@@ -114,6 +114,11 @@ impl<'a> Overlay<'a> {
         *self.origin.borrow_mut() = origin;
     }
 
+    /// Where they begin now.
+    pub(crate) fn origin(&self) -> Origin {
+        self.origin.borrow().clone()
+    }
+
     /// The text of this file is read now.
     pub(crate) fn enter(&self, file: &Path) {
         let folder = file.parent().unwrap_or(Path::new(""));
@@ -127,7 +132,16 @@ impl<'a> Overlay<'a> {
         self.base().join(path)
     }
 
-    fn base(&self) -> PathBuf {
+    /// Reads what a line has named whose paths began in `folder`.
+    pub(crate) fn within<T>(&self, folder: PathBuf, read: impl FnOnce() -> T) -> T {
+        let before = self.origin.replace(Origin::Folder(folder));
+        let found = read();
+        self.begin_at(before);
+        found
+    }
+
+    /// The folder in which relative paths begin now.
+    pub(crate) fn base(&self) -> PathBuf {
         match &*self.origin.borrow() {
             Origin::Current => PathBuf::new(),
             Origin::Config => self.folder.borrow().clone(),

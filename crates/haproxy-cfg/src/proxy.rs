@@ -47,6 +47,8 @@ pub(crate) struct Draft {
     pub(crate) monitor: (Option<String>, Vec<Condition>),
     /// `unique-id-format` and `unique-id-header`
     pub(crate) unique_id: (Option<Word>, Option<String>),
+    /// Where its relative paths begin, for files that are read when all proxies are known.
+    pub(crate) folder: PathBuf,
     /// `server-state-file-name`
     pub(crate) state_file: Option<String>,
     /// `filter spoe`

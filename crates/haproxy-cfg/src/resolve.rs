@@ -63,7 +63,8 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
     let used: Vec<u32> = drafts.iter().map(|draft| draft.proxy.id).filter(|id| *id > 0).collect();
     let mut next = if config.global.api.is_empty() { 1 } else { 2 };
     for draft in drafts {
-        let mut proxy = one(*draft, &backends, context, config);
+        let (overlay, folder) = (context.overlay, draft.folder.clone());
+        let mut proxy = overlay.within(folder, || one(*draft, &backends, context, config));
         proxy.id_is_given = proxy.id > 0;
         if !proxy.id_is_given {
             while used.contains(&next) {

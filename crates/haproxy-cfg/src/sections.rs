@@ -44,18 +44,28 @@ pub(crate) fn configuration(
 ) -> (Config, Vec<NotActedOn>) {
     let outside = ExpressionFiles(environment);
     let mut context = Context::new(environment, &outside, options);
-    let enter = |section: &Section| {
-        environment.enter(sources.file(section.head.words[0].place.file).path());
-    };
+    let file = |section: &Section| sources.file(section.head.words[0].place.file).path();
     let mut config = Config::default();
     config.global.strict_limits = true;
     let named = || WrittenFor::named(&|name| environment.variable(name));
     config.global.written_for = options.written_for.unwrap_or_else(named);
     let kind = |section: &Section| section.head.words[0].text.clone();
-    for section in sections.iter().filter(|it| kind(it) == "global") {
-        enter(section);
-        small_sections::lines(GLOBAL, section, &mut context, &mut config.global);
+    // `default-path` counts for the sections below it, up to the next one.
+    let mut origins = Vec::with_capacity(sections.len());
+    for section in sections {
+        if kind(section) == "global" {
+            environment.enter(file(section));
+            small_sections::lines(GLOBAL, section, &mut context, &mut config.global);
+        }
+        origins.push(environment.origin());
     }
+    let entered = || {
+        sections.iter().zip(&origins).map(|(section, origin)| {
+            environment.enter(file(section));
+            environment.begin_at(origin.clone());
+            section
+        })
+    };
     let tune = &mut config.global.tune;
     tune.rewrite = tune.rewrite.min(tune.buffer / 2);
     config.global.own_ports |= options.own_ports;
@@ -74,24 +84,21 @@ pub(crate) fn configuration(
     config.global.trusts_servers = !context.verify_servers;
     config.global.server_versions.clone_from(&context.server_versions);
     context.global = config.global.clone();
-    for section in sections.iter().filter(|it| kind(it) == "crt-store") {
-        enter(section);
+    for section in entered().filter(|it| kind(it) == "crt-store") {
         crt_store::section(section, &mut context);
     }
     twice(sections, &mut context);
-    for (place, section) in sections.iter().enumerate() {
-        enter(section);
+    for (place, section) in entered().enumerate() {
         small(section, &sections[place + 1..], &mut context, &mut config);
     }
     // Their conditions name users and maps.
-    for section in sections.iter().filter(|it| kind(it) == "fcgi-app") {
+    for section in entered().filter(|it| kind(it) == "fcgi-app") {
         fcgi::section(section, &mut context);
     }
     let mut drafts = Vec::new();
     let mut defaults = Vec::new();
     let mut names = Names::default();
-    for section in sections {
-        enter(section);
+    for section in entered() {
         if let Some(draft) = one(section, &mut context, &mut defaults, &mut names) {
             // Each has kilobytes: a list of them would be copied whenever it grows.
             drafts.push(Box::new(draft));
@@ -283,6 +290,7 @@ fn one(
     });
     draft.checks.inherit();
     draft.inherits_stats = true;
+    draft.folder = context.overlay.base();
     let text = name.map_or("", |name| name.text.as_str());
     draft.proxy.name = Arc::from(text);
     draft.proxy.place = place_of_head;

@@ -1,5 +1,8 @@
 //! What a haproxy.cfg means, and what is said about it.
 
+#[path = "language/order.rs"]
+mod order;
+
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;

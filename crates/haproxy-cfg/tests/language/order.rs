@@ -1,0 +1,20 @@
+//! What depends on the order of lines: repeated keywords, and what is kept of `defaults`.
+
+use super::*;
+
+#[test]
+fn relative_paths_are_those_of_their_own_line() {
+    let first = "global\n default-path config\n lua-load lua\nbackend agents\n\
+                 listen a\n acl a path -f list\n filter spoe config spoe\n";
+    let world = Memory::new()
+        .with("/a/cfg", first)
+        .with("/a/lua", "")
+        .with("/a/list", "/a\n")
+        .with("/a/spoe", "spoe-agent a\n use-backend agents\n")
+        .with("/b/cfg", "global\n default-path origin /c\nlisten b\n acl a path -f other\n")
+        .with("/c/list", "/c\n")
+        .with("/c/other", "");
+    let loaded = load(&["/a/cfg".into(), "/b/cfg".into()], &Options::default(), &world);
+    let config = loaded.config.as_ref().unwrap_or_else(|| panic!("{}", loaded.lines(1)));
+    assert_eq!(config.lists[0].entries()[0].key, "/a");
+}
