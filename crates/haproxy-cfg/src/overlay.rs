@@ -31,11 +31,11 @@ pub(crate) struct Overlay<'a> {
     /// Set by the program; child processes see them too.
     own: BTreeMap<&'static str, String>,
     /// Changes by the file: `None`: removed.
-    pub(crate) changes: BTreeMap<String, Option<String>>,
+    pub(crate) changes: RefCell<BTreeMap<String, Option<String>>>,
     /// The command line has named this node: `localpeer` does not count.
     pub(crate) has_local_peer: bool,
     /// `resetenv` without these names; `None`: everything is there.
-    kept: Option<Vec<String>>,
+    kept: RefCell<Option<Vec<String>>>,
     origin: RefCell<Origin>,
     /// The folder of the file that is read.
     folder: RefCell<PathBuf>,
@@ -44,7 +44,7 @@ pub(crate) struct Overlay<'a> {
 impl<'a> Overlay<'a> {
     /// `own`: variables that the program sets itself.
     pub(crate) fn new(outer: &'a dyn Environment, own: BTreeMap<&'static str, String>) -> Self {
-        let (changes, kept) = (BTreeMap::new(), None);
+        let (changes, kept) = (RefCell::default(), RefCell::default());
         Self {
             outer,
             own,
@@ -56,36 +56,51 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// `setenv` and its siblings take effect on the lines below them.
+    /// A line of `global` takes effect on the variables of the lines below it.
     pub(crate) fn change(&mut self, words: &[Word]) {
-        let text = |at: usize| words.get(at).map(|word| word.text.clone());
-        let (Some(keyword), name) = (words.first(), text(1)) else { return };
-        match (keyword.text.as_str(), name, text(2)) {
-            ("setenv", Some(name), Some(value)) => {
-                self.changes.insert(name, Some(value));
+        let text = |at: usize| words.get(at).map(|word| word.text.as_str());
+        match (text(0), text(1), text(2)) {
+            (Some("localpeer"), Some(name), _) if !self.has_local_peer => {
+                self.own.insert("HAPROXY_LOCALPEER", name.to_owned());
             }
-            ("presetenv", Some(name), Some(value)) if self.variable(&name).is_none() => {
-                self.changes.insert(name, Some(value));
+            (Some("stats"), Some("socket"), Some(address)) => {
+                self.list_socket("HAPROXY_CLI", address);
             }
-            ("localpeer", Some(name), _) if !self.has_local_peer => {
-                self.own.insert("HAPROXY_LOCALPEER", name);
-            }
-            ("stats", Some(word), Some(address)) if word == "socket" => {
-                self.list_socket("HAPROXY_CLI", &address);
-            }
-            ("master-worker", ..) => {
+            (Some("master-worker"), ..) => {
                 self.own.insert("HAPROXY_MWORKER", "1".to_owned());
             }
+            _ => self.set(words),
+        }
+    }
+
+    /// The same for `setenv` and its siblings alone.
+    pub(crate) fn set(&self, words: &[Word]) {
+        let text = |at: usize| words.get(at).map(|word| word.text.clone());
+        let (Some(keyword), name) = (words.first(), text(1)) else { return };
+        let changes = || self.changes.borrow_mut();
+        match (keyword.text.as_str(), name, text(2)) {
+            ("setenv", Some(name), Some(value)) => {
+                changes().insert(name, Some(value));
+            }
+            ("presetenv", Some(name), Some(value)) if self.variable(&name).is_none() => {
+                changes().insert(name, Some(value));
+            }
             ("unsetenv", ..) => {
-                self.changes.extend(words[1..].iter().map(|word| (word.text.clone(), None)));
+                changes().extend(words[1..].iter().map(|word| (word.text.clone(), None)));
             }
             ("resetenv", ..) => {
                 let kept: Vec<String> = words[1..].iter().map(|word| word.text.clone()).collect();
-                self.changes.retain(|name, _| kept.contains(name));
-                self.kept = Some(kept);
+                changes().retain(|name, _| kept.contains(name));
+                self.kept.replace(Some(kept));
             }
             _ => {}
         }
+    }
+
+    /// Undoes what they did, for who goes through the lines again.
+    pub(crate) fn rewind(&self) {
+        self.changes.take();
+        self.kept.take();
     }
 
     /// Adds an address to a variable that lists sockets, each with its family: `unix@/run/a;ipv4@127.0.0.1:9999`.
@@ -105,7 +120,7 @@ impl<'a> Overlay<'a> {
     pub(crate) fn variables(&self) -> Vec<(String, Option<String>)> {
         let own = self.own.iter().map(|(name, value)| ((*name).to_owned(), Some(value.clone())));
         let mut all: BTreeMap<_, _> = own.collect();
-        all.extend(self.changes.clone());
+        all.extend(self.changes.borrow().clone());
         all.into_iter().collect()
     }
 
@@ -165,13 +180,13 @@ impl Environment for Overlay<'_> {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        if let Some(change) = self.changes.get(name) {
+        if let Some(change) = self.changes.borrow().get(name) {
             return change.clone();
         }
         if let Some(value) = self.own.get(name) {
             return Some(value.clone());
         }
-        if self.kept.as_ref().is_some_and(|kept| !kept.iter().any(|it| it == name)) {
+        if self.kept.borrow().as_ref().is_some_and(|kept| !kept.iter().any(|it| it == name)) {
             return None;
         }
         self.outer.variable(name)

@@ -112,7 +112,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     for program in &mut config.programs {
         program.environment.clone_from(&config.environment);
     }
-    let environment = environment.changes.into_iter().collect();
+    let environment = environment.changes.into_inner().into_iter().collect();
     config.sources = sources.clone();
     for finding in findings.iter_mut().filter(|it| it.class == HaproxyLevel::Alert) {
         invisible::explain(finding, &sources);

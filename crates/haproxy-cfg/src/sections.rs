@@ -50,12 +50,13 @@ pub(crate) fn configuration(
     let named = || WrittenFor::named(&|name| environment.variable(name));
     config.global.written_for = options.written_for.unwrap_or_else(named);
     let kind = |section: &Section| section.head.words[0].text.clone();
+    environment.rewind();
     // `default-path` counts for the sections below it, up to the next one.
     let mut origins = Vec::with_capacity(sections.len());
     for section in sections {
         if kind(section) == "global" {
             environment.enter(file(section));
-            small_sections::lines(GLOBAL, section, &mut context, &mut config.global);
+            global_lines(section, &mut context, &mut config.global);
         }
         origins.push(environment.origin());
     }
@@ -129,6 +130,15 @@ pub(crate) fn configuration(
     };
     findings.append(&mut context.findings);
     (config, context.not_acted_on)
+}
+
+/// Each line sees the variables as those above it have left them: `env()` and addresses ask for them only now.
+fn global_lines(section: &Section, context: &mut Context<'_>, global: &mut Global) {
+    let site = SectionInfo { place: place::ANY, section: "global", name: "" };
+    for line in &section.lines {
+        apply(GLOBAL, site, context, global, line);
+        context.overlay.set(&line.words);
+    }
 }
 
 /// Sections that others name must be the only ones of their kind with that name.

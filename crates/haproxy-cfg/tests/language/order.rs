@@ -18,3 +18,11 @@ fn relative_paths_are_those_of_their_own_line() {
     let config = loaded.config.as_ref().unwrap_or_else(|| panic!("{}", loaded.lines(1)));
     assert_eq!(config.lists[0].entries()[0].key, "/a");
 }
+
+#[test]
+fn a_line_of_global_sees_a_variable_that_a_later_one_removes() {
+    for removal in ["unsetenv PORT", "resetenv", "setenv PORT 9"] {
+        let config = read(&format!("global\n stats socket :$PORT\n {removal}")).config.unwrap();
+        assert_eq!(port(&config.global.api[0].endpoints[0]), 8080);
+    }
+}
