@@ -1,7 +1,7 @@
 //! `stats …` and `compression …` of proxies.
 
 use crate::arguments::Fault;
-use crate::diagnostics::{Finding, Usage};
+use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::joined;
 use crate::keyword::place::ALL;
 use crate::keyword::{Keyword, field_in, ignored, key};
@@ -72,7 +72,14 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             args.rest();
             (&word.text, "")
         });
-        stats(draft).users.push((user.to_owned(), password.to_owned()));
+        let users = &mut stats(draft).users;
+        if users.iter().any(|(known, _)| known == user) {
+            let message = "'stats auth' : this user has a password already, the line is ignored";
+            args.warnings
+                .push(Finding::warning(Consistency::Duplicate, message).at(args.place, ""));
+        } else {
+            users.push((user.to_owned(), password.to_owned()));
+        }
         Ok(())
     }),
     key("stats scope", "<proxy>|.", ALL, |_, draft, args| {

@@ -26,3 +26,9 @@ fn a_line_of_global_sees_a_variable_that_a_later_one_removes() {
         assert_eq!(port(&config.global.api[0].endpoints[0]), 8080);
     }
 }
+
+#[test]
+fn a_user_of_the_statistics_has_only_the_first_password() {
+    let proxy = listen("stats auth admin:secret\n stats auth admin:admin");
+    assert_eq!(proxy.stats.as_ref().unwrap().users, [("admin".into(), "secret".into())]);
+}
