@@ -265,9 +265,14 @@ static COOKIE_OPTIONS: Table<Cookie> = &[&[
     option("attr", "<text>", |_, it, args| push(&mut it.attributes, args.text("an attribute"))),
 ]];
 
-/// `cookie <name> …`
-pub(crate) fn cookie(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Cookie, Fault> {
+/// `cookie <name> …`. As in HAProxy, the `attr` of the line `before` it stay.
+pub(crate) fn cookie(
+    context: &mut Context<'_>,
+    args: &mut Args<'_>,
+    before: Option<Cookie>,
+) -> Result<Cookie, Fault> {
     let mut cookie = Cookie { name: args.text("<cookie_name> as argument")?, ..Cookie::default() };
+    cookie.attributes = before.map(|it| it.attributes).unwrap_or_default();
     options(COOKIE_OPTIONS, "'cookie'", context, &mut cookie, args)?;
     if cookie.mode != CookieMode::Insert && (cookie.max_idle.is_some() || cookie.max_life.is_some())
     {

@@ -286,7 +286,8 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("hash-balance-factor", BACK, range(0, 100_000), |it| &mut it.proxy.balance_factor),
     key("cookie", balancing::COOKIE, BACK, |context, draft, args| {
         draft.proxy.places.cookie = Some(args.place);
-        set(&mut draft.proxy.cookie, balancing::cookie(context, args))
+        let before = draft.proxy.cookie.take();
+        set(&mut draft.proxy.cookie, balancing::cookie(context, args, before))
     }),
     field_in("dynamic-cookie-key", BACK, text("<key>", "a key"), |it| &mut it.proxy.cookie_key),
     key("persist", "rdp-cookie[(<name>)]", BACK, |context, draft, args| {

@@ -32,3 +32,10 @@ fn a_user_of_the_statistics_has_only_the_first_password() {
     let proxy = listen("stats auth admin:secret\n stats auth admin:admin");
     assert_eq!(proxy.stats.as_ref().unwrap().users, [("admin".into(), "secret".into())]);
 }
+
+#[test]
+fn a_cookie_keeps_the_attributes_of_defaults() {
+    let text = "defaults\n mode http\n cookie a insert attr A\nbackend b\n cookie b insert attr B";
+    let config = read(text).config.unwrap();
+    assert_eq!(config.proxies[0].cookie.as_ref().unwrap().attributes, ["A", "B"]);
+}
