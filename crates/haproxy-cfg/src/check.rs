@@ -89,7 +89,7 @@ pub(crate) struct Draft {
     /// What `option …` chose, without what other lines say of it.
     kind: CheckKind,
     /// The request of `option httpchk`.
-    request: HttpRequest,
+    request: Option<HttpRequest>,
     /// The script for HTTP came from `defaults`: the first line of a proxy's own replaces it.
     inherits_http: bool,
     /// Likewise the one for TCP.
@@ -121,7 +121,7 @@ impl Draft {
     fn begin_http(&mut self) {
         if std::mem::take(&mut self.inherits_http) {
             self.http.clear();
-            self.request = HttpRequest::default();
+            self.request = None;
         }
     }
 
@@ -136,6 +136,7 @@ impl Draft {
     pub(crate) fn finish(&self) -> Result<Checks, String> {
         let kind = match &self.kind {
             CheckKind::Tcp(_) => CheckKind::Tcp(self.tcp.clone()),
+            CheckKind::Http(_) if !self.speaks_http() => CheckKind::Tcp(self.http.clone()),
             CheckKind::Http(_) => CheckKind::Http(self.script()),
             CheckKind::External { .. } => {
                 let missing = "'option external-check' needs 'external-check command'";
@@ -147,10 +148,17 @@ impl Draft {
         Ok(Checks { kind, disable_on_404: self.disable_on_404, send_state: self.send_state })
     }
 
+    /// A proxy's own lines replace the request of `defaults` too: with `connect` alone, HAProxy asks nothing.
+    fn speaks_http(&self) -> bool {
+        let speaks =
+            |step: &Step| matches!(step.action, StepAction::Request(_) | StepAction::Expect(_));
+        self.request.is_some() || self.http.iter().any(speaks)
+    }
+
     /// The first `http-check send` and the request of `option httpchk` are one: what the former does
     /// not say, the latter does. Without any `expect`, 2xx and 3xx are good.
     fn script(&self) -> Vec<Step> {
-        let request = &self.request;
+        let request = self.request.clone().unwrap_or_default();
         let mut steps = self.http.clone();
         match first_request(&mut steps) {
             Some(first) => {
@@ -173,7 +181,7 @@ impl Draft {
             None => {
                 let connect = |step: &Step| matches!(step.action, StepAction::Connect(_));
                 let at = steps.iter().position(connect).map_or(0, |at| at + 1);
-                let action = StepAction::Request(Box::new(request.clone()));
+                let action = StepAction::Request(Box::new(request));
                 steps.insert(at, Step { action, comment: None });
             }
         }
@@ -266,6 +274,6 @@ fn httpchk(
         first.body.take_if(|_| body.is_some());
     }
     let (method, uri) = (method.to_owned(), sample::Format::literal(uri));
-    it.request = HttpRequest { method, uri, version, headers, body };
+    it.request = Some(HttpRequest { method, uri, version, headers, body });
     Ok(CheckKind::Http(Vec::new()))
 }

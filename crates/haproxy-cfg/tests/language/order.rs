@@ -39,3 +39,12 @@ fn a_cookie_keeps_the_attributes_of_defaults() {
     let config = read(text).config.unwrap();
     assert_eq!(config.proxies[0].cookie.as_ref().unwrap().attributes, ["A", "B"]);
 }
+
+#[test]
+fn a_connect_line_alone_replaces_the_request_of_defaults() {
+    let text = "defaults\n option httpchk /up\nbackend b\n http-check connect port 81";
+    let config = read(text).config.unwrap();
+    assert!(matches!(&config.proxies[0].checks.kind, CheckKind::Tcp(steps) if steps.len() == 1));
+    let own = listen("option httpchk /up\n http-check connect port 81");
+    assert!(matches!(&own.checks.kind, CheckKind::Http(steps) if steps.len() == 3));
+}
