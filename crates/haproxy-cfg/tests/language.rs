@@ -595,3 +595,11 @@ fn the_address_of_an_agent_has_no_port() {
     let agent = proxy.servers[0].check.agent.as_ref().unwrap();
     assert_eq!(agent.address, "2001:db8::1:10".parse().ok());
 }
+
+#[test]
+fn the_status_of_a_check_may_be_in_lower_case() {
+    let proxy = listen("option tcp-check\n tcp-check expect ok-status l7okc string a");
+    let CheckKind::Tcp(steps) = &proxy.checks.kind else { panic!("another check") };
+    let StepAction::Expect(expect) = &steps[0].action else { panic!("another step") };
+    assert_eq!(expect.statuses.0.as_deref(), Some("L7OKC"));
+}

@@ -248,11 +248,11 @@ fn options(
         } else if args.flag("comment") {
             *comment = Some(args.text("a comment")?);
         } else if args.flag("ok-status") {
-            made.statuses.0 = Some(args.text("a status")?);
+            made.statuses.0 = Some(args.text("a status")?.to_uppercase());
         } else if args.flag("error-status") {
-            made.statuses.1 = Some(args.text("a status")?);
+            made.statuses.1 = Some(args.text("a status")?.to_uppercase());
         } else if args.flag("tout-status") {
-            made.statuses.2 = Some(args.text("a status")?);
+            made.statuses.2 = Some(args.text("a status")?.to_uppercase());
         } else if args.flag("on-success") {
             made.texts.0 = Some(context.format(args.need("a format")?)?);
         } else if args.flag("on-error") {
