@@ -285,19 +285,18 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
     Ok(bind)
 }
 
-/// `stats socket <address> [<option>…]`
+/// `stats socket <address>[,…] [<option>…]`
 pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind, Fault> {
     let word = args.need("an address or a path to a UNIX socket")?;
     let mut draft = draft(context, args.place.to(word.place));
     // `unix-bind` opens the sockets of frontends to others, and not this one.
     draft.bind.permissions = (None, None, None);
-    // A file without a slash is a path as well: there is no port in it.
-    let text = if word.text.contains([':', '/', '@']) {
-        word.text.clone()
-    } else {
-        format!("unix@{}", word.text)
-    };
-    endpoints(context, word, &text, "stats socket", &mut draft.bind.endpoints)?;
+    for part in word.text.split_terminator(',') {
+        // A file without a slash is a path as well: there is no port in it.
+        let family = if part.contains([':', '/', '@', '$']) { "" } else { "unix@" };
+        let text = format!("{family}{part}");
+        endpoints(context, word, &text, "stats socket", &mut draft.bind.endpoints)?;
+    }
     options(TABLES, "'stats socket'", context, &mut draft, args)?;
     // HAProxy 2.6 passes over it too, but who wrote it believes that strangers are kept out.
     if draft.ssl {

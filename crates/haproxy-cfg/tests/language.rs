@@ -603,3 +603,14 @@ fn the_status_of_a_check_may_be_in_lower_case() {
     let StepAction::Expect(expect) = &steps[0].action else { panic!("another step") };
     assert_eq!(expect.statuses.0.as_deref(), Some("L7OKC"));
 }
+
+#[test]
+fn a_stats_socket_may_have_several_addresses() {
+    let config = read("global\n setenv A :9001\n stats socket :9000,$A").config.unwrap();
+    assert_eq!(config.global.api[0].endpoints.iter().map(port).collect::<Vec<_>>(), [9000, 9001]);
+}
+
+#[test]
+fn a_check_may_set_a_variable_of_its_session() {
+    listen("option tcp-check\n tcp-check set-var(sess.a) int(1)");
+}

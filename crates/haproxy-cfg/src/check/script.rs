@@ -105,7 +105,7 @@ fn common(
     word: &Word,
     http: bool,
 ) -> Result<Option<Step>, Fault> {
-    let scopes = [Scope::Check, Scope::Process];
+    let scopes = [Scope::Check, Scope::Session, Scope::Process];
     let action = match word.text.split_once('(') {
         None if word.text == "comment" => {
             args.need("a comment")?;
