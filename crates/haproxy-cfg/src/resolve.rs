@@ -137,7 +137,7 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
     }
     match draft.checks.finish() {
         Ok(checks) => draft.proxy.checks = checks,
-        Err(message) if draft.proxy.kind.is_backend() => {
+        Err(message) if draft.proxy.kind.is_backend() && !draft.proxy.disabled => {
             wrong(context, Consistency::Undefined, place, message);
         }
         Err(_) => {}
@@ -150,8 +150,6 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
         warn(context, Consistency::Modes, at, message);
         draft.proxy.dispatch = None;
     }
-    check_ports(&draft.proxy, context);
-    check_authorities(&draft.proxy, context);
     if let Some(cookie) = &mut draft.proxy.cookie
         && cookie.dynamic.is_some()
     {
@@ -169,6 +167,8 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
     if draft.proxy.disabled {
         return draft.proxy;
     }
+    check_ports(&draft.proxy, context);
+    check_authorities(&draft.proxy, context);
     fcgi::finish(&mut draft, context);
     let proxy = &mut draft.proxy;
     if !http {

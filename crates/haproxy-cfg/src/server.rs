@@ -454,7 +454,8 @@ impl Draft {
             self.tls.no_tickets = self.no_tickets.unwrap_or(context.server_no_tickets);
             let default = if context.verify_servers { Verify::Required } else { Verify::None };
             self.tls.verify = self.verify.unwrap_or(default);
-            if used && self.tls.verify == Verify::Required && !self.authorities {
+            let verifies = used && self.tls.verify == Verify::Required;
+            if verifies && !self.authorities && !context.is_disabled {
                 let mut fault = bad(
                     word,
                     format!(

@@ -568,6 +568,9 @@ fn what_a_disabled_proxy_names_may_be_gone() {
     for line in [
         "server s gone.example.com:80",
         "server s 198.51.100.1:80 track gone/s",
+        "server s 198.51.100.1 check",
+        "server s 198.51.100.1:443 ssl",
+        "option external-check",
         "use-server gone if TRUE",
         "stick on src table gone",
         "monitor fail if { nbsrv(gone) 0 }",
