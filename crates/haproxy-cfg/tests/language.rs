@@ -617,3 +617,13 @@ fn a_stats_socket_may_have_several_addresses() {
 fn a_check_may_set_a_variable_of_its_session() {
     listen("option tcp-check\n tcp-check set-var(sess.a) int(1)");
 }
+
+#[test]
+fn a_line_of_a_list_ends_at_a_return_or_a_zero() {
+    let world = Memory::new()
+        .with("a.cfg", "backend a\n acl a path -f list\n")
+        .with("list", "/a\r # note\n/b\r \n\0\0");
+    let config = load(&["a.cfg".into()], &Options::default(), &world).config.unwrap();
+    let keys = config.lists[0].entries().into_iter().map(|entry| entry.key.clone());
+    assert_eq!(keys.collect::<Vec<_>>(), ["/a", "/b"]);
+}

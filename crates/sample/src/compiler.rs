@@ -517,7 +517,9 @@ impl<'a> Compiler<'a> {
             Err(_) if name.starts_with("opt@") => String::new(),
             read => read?,
         };
-        let lines = text.lines().map(|line| line.trim_end_matches('\r').trim_start());
+        // As in HAProxy these end a line. Scripts append to lines of Windows, and a crash leaves zeros.
+        let lines =
+            text.lines().filter_map(|line| line.split(['\r', '\0']).next()).map(str::trim_start);
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         let kind = if is_map { "map" } else { "acl" };
         let about = format!("pattern loaded from file '{path}' used by {kind}");
