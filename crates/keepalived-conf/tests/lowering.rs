@@ -2,6 +2,8 @@
 
 #[path = "lowering/addresses.rs"]
 mod addresses;
+#[path = "lowering/order.rs"]
+mod order;
 
 use std::net::IpAddr;
 use std::time::Duration;

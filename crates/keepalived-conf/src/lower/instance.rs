@@ -11,7 +11,9 @@ use super::names::NameKind;
 use super::slot::Read;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword};
-use crate::model::vrrp::{HmacConfig, IpvlanMode, OldUnicastChecksum, Settings, UnicastPeer};
+use crate::model::vrrp::{
+    HmacConfig, IpvlanMode, OldUnicastChecksum, Settings, UnicastPeer, Version,
+};
 use crate::model::{Family, Instance, Name, Network, Origin, Origins, Secret};
 use crate::tree::{Item, Token};
 
@@ -76,6 +78,9 @@ impl Context<'_> {
             ) {
                 draft.unicast_word.get_or_insert(item.keyword.span);
             }
+            if keyword.name == "version" && self.version_is_decided(&draft, item) {
+                continue;
+            }
             let instance = &mut draft.instance;
             if let Some(at) = self.take(instance, item, keyword) {
                 instance.origins.written(keyword.setting(), at);
@@ -91,6 +96,30 @@ impl Context<'_> {
             }
         }
         draft
+    }
+
+    /// Whether lines above this `version` have decided on another one. Keepalived stays with theirs, and nodes of
+    /// two versions do not hear each other.
+    fn version_is_decided(&mut self, d: &Draft, item: &Item) -> bool {
+        let i = &d.instance;
+        let ipv6 = d.family.map_or(d.native_ipv6, |(it, span)| (it == Family::V6).then_some(span));
+        let written = i.origin("version").written_at().map(|span| (i.version, span));
+        let decided = written.or(ipv6.map(|span| (Version::V3, span)));
+        let Some(((version, because), token)) = decided.zip(item.args.first()) else {
+            return false;
+        };
+        let number = if version == Version::V2 { "2" } else { "3" };
+        if &**token == number {
+            return false;
+        }
+        let message = format!("`vrrp_instance {}` speaks version {number} already", i.name);
+        self.conflict(
+            message,
+            Some(token.span),
+            Some((because, "because of this")),
+            "leave the line out",
+        );
+        true
     }
 
     /// Who becomes MASTER, and what it may do then.
