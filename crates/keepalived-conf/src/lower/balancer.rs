@@ -94,13 +94,15 @@ impl Context<'_> {
         };
         let (mut family, mut mask) = (None, None);
         let mut servers = Vec::with_capacity(block.items().len());
-        for (item, keyword) in self.lines_before_blocks(BlockId::VirtualServer, block) {
+        for item in block.items() {
+            let Some(keyword) = self.keyword(BlockId::VirtualServer, item) else { continue };
             if keyword.name == "persistence_granularity" {
                 mask = item.args.first().filter(|word| word.contains('.')).map(|word| word.span);
             }
             if keyword.name == "real_server" {
                 if self.argument(item, keyword).is_some() {
-                    servers.push((item, self.place(&item.args)));
+                    let above = vs.origins.of("lb_kind").span().map(|_| vs.forwarding);
+                    servers.push((item, self.place(&item.args), above));
                 }
             } else if keyword.name == "ip_family" {
                 let word = self.argument(item, keyword);
@@ -115,7 +117,7 @@ impl Context<'_> {
                 self.unhandled(keyword, item);
             }
         }
-        let usable = readable && servers.iter().any(|(_, place)| place.is_some());
+        let usable = readable && servers.iter().any(|(_, place, _)| place.is_some());
         if usable {
             let of_servers = family_of_servers(&vs, &servers);
             self.settle_service(&mut vs, family, of_servers);
@@ -127,10 +129,10 @@ impl Context<'_> {
         defaults.checks.script_timeout = vs.delay_loop;
         vs.virtualhost.clone_from(&defaults.checks.virtualhost);
         vs.alpha = defaults.checks.alpha;
-        defaults.server.forwarding = vs.forwarding;
         vs.real_servers.reserve_exact(servers.len());
         let mut seen = FxHashMap::with_capacity_and_hasher(servers.len(), FxBuildHasher);
-        for (item, place) in servers {
+        for (item, place, above) in servers {
+            defaults.server.forwarding = above.unwrap_or(vs.forwarding);
             let place = place.filter(|_| usable);
             let server = self.real_server(item, place, &vs, &defaults, &mut seen);
             vs.real_servers.extend(server);
@@ -291,8 +293,12 @@ impl Context<'_> {
                     && let Some(address) = self.endpoint(&item.args)
                 {
                     // What was said of one before it is forgotten with it.
-                    vs.origins.set("sorry_server_lvs_method", Origin::Default);
-                    let forwarding = Forwarding::Nat;
+                    let above = vs.origins.of("lb_kind").span();
+                    vs.origins.set(
+                        "sorry_server_lvs_method",
+                        above.map_or(Origin::Default, Origin::Inherited),
+                    );
+                    let forwarding = vs.forwarding;
                     *sorry = Some(Box::new(SorryServer { address, inhibit: false, forwarding }));
                 }
             }
@@ -453,20 +459,20 @@ impl Context<'_> {
     }
 }
 
-/// A `real_server` block, and what stands in front of it if that can be used.
-type Placed<'i> = (&'i Item, Option<(Host, u16)>);
+/// A `real_server` block, what stands in front of it if that can be used, and the `lb_kind` above it.
+type Placed<'i> = (&'i Item, Option<(Host, u16)>, Option<Forwarding>);
 
 /// The family of the first server that is not behind a tunnel. A tunnel may lead to either family: such
 /// servers count only if all agree, and not for a group.
 fn family_of_servers(vs: &VirtualServer, servers: &[Placed<'_>]) -> Option<Family> {
-    let is_tunnel = |block: &Item| {
+    let is_tunnel = |(block, _, above): &Placed<'_>| {
         let own = block.items().iter().rfind(|it| &*it.keyword == "lvs_method");
-        let inherited = matches!(vs.forwarding, Forwarding::Tunnel(_));
+        let inherited = matches!(above.unwrap_or(vs.forwarding), Forwarding::Tunnel(_));
         own.and_then(|it| it.args.first()).map_or(inherited, |word| &**word == "TUN")
     };
     let mut all =
-        servers.iter().filter_map(|(block, place)| Some((*block, place.as_ref()?.0.family()?)));
-    if let Some((_, family)) = all.clone().find(|(block, _)| !is_tunnel(block)) {
+        servers.iter().filter_map(|server| Some((server, server.1.as_ref()?.0.family()?)));
+    if let Some((_, family)) = all.clone().find(|(server, _)| !is_tunnel(server)) {
         return Some(family);
     }
     let (_, first) = all.next().filter(|_| !matches!(vs.service, Service::Group(_)))?;
