@@ -631,3 +631,9 @@ fn a_caret_in_an_include_leaves_files_out() {
     let loaded = load(&files, "/main".as_ref(), &Options::default());
     assert_eq!(lower(&loaded.tree, &BuiltinNames).model.vrrp[0].priority.get(), 7);
 }
+
+#[test]
+fn a_word_for_seconds_may_follow_a_time() {
+    let lowered = read("vrrp_script s {\n script /bin/true\n timeout 5sec\n}\n");
+    assert_eq!(lowered.model.scripts[0].timeout, Duration::from_secs(5));
+}

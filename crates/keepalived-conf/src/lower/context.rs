@@ -125,8 +125,8 @@ impl<'a> Context<'a> {
         Some(self.without_tail(token, keyword))
     }
 
-    /// A whole number without what is glued to it, which Keepalived reads over: a `;`, a comment, the
-    /// `s` of seconds. Other letters may be another unit, and stay.
+    /// A whole number without what is glued to it, which Keepalived reads over: a `;`, a comment, a
+    /// word for seconds. Other letters may be another unit, and stay.
     pub(crate) fn without_tail<'t>(
         &mut self,
         token: &'t Token,
@@ -137,7 +137,8 @@ impl<'a> Context<'a> {
         let (number, tail) = token.split_at(sign + digits);
         let is_decimal = matches!(keyword.value, Value::Seconds { .. });
         let in_seconds = is_decimal || matches!(keyword.value, Value::Int { unit: "s", .. });
-        let is_harmless = matches!(tail, ";" | ",") || tail == "s" && in_seconds;
+        let says_seconds = matches!(tail, "s" | "sec" | "secs" | "seconds");
+        let is_harmless = matches!(tail, ";" | ",") || says_seconds && in_seconds;
         let goes_on = |c: char| c.is_ascii_alphanumeric() || c == '.' && is_decimal;
         if keyword.exact || digits == 0 || !is_harmless && !tail.starts_with(|c| !goes_on(c)) {
             return Cow::Borrowed(token);
