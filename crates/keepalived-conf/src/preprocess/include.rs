@@ -69,6 +69,17 @@ pub(super) fn recognise(text: &str) -> Option<(Checks, usize)> {
 /// How many alternatives braces may expand to.
 const MOST_ALTERNATIVES: usize = 1024;
 
+/// What the C library takes in a pattern, and how [`FileSystem::glob`] wants it.
+const SPELLINGS: [(&str, &str); 7] = [
+    ("[^", "[!"),
+    ("[:alnum:]", "0-9A-Za-z"),
+    ("[:alpha:]", "A-Za-z"),
+    ("[:digit:]", "0-9"),
+    ("[:lower:]", "a-z"),
+    ("[:upper:]", "A-Z"),
+    ("\\ ", " "),
+];
+
 /// What a pattern came to.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
@@ -87,8 +98,9 @@ pub(crate) fn find(files: &dyn FileSystem, directory: &Path, pattern: &str) -> F
     let alternatives = alternatives(pattern);
     let mut found = Found { braces: alternatives.len() > 1, ..Found::default() };
     for alternative in alternatives {
-        // The C library takes both, and `!` begins a comment.
-        let path = directory.join(alternative.replace("[^", "[!"));
+        let plain =
+            SPELLINGS.iter().fold(alternative.clone(), |text, (from, to)| text.replace(from, to));
+        let path = directory.join(plain);
         let matched = files.glob(&path.to_string_lossy());
         if matched.is_empty() {
             found.empty_wildcard |= alternative.contains(['*', '?', '[']);
@@ -176,6 +188,7 @@ mod tests {
         let files = MemoryFiles::new().with("/e/d/2.conf", "").with("/e/d/1.conf", "");
         let found = find(&files, Path::new("/e"), "d/*.conf");
         assert_eq!(found.paths, [PathBuf::from("/e/d/1.conf"), PathBuf::from("/e/d/2.conf")]);
+        assert_eq!(find(&files, Path::new("/e"), "[[:alpha:]]/[[:digit:]]*"), found);
         let found = find(&files, Path::new("/e"), "d/{2,3}.conf");
         assert_eq!(found.paths, [PathBuf::from("/e/d/2.conf")]);
         assert_eq!(found.empty, ["d/3.conf"]);
