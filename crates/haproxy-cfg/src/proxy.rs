@@ -61,7 +61,7 @@ pub(crate) struct Draft {
     pub(crate) application: Option<Word>,
     /// `option http-restrict-req-hdr-names` was written.
     pub(crate) names_said: bool,
-    /// The section has had no `stats` line yet.
+    /// It is a proxy that has had no `stats` line yet. `defaults … from` add to the page that they get.
     pub(crate) inherits_stats: bool,
     /// For formats with `acl()`.
     pub(crate) acls: sample::Acls,

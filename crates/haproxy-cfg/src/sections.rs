@@ -299,7 +299,7 @@ fn one(
         draft
     });
     draft.checks.inherit();
-    draft.inherits_stats = true;
+    draft.inherits_stats = kind.is_some();
     draft.folder = context.overlay.base();
     let text = name.map_or("", |name| name.text.as_str());
     draft.proxy.name = Arc::from(text);

@@ -14,7 +14,7 @@ use crate::value::{OFF, ON, SECONDS, SIZE, text};
 /// What a browser shows when it asks for the password, unless a line names another realm.
 const REALM: &str = "HAProxy Statistics";
 
-/// Any `stats` keyword switches the page on. The first one of a section begins a page of its own: nothing of the page
+/// Any `stats` keyword switches the page on. The first one of a proxy begins a page of its own: nothing of the page
 /// of `defaults` counts for it, neither its address nor its users.
 fn stats(draft: &mut Draft) -> &mut Stats {
     let inherited = draft.proxy.stats.take_if(|_| draft.inherits_stats);

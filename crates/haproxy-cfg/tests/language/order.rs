@@ -48,3 +48,12 @@ fn a_connect_line_alone_replaces_the_request_of_defaults() {
     let own = listen("option httpchk /up\n http-check connect port 81");
     assert!(matches!(&own.checks.kind, CheckKind::Http(steps) if steps.len() == 3));
 }
+
+#[test]
+fn defaults_add_to_the_statistics_page_of_other_defaults() {
+    let text =
+        "defaults a\n mode http\n stats auth u:p\ndefaults b from a\n stats uri /s\nbackend c";
+    let config = read(text).config.unwrap();
+    let page = config.proxies[0].stats.as_ref().unwrap();
+    assert_eq!((&*page.uri, page.users.len()), ("/s", 1));
+}
