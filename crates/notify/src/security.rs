@@ -20,6 +20,11 @@ use crate::settings::{Credentials, ScriptCommand};
 /// The user that runs scripts when the configuration names none.
 pub(crate) const DEFAULT_USER: &str = "keepalived_script";
 
+/// The remedy where [`DEFAULT_USER`] is missing. It is not to create that user: all scripts would lose root's
+/// privileges at the next reload, although no file has changed.
+const NAME_A_USER: &str = "in global_defs: `script_user root` if a script needs root, as `killall -0` and \
+                           `systemctl restart` do; otherwise `script_user` with another user that exists";
+
 /// The kernel's limit for following links.
 const MOST_LINKS: usize = 40;
 
@@ -198,6 +203,7 @@ impl Finding {
     pub fn remedy(&self) -> String {
         match self {
             Self::Empty => "write the program's path after the keyword".to_owned(),
+            Self::UnknownUser(name) if name == DEFAULT_USER => NAME_A_USER.to_owned(),
             Self::UnknownUser(name) => {
                 format!("create it: useradd --system --no-create-home {name}")
             }
@@ -227,9 +233,7 @@ impl Finding {
             Self::ShellSyntax { .. } => {
                 "put the line in a script file, or write: /bin/sh -c '…'".to_owned()
             }
-            Self::RunsAsRoot => {
-                format!("set script_user, or: useradd --system --no-create-home {DEFAULT_USER}")
-            }
+            Self::RunsAsRoot => NAME_A_USER.to_owned(),
         }
     }
 }

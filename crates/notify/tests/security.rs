@@ -120,6 +120,7 @@ fn the_default_user_runs_scripts_and_its_absence_is_told() {
     let found = resolve(&words, None, &Policy::default(), &fake);
     assert!(found.runs_as_root());
     assert_eq!(found.findings, [Finding::RunsAsRoot]);
+    assert!(found.findings[0].remedy().contains("`script_user root`"));
     assert!(found.command.is_some());
 }
 
@@ -130,6 +131,7 @@ fn with_security_root_does_not_stand_in_for_the_default_user() {
     let words = ["/usr/bin/check".to_owned()];
     let found = resolve(&words, None, &policy(), &fake);
     assert_eq!(found.findings, [Finding::UnknownUser("keepalived_script".into())]);
+    assert!(found.findings[0].remedy().contains("`script_user root`"));
     assert_eq!(found.command, None);
     assert!(as_root(&mut fake, "/usr/bin/check", &policy()).command.is_some());
 }
