@@ -268,7 +268,7 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 format!("{name} and {} are in one subnet, and rp_filter is strict", other.name),
                 "The kernel drops adverts that come in by the interface that it would not answer by.",
             )
-            .mend(format!("sysctl -w net/ipv4/conf/all/rp_filter=0 net/ipv4/conf/{name}/rp_filter=2")),
+            .mend(format!("sysctl -w net/ipv4/conf/{name}/rp_filter=2")),
         );
         break;
     }
