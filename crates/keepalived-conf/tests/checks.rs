@@ -58,6 +58,21 @@ fn nothing_is_said_about_a_good_file() {
 }
 
 #[test]
+fn the_lines_for_script_security_change_no_user_and_no_condition() {
+    struct WithDefaultUser;
+    impl Environment for WithDefaultUser {
+        fn script(&self, command: &Command, _: &Global) -> Option<Script> {
+            Some(Script { as_root: command.user.is_some(), findings: Vec::new() })
+        }
+    }
+    let input = format!("@^other {SCRIPT}{}", instance("notify /bin/n root"));
+    let (found, _) = check(&input, &WithDefaultUser);
+    let edit = found.iter().find_map(|it| it.suggestion.as_ref()).unwrap();
+    assert_eq!(edit.replacement, "global_defs {\n    enable_script_security\n}\n\n");
+    assert_eq!(edit.span.start, 0);
+}
+
+#[test]
 fn names_that_nobody_uses() {
     assert_eq!(found(&format!("{SCRIPT}{}", instance(""))), ["unused-name: s"]);
     let file = "track_file f {\n file /run/f\n}\n";

@@ -24,6 +24,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     let commands = commands(subject.model, any_router);
     let mut as_root = Vec::new();
     let mut not_run = Vec::new();
+    let mut has_default_user = false;
     for (command, used) in &commands {
         let program = command.program();
         shell_syntax(subject, command, found);
@@ -39,6 +40,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         }
         if let Some(script) = subject.environment.script(command, &subject.model.global) {
             let runs = report(subject.model, command, &script, *used, found);
+            has_default_user |= command.user.is_none() && !script.as_root;
             if !runs {
                 not_run.push(command.span);
             } else if script.as_root {
@@ -64,7 +66,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         );
         // With security on, a script that others may change is not run any more.
         let insecure = found.iter().any(|it| it.code == Code::Scripts(Scripts::Insecure));
-        if let Some((place, lines)) = secured(subject).filter(|_| !insecure) {
+        if let Some((place, lines)) = secured(subject, has_default_user).filter(|_| !insecure) {
             diagnostic = diagnostic.suggest(place, lines);
         }
         diagnostic.report_to(found);
@@ -97,14 +99,22 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// The lines with which scripts go on as root, checked, and where they belong.
-fn secured(subject: &Subject<'_>) -> Option<(Span, String)> {
-    const SECURITY: &str = "enable_script_security";
+/// The lines with which scripts go on as the same users, checked, and where they belong. `has_default_user`:
+/// `keepalived_script` runs some.
+fn secured(subject: &Subject<'_>, has_default_user: bool) -> Option<(Span, String)> {
+    let has_user = has_default_user || subject.model.global.script_user.is_some();
+    let lines = |indent: &str| {
+        let user = if has_user { String::new() } else { format!("\n{indent}script_user root") };
+        format!("{user}\n{indent}enable_script_security")
+    };
     let items = &subject.tree.items;
     let Some(defs) = items.iter().find(|item| item.keyword.as_str() == "global_defs") else {
-        let at = items.first()?.keyword.span.part(0, 0);
-        let text = format!("global_defs {{\n    script_user root\n    {SECURITY}\n}}\n\n");
-        return Some((at, text));
+        let first = items.first()?.keyword.span;
+        // Before a condition such as `@lb1`, which belongs to the line that is there.
+        let line = subject.sources.location(first).line;
+        let start = u32::try_from(subject.sources.file(first.file).line_range(line)?.start).ok()?;
+        let at = Span { start, end: start, ..first };
+        return Some((at, format!("global_defs {{{}\n}}\n\n", lines("    "))));
     };
     let open = defs.block.as_ref()?.open;
     let at = Span { start: open.end, ..open };
@@ -112,9 +122,7 @@ fn secured(subject: &Subject<'_>) -> Option<(Span, String)> {
     let before = subject.sources.file(open.file).text().get(open.end as usize..)?;
     let next = before.lines().skip(1).find(|line| !line.trim().is_empty()).unwrap_or("    ");
     let indent = &next[..next.len() - next.trim_start().len()];
-    let has_user = defs.items().iter().any(|item| item.keyword.as_str() == "script_user");
-    let user = if has_user { String::new() } else { format!("\n{indent}script_user root") };
-    Some((at, format!("{user}\n{indent}{SECURITY}")))
+    Some((at, lines(indent)))
 }
 
 /// Every command of a configuration, as often as it stands there.
