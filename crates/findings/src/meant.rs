@@ -17,6 +17,8 @@ const LONG_ENOUGH: usize = 4;
 pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<Guess<'a>> {
     let word = word.to_lowercase().replace('-', "_");
     let length = word.chars().count();
+    // `;vrrp_strict` is meant as a comment.
+    let is_switched_off = word.starts_with(|c: char| c.is_ascii_punctuation());
     let allowed = (length / 3).clamp(1, 3);
     let mut close: Vec<(usize, &str)> = candidates
         .into_iter()
@@ -29,7 +31,7 @@ pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> O
     close.sort_by_key(|(distance, _)| *distance);
     let (distance, word) = *close.first()?;
     let is_alone = close.iter().all(|it| it.0 > distance || it.1 == word);
-    let is_slip = distance == 0 || distance == 1 && length >= LONG_ENOUGH;
+    let is_slip = distance == 0 || distance == 1 && length >= LONG_ENOUGH && !is_switched_off;
     Some(Guess { word, is_certain: is_slip && is_alone })
 }
 
@@ -93,6 +95,7 @@ mod tests {
         let certain = |word| guess(word, known).map(|guess| guess.is_certain);
         assert_eq!(["prioritty", "Priority"].map(certain), [Some(true); 2]);
         assert_eq!(["priorittyy", "src_conn_cut", "rrr"].map(certain), [Some(false); 3]);
+        assert_eq!([";priority", "-priority"].map(certain), [Some(false); 2]);
         assert_eq!(certain("server"), None);
     }
 
