@@ -376,7 +376,7 @@ const ROUTER: &[Keyword] = &[
         .ignored("it never did anything"),
     kw("linkbeat_use_polling", Flag, "", "Poll the link of its interface.")
         .instance(|i| &mut i.linkbeat_polling)
-        .deprecated("linkbeat_interfaces"),
+        .deprecated("linkbeat_interfaces at the top level"),
     Keyword::new(
         "lvs_sync_daemon_interface",
         Interface,

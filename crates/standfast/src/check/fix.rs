@@ -258,6 +258,12 @@ mod tests {
     }
 
     #[test]
+    fn a_keyword_of_another_block_is_not_written() {
+        let text = "vrrp_instance V {\n interface eth0\n linkbeat_use_polling\n}\n";
+        assert_eq!(mended(text), text);
+    }
+
+    #[test]
     fn definitions_are_left_alone() {
         let text = "$VIP=192.0.2.9\nvrrp_instance V {\n interface eth0\n virtual_router_id 51\n \
                     virtual_ipaddress {\n $VIP\n }\n}\n";
