@@ -101,7 +101,7 @@ impl Change {
         self
     }
 
-    fn line(&self, colour: bool) -> String {
+    pub(crate) fn line(&self, colour: bool) -> String {
         let (sign, number) = match (self.interrupts, self.kind) {
             (true, _) => ("!", 1),
             (_, Kind::Added) => ("+", 2),
@@ -261,9 +261,13 @@ fn failover(old: &[ConfigurationFile], new: &[ConfigurationFile], status: &Statu
     if old.iter().map(|it| &it.text).eq(new.iter().map(|it| &it.text)) {
         return Vec::new();
     }
-    let (old, new) = (model(old), model(new));
-    let mut changes = routers::compare(&old, &new, status.failover.as_ref());
-    changes.extend(servers::compare(&old, &new, status.balancing.as_ref()));
+    between(&model(old), &model(new), status)
+}
+
+/// What changes from one keepalived.conf to another.
+pub(crate) fn between(old: &Model, new: &Model, status: &Status) -> Vec<Change> {
+    let mut changes = routers::compare(old, new, status.failover.as_ref());
+    changes.extend(servers::compare(old, new, status.balancing.as_ref()));
     // What goes and comes with instances and servers is told with them.
     let others = |model: &Model| Model {
         vrrp: Vec::new(),
@@ -271,7 +275,7 @@ fn failover(old: &[ConfigurationFile], new: &[ConfigurationFile], status: &Statu
         virtual_servers: Vec::new(),
         ..model.clone()
     };
-    if others(&old) != others(&new) {
+    if others(old) != others(new) {
         changes.push(Change::unjudged("keepalived.conf", "other settings change"));
     }
     changes

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use findings::files::FileSystem as _;
 use findings::source::{SourceMap, TrailId};
 use findings::{Finding, Language};
+use status::daemon::Status;
 
 use super::files::Checked;
 use super::texts::Texts;
 use crate::cli::offline::FixOptions;
-use crate::terminal;
+use crate::{plan, terminal};
 
 /// Exit status when there is something to write, and it was not.
 const NOT_WRITTEN: u8 = 1;
@@ -31,7 +32,8 @@ pub(super) fn run(
     options: FixOptions,
     colour: bool,
 ) -> Result<(), u8> {
-    let originals = mend(look, texts);
+    let unmended = look();
+    let originals = mend(&look, texts);
     if originals.is_empty() {
         crate::print("nothing to write: no finding has a remedy that is safe to apply\n\n");
         return Ok(());
@@ -41,6 +43,7 @@ pub(super) fn run(
         let after = texts.read(path).unwrap_or_default();
         shown += &difference(path, before, &String::from_utf8_lossy(&after), colour);
     }
+    shown += &effects(&unmended, &look(), colour);
     crate::print(&shown);
     if options.dry_run {
         return Err(NOT_WRITTEN);
@@ -181,6 +184,20 @@ fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
     text.lines().map(paint).collect::<String>() + "\n"
 }
 
+/// What the changes mean for the daemon: it has ignored a misspelt line so far, and so may the other nodes.
+fn effects(before: &[Checked], after: &[Checked], colour: bool) -> String {
+    let mut out = String::new();
+    for (before, after) in before.iter().zip(after) {
+        let (Some(before), Some(after)) = (&before.failover, &after.failover) else { continue };
+        let changes = plan::between(&before.model, &after.model, &Status::default());
+        let lines: String = changes.iter().map(|it| it.line(colour)).collect();
+        if !lines.is_empty() {
+            out += &format!("{} means something else then:\n{lines}\n", after.path.display());
+        }
+    }
+    out
+}
+
 /// Asks, if there is somebody to ask.
 fn confirm() -> bool {
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
@@ -221,13 +238,29 @@ mod tests {
 
     /// What `--fix` makes of a keepalived.conf.
     fn mended(text: &str) -> String {
+        with_effects(text).0
+    }
+
+    /// The same, and what it says of the effects.
+    fn with_effects(text: &str) -> (String, String) {
         let path = PathBuf::from("/k.conf");
         let texts = Texts::default();
         texts.keep(&path, text.into());
         let node = Node { failover: Some(path.clone()), ..Node::default() };
         let scope = Scope { elsewhere: true, config_id: Some("n1") };
-        mend(|| vec![check(&node, &texts, &scope)], &texts);
-        String::from_utf8(texts.read(&path).unwrap()).unwrap()
+        let look = || vec![check(&node, &texts, &scope)];
+        let before = look();
+        mend(look, &texts);
+        (String::from_utf8(texts.read(&path).unwrap()).unwrap(), effects(&before, &look(), false))
+    }
+
+    #[test]
+    fn a_line_that_begins_to_count_is_told() {
+        let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 51\n authentication {\n \
+                    auth_type PASS\n auth_pass x\n }\n virtual_ipaddress {\n 192.0.2.9\n }\n}\n";
+        assert_eq!(with_effects(text).1, "");
+        let told = with_effects(&text.replace("PASS", "pass")).1;
+        assert!(told.contains("! vrrp_instance V: authentication changes"), "{told}");
     }
 
     #[test]
