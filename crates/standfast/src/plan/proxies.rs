@@ -32,22 +32,45 @@ impl Section {
     }
 }
 
-/// Sections by their first line.
-fn sections(files: &[ConfigurationFile]) -> BTreeMap<String, Section> {
-    let mut all: BTreeMap<String, Section> = BTreeMap::new();
-    let mut head = String::new();
+/// The first line of a section, and one of its other lines; `None`: that line itself.
+type Line = (String, Option<String>);
+
+/// All lines without comments, in their order.
+fn lines(files: &[ConfigurationFile]) -> Vec<Line> {
+    let (mut all, mut head) = (Vec::new(), String::new());
     for line in files.iter().flat_map(|file| file.text.lines()) {
         let words: Vec<&str> =
             line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
         let Some(first) = words.first() else { continue };
         if haproxy_cfg::begins_section(first) {
             head = words.join(" ");
-            all.entry(head.clone()).or_default();
+            all.push((head.clone(), None));
         } else {
-            all.entry(head.clone()).or_default().lines.push(words.join(" "));
+            all.push((head.clone(), Some(words.join(" "))));
         }
     }
     all
+}
+
+/// Sections by their first line.
+fn sections(lines: Vec<Line>) -> BTreeMap<String, Section> {
+    let mut all: BTreeMap<String, Section> = BTreeMap::new();
+    for (head, line) in lines {
+        all.entry(head).or_default().lines.extend(line);
+    }
+    all
+}
+
+/// The first line that has moved. The order decides which backup server is used, where a hash leads, and which
+/// `defaults` and `default-server` count.
+fn moved(old: &[Line], new: &[Line]) -> Option<Change> {
+    fn shared<'l>(lines: &'l [Line], with: &'l [Line]) -> impl Iterator<Item = &'l Line> {
+        let mut with: BTreeSet<&Line> = with.iter().collect();
+        lines.iter().filter(move |line| with.remove(line))
+    }
+    let (_, (head, line)) = shared(old, new).zip(shared(new, old)).find(|(a, b)| a != b)?;
+    let what = if line.is_some() { "lines" } else { "sections" };
+    Some(Change::unjudged(head, format!("the order of {what} changes")))
 }
 
 /// Compares two configurations; the state says who is connected.
@@ -56,8 +79,9 @@ pub(super) fn compare(
     new: &[ConfigurationFile],
     now: &ProxyStatus,
 ) -> Vec<Change> {
+    let (old, new) = (lines(old), lines(new));
+    let mut changes: Vec<Change> = moved(&old, &new).into_iter().collect();
     let (old, new) = (sections(old), sections(new));
-    let mut changes = Vec::new();
     let nothing = Section::default();
     let bound = new.values().flat_map(|it| it.called("bind").into_keys());
     let bound: BTreeSet<&str> = bound.map(plain).collect();
@@ -231,6 +255,11 @@ mod tests {
                 "10.0.0.1",
                 "10.0.0.3",
                 "~ backend api: server a: 10.0.0.1:80 → 10.0.0.3:80: its 12 sessions end on their own",
+            ),
+            (
+                "a 10.0.0.1:80 check\n server b 10.0.0.2:80",
+                "b 10.0.0.2:80\n server a 10.0.0.1:80 check",
+                "~ backend api: the order of lines changes",
             ),
             (" check", "", "~ backend api: server a: settings change"),
             (
