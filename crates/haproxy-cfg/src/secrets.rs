@@ -62,7 +62,12 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             | "dynamic-cookie-key" => {
                 hidden.push(next(1));
             }
-            // `stats auth USER:PASSWORD`
+            // `stats auth USER:PASSWORD`, also with a space in it or without the colon.
+            "auth" if line[..word.start].trim_matches([' ', '\t', '#']) == "stats" => {
+                hidden.push(behind(line, next(1), ':').unwrap_or(next(1)));
+                let rest = words.iter().skip(place + 2).cloned();
+                hidden.extend(rest.take_while(|it| !line[it.clone()].starts_with('#')));
+            }
             "auth" => hidden.extend(behind(line, next(1), ':')),
             "setenv" | "presetenv" if names_secret(name) => hidden.push(next(2)),
             "set-header" | "add-header" | "hdr" if names_secret(name) => {
@@ -79,10 +84,10 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             text if fetches_secret(text) => hidden.extend(patterns(line, &words[place + 1..])),
             // `option httpchk GET / HTTP/1.1\r\nAuthorization:\ Basic\ …`
             text => {
-                if let Some(at) = authorization(text) {
+                if let Some(at) = secret_field(text) {
                     hidden.extend(behind(line, word.start + at..word.end, ':'));
                 }
-                let within = keys(text).chain(parameters(text));
+                let within = keys(text).chain(parameters(text)).chain(password_of_url(text));
                 hidden.extend(within.map(|it| word.start + it.start..word.start + it.end));
             }
         }
@@ -96,10 +101,20 @@ pub(crate) fn is_scheme(word: &str) -> bool {
     ["basic", "bearer", "token"].iter().any(|it| word.eq_ignore_ascii_case(it))
 }
 
-/// Where the field `Authorization:` begins in a word.
-fn authorization(word: &str) -> Option<usize> {
-    const FIELD: &[u8] = b"authorization:";
-    word.as_bytes().windows(FIELD.len()).position(|it| it.eq_ignore_ascii_case(FIELD))
+/// Where the colon of a field with a secret is in a word: `Authorization:`, `\r\nX-Api-Key:`.
+fn secret_field(word: &str) -> Option<usize> {
+    word.match_indices(':').map(|(at, _)| at).find(|at| {
+        let before = &word[..*at];
+        let name = before.rsplit_once(r"\n").map(|(_, name)| name).filter(|it| !it.contains(':'));
+        name.is_some_and(names_secret) || before.to_ascii_lowercase().ends_with("authorization")
+    })
+}
+
+/// The password of a URL in a word: `postgres://USER:PASSWORD@HOST/`.
+fn password_of_url(word: &str) -> Option<Range<usize>> {
+    let start = word.find("://")? + "://".len();
+    let length = word[start..].split('/').next()?.rfind('@')?;
+    behind(word, start..start + length, ':')
 }
 
 /// Whether a word is a fetch without converters whose value is a secret: `url_param(token)`.
@@ -107,6 +122,8 @@ fn fetches_secret(word: &str) -> bool {
     let fetch = word.strip_suffix(')').and_then(|it| it.split_once('('));
     let is_named = |(fetch, name): (&str, &str)| {
         let name = name.trim_matches(['"', '\'']);
+        let methods = ["_beg", "_end", "_sub", "_reg"];
+        let fetch = methods.iter().find_map(|it| fetch.strip_suffix(it)).unwrap_or(fetch);
         ["hdr", "cook", "url_param", "urlp"].iter().any(|it| fetch.ends_with(it))
             && !name.contains(')')
             && names_secret(name)
@@ -194,6 +211,12 @@ mod tests {
             (r#"user a password "x y" groups b"#, r"user a password ***** groups b"),
             (r"user a password x\ y groups b", r"user a password **** groups b"),
             (r#"stats auth "me:x y" # z"#, r#"stats auth "me:**** # z"#),
+            ("stats auth me xyz # z", "stats auth ** *** # z"),
+            ("stats auth me: xyz", "stats auth me: ***"),
+            ("stats http-request auth realm a", "stats http-request auth realm a"),
+            ("acl a hdr_sub(authorization) xyz", "acl a hdr_sub(authorization) ***"),
+            (r"HTTP/1.1\r\nHost:key:80\r\nX-Key:x", r"HTTP/1.1\r\nHost:key:80\r\nX-Key:*"),
+            ("setenv DB pg://me:xyz@db:1/a@b", "setenv DB pg://me:***@db:1/a@b"),
             ("cluster-secret xyz", "cluster-secret ***"),
             ("setenv DB_PASSWORD xyz", "setenv DB_PASSWORD ***"),
             ("setenv PASSIVE_IP 192.0.2.1", "setenv PASSIVE_IP 192.0.2.1"),
