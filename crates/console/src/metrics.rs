@@ -1,5 +1,6 @@
 //! The state as OpenMetrics. `docs/api.md` names every metric; a test holds it complete.
 
+use std::collections::HashMap;
 use std::fmt::{Display, Write as _};
 
 use status::balancing::{Balancing, Counters, Health, RealServer, VirtualServer};
@@ -189,8 +190,19 @@ fn bfd(text: &mut Text, sessions: &[Session]) {
     });
 }
 
+/// Each with its label. Blocks may have the same name, and of equal series Prometheus keeps only the first.
+fn labelled(all: &[VirtualServer]) -> Vec<(String, &VirtualServer)> {
+    let mut seen = HashMap::new();
+    let labels =
+        all.iter().map(|v| match *seen.entry(&v.name).and_modify(|n| *n += 1).or_insert(1) {
+            1 => v.name.clone(),
+            number => format!("{} #{number}", v.name),
+        });
+    labels.zip(all).collect()
+}
+
 fn balancer(text: &mut Text, balancing: &Balancing) {
-    let all = &balancing.virtual_servers;
+    let all = labelled(&balancing.virtual_servers);
     text.gauge("ipvs_available", "1 if the kernel has IPVS")
         .add(&[], u8::from(balancing.ipvs.available));
     text.counter("ipvs_repairs", "Changes by others that were reverted")
@@ -207,8 +219,8 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
     ];
     for (name, help, value) in virtual_servers {
         let mut family = text.gauge(name, help);
-        for v in all {
-            family.add(&[("virtual_server", &v.name)], value(v));
+        for (label, v) in &all {
+            family.add(&[("virtual_server", label)], value(v));
         }
     }
     let real_servers: [Metric<RealServer>; 4] = [
@@ -221,7 +233,8 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
             r.checks.iter().map(|check| u64::from(check.failures)).sum()
         }),
     ];
-    let servers = || all.iter().flat_map(|v| v.real_servers.iter().map(move |r| (&*v.name, r)));
+    let servers =
+        || all.iter().flat_map(|(label, v)| v.real_servers.iter().map(move |r| (&**label, r)));
     for (name, help, value) in real_servers {
         let mut family = text.gauge(name, help);
         for (v, r) in servers() {
@@ -328,6 +341,14 @@ mod tests {
                 None => assert!(line.starts_with(family), "{line} after {family}"),
             }
         }
+    }
+
+    #[test]
+    fn blocks_of_one_name_have_series_of_their_own() {
+        let mut status = everything();
+        status.balancing.as_mut().unwrap().virtual_servers.extend_from_within(..);
+        let text = text(&status);
+        assert_eq!(text.lines().collect::<BTreeSet<_>>().len(), text.lines().count(), "{text}");
     }
 
     #[test]
