@@ -74,8 +74,8 @@ groups:
         for: 10s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.virtual_server }} has too few real servers"
-          action: "standfast server list"
+          summary: "{{ $labels.virtual_server }} has too few real servers, or is not in the kernel"
+          action: "standfast status; standfast server list"
 
       - alert: RealServerDown
         expr: standfast_real_server_up == 0

@@ -208,8 +208,8 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
     text.counter("ipvs_repairs", "Changes by others that were reverted")
         .add(&[], balancing.ipvs.repaired);
     let virtual_servers: [Metric<VirtualServer>; 4] = [
-        ("virtual_server_up", "1 if a virtual server has its quorum", |v| {
-            (v.state == Health::Up).into()
+        ("virtual_server_up", "1 if a virtual server has its quorum and is in the kernel", |v| {
+            (v.state == Health::Up && v.services.iter().all(|it| it.set)).into()
         }),
         ("virtual_server_weight", "Weight of its servers that are up", |v| v.weight),
         ("virtual_server_quorum", "The required weight", |v| v.quorum.into()),
@@ -275,6 +275,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use status::Snapshot;
+    use status::balancing::Service;
     use status::daemon::{Daemon, Role};
     use status::snapshot::{Announcement, Tracker};
 
@@ -349,6 +350,17 @@ mod tests {
         status.balancing.as_mut().unwrap().virtual_servers.extend_from_within(..);
         let text = text(&status);
         assert_eq!(text.lines().collect::<BTreeSet<_>>().len(), text.lines().count(), "{text}");
+    }
+
+    #[test]
+    fn a_service_that_the_kernel_lacks_is_not_up() {
+        for set in [false, true] {
+            let mut status = everything();
+            let web = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
+            web.state = Health::Up;
+            web.services.push(Service { set, ..Service::default() });
+            assert_eq!(text(&status).contains(r#"virtual_server_up{virtual_server="v"} 1"#), set);
+        }
     }
 
     #[test]
