@@ -12,6 +12,7 @@ mod top;
 mod upgrade;
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -242,9 +243,10 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
         Ok(status) => status,
         Err(error) => return of_proxies().ok_or(error),
     };
-    // People know a virtual router by its address.
+    // People know a virtual router by its address, also with the port of a service.
+    let ip = name.parse::<SocketAddr>().map_or_else(|_| name.to_owned(), |it| it.ip().to_string());
     let mut instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
-    let holder = instances.find(|it| it.addresses.iter().any(|item| item.address() == name));
+    let holder = instances.find(|it| it.addresses.iter().any(|item| item.address() == ip));
     let name = holder.filter(|_| status.find(name).is_err()).map_or(name, |it| &it.name);
     let text = match status.find(name) {
         Ok(Found::Instance(_) | Found::Announcement(_) | Found::Group(_)) => {

@@ -281,6 +281,8 @@ fn questions(stage: &mut Stage) {
         assert!(line.chars().count() <= 100, "{line}");
     }
     assert_eq!(stage.ask(&["explain", "A"])["name"], "A");
+    let by_address = stage.run("standfast", &["explain", "198.51.100.100:80"]);
+    assert!(text(&by_address.stdout).starts_with("A is MASTER"), "{}", text(&by_address.stderr));
     let unknown = stage.run("standfast", &["explain", "B"]);
     assert_eq!(unknown.status.code(), Some(1));
     assert!(text(&unknown.stderr).contains("there are: A"));
