@@ -143,6 +143,9 @@ fn set_weight(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Opti
 /// file already. Masters know more.
 fn put_back(server: &ServerState, fields: &[&str]) {
     let saved: Option<IpAddr> = fields.get(4).and_then(|ip| ip.parse().ok());
+    // So a server is shown that has no address of its own.
+    let saved =
+        saved.filter(|ip| !ip.is_unspecified() || server.config.address.host != Host::AsAsked);
     let port = fields.get(18).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
     let ip = match fields.get(CONFIGURED) {

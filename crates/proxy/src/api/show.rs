@@ -262,7 +262,7 @@ pub(crate) fn states(world: &World) -> String {
 
 /// The address of a server, or a dash, and its port.
 fn place(server: &ServerState) -> (String, u16) {
-    (server.address().map_or_else(|| "-".to_owned(), |at| at.ip().to_string()), server.port())
+    (server.own_address().map_or_else(|| "-".to_owned(), |at| at.ip().to_string()), server.port())
 }
 
 fn state_line(out: &mut String, proxy: &ProxyState, server: &ServerState, weight: u32, now: Time) {
