@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use netlink::nftables::{Fate, Packet, Place, Ruleset};
+use netlink::nftables::{Fate, Packet, Place, Ruleset, TCP};
 
 use crate::model::vrrp::{Auth, OwnDevice, Transport, Version};
 use crate::model::{Family, Instance, Model};
@@ -12,8 +12,6 @@ use crate::model::{Family, Instance, Model};
 const VRRP: u8 = 112;
 /// That of the authentication header, behind which an advert may be.
 const AH: u8 = 51;
-/// That of TCP.
-const TCP: u8 = 6;
 
 /// A firewall that drops adverts. `Display` says so in one sentence, without a full stop.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ const INET: u8 = 1;
 const IPV4: u8 = 2;
 const IPV6: u8 = 10;
 /// The protocol number of TCP.
-const TCP: u8 = 6;
+pub const TCP: u8 = 6;
 /// Chains may lead to each other so deep.
 const DEPTH: usize = 16;
 /// Bytes of all registers together.
