@@ -16,6 +16,9 @@ use crate::watched::{Watched, watched};
 
 /// Names by which a proxy runs.
 const PROXIES: [&str; 3] = ["haproxy", "standfast", "standfast-proxy"];
+/// Goes with each proposal of `track_proxy`: the files are checked before a migration too.
+const OWN_ONLY: &str =
+    "`track_proxy` sees only Standfast's proxy: with HAProxy itself it means FAULT";
 /// So many places are shown beside the first one.
 const MORE: usize = 3;
 
@@ -274,7 +277,7 @@ impl<'a> Subject<'a> {
                     found.push(
                         Finding::warning(Node::WatchesFile, message)
                             .at(place, format!("looks for processes of the file {path}"))
-                            .help("write `haproxy` without its folder, or `track_proxy` in place of the script"),
+                            .help("write `haproxy` without its folder, or `track_proxy` in place of the script").help(OWN_ONLY),
                     );
                 }
                 Some(Watched::Program(name) | Watched::File(name)) => {
@@ -307,7 +310,8 @@ impl<'a> Subject<'a> {
                     format!("{own} watches {name}, and nobody the proxy"),
                 )
                 .at(place, "haproxy.cfg is served by haproxy")
-                .help("when the proxy dies, the node keeps the virtual IP: write `track_proxy`"),
+                .help("when the proxy dies, the node keeps the virtual IP: write `track_proxy`")
+                .help(OWN_ONLY),
             ),
             (_, None, Some(address)) => found.push(
                 Finding::advice(
@@ -315,7 +319,8 @@ impl<'a> Subject<'a> {
                     format!("{} stays here when the proxy dies", address.ip()),
                 )
                 .at(self.failover.span(address.span), "nothing that VRRP depends on is the proxy")
-                .help("write `track_proxy` in the vrrp_instance"),
+                .help("write `track_proxy` in the vrrp_instance")
+                .help(OWN_ONLY),
             ),
         }
     }
@@ -374,7 +379,8 @@ impl<'a> Subject<'a> {
             return Some(
                 Finding::warning(Node::AsksMaster, format!("`{script}` asks the virtual IP {ip}"))
                     .at(place, "on a BACKUP that is the MASTER's proxy")
-                    .help("`track_proxy` asks the own one, without a script"),
+                    .help("`track_proxy` asks the own one, without a script")
+                    .help(OWN_ONLY),
             );
         }
         let local = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1])];

@@ -24,6 +24,18 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .mend("standfast check"),
         );
     }
+    let mut proxies = subject.facts.programs.iter().filter(|it| it.role == "haproxy").peekable();
+    let only_original = !is_hidden && proxies.peek().is_some() && proxies.all(|it| !it.is_ours);
+    if only_original && subject.model.tracks().any(|it| !it.proxies.is_empty()) {
+        found.push(
+            Complaint::error(
+                "tracks-original",
+                "`track_proxy` does not see the HAProxy that runs here",
+                "It knows only Standfast's proxy, and fails without it: FAULT, or a lower priority.",
+            )
+            .mend("in place of `track_proxy`: a vrrp_script with `pidof haproxy`"),
+        );
+    }
     for program in &subject.facts.programs {
         let Some((used, most)) = program.descriptors else { continue };
         if most > 0 && used * 10 >= most * 9 {

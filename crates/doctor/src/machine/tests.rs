@@ -235,6 +235,16 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
 }
 
 #[test]
+fn track_proxy_needs_our_proxy() {
+    let text = VRRP.replace("priority 150", "track_proxy");
+    for is_ours in [false, true] {
+        let programs = vec![Program { role: "haproxy", is_ours, ..Program::default() }];
+        let said = names(&Facts { programs, ..healthy() }, &text, None);
+        assert_eq!(said.contains(&"tracks-original"), !is_ours);
+    }
+}
+
+#[test]
 fn two_daemons_for_one_task_are_an_error() {
     let program = |is_ours| Program { role: "keepalived", pid: 9, is_ours, ..Program::default() };
     assert_eq!(said(|it| it.programs = vec![program(true), program(false)]), ["both-run"]);

@@ -12,9 +12,6 @@ use super::Change;
 /// What a new keepalived.conf, a new haproxy.cfg or both would lose. They are not reloaded at one moment, so
 /// what is tracked now counts in any case.
 pub(super) fn compare(model: Option<&Model>, config: Option<&Config>, now: &Status) -> Vec<Change> {
-    let Some(proxy) = now.proxies.iter().find(|it| !it.stopping && !it.silent) else {
-        return Vec::new();
-    };
     let trackers = now.failover.iter().flat_map(|it| &it.trackers);
     let old: BTreeSet<&str> =
         trackers.filter(|it| it.kind == "proxy").map(|it| &*it.name).collect();
@@ -22,6 +19,16 @@ pub(super) fn compare(model: Option<&Model>, config: Option<&Config>, now: &Stat
     for tracked in model.into_iter().flat_map(Model::tracks).flat_map(|it| &it.proxies) {
         all.insert(&tracked.name);
     }
+    let change = |name: &str, why: &str| {
+        let what = format!("{why}, which counts as a failure: FAULT, or a lower priority");
+        Change::changed(format!("track_proxy {name}"), what).interrupts_if(true)
+    };
+    let Some(proxy) = now.proxies.iter().find(|it| !it.stopping && !it.silent) else {
+        return all
+            .difference(&old)
+            .map(|name| change(name, "no proxy of Standfast answers"))
+            .collect();
+    };
     let is_lost = |name: &&str| {
         let Ok(part) = name.parse() else { return false };
         let will_run = |it: &ProxyStatus| match config {
@@ -30,9 +37,10 @@ pub(super) fn compare(model: Option<&Model>, config: Option<&Config>, now: &Stat
         };
         (runs(proxy, &part) || !old.contains(name)) && !now.proxies.iter().any(will_run)
     };
-    let what = "the proxy would have no such section, which counts as a failure: FAULT, or a lower priority";
-    let change = |name| Change::changed(format!("track_proxy {name}"), what).interrupts_if(true);
-    all.into_iter().filter(is_lost).map(change).collect()
+    all.into_iter()
+        .filter(is_lost)
+        .map(|name| change(name, "the proxy would have no such section"))
+        .collect()
 }
 
 fn runs(proxy: &ProxyStatus, part: &Part) -> bool {
@@ -87,6 +95,14 @@ mod tests {
             ..Status::default()
         };
         compare(model.as_ref(), config.as_ref(), &now).into_iter().map(|it| it.subject).collect()
+    }
+
+    #[test]
+    fn a_new_line_without_a_proxy_is_a_failure() {
+        let text =
+            "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n track_proxy\n}\n".into();
+        let model = crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }]);
+        assert!(compare(Some(&model), None, &Status::default()).iter().any(|it| it.interrupts));
     }
 
     #[test]
