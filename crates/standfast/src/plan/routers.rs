@@ -31,6 +31,13 @@ fn is_same(a: &Instance, b: &Instance) -> bool {
     (a.vrid, a.family, a.source) == (b.vrid, b.family, b.source) && a.interface == b.interface
 }
 
+/// Whether the settings of an address differ. To write out its prefix length changes nothing.
+fn differs(old: &Address, new: &Address) -> bool {
+    let mut entry = new.entry.clone();
+    entry.prefix_written = old.entry.prefix_written;
+    entry != old.entry
+}
+
 fn subject(instance: &Instance) -> String {
     format!("vrrp_instance {}", instance.name)
 }
@@ -85,7 +92,7 @@ fn differences(
         {
             let what = format!("{} moves from {from} to {to}", old.ip());
             changes.push(Change::changed(subject(), what));
-        } else if new.is_some_and(|new| new.entry != old.entry) {
+        } else if new.is_some_and(|new| differs(old, new)) {
             changes.push(Change::unjudged(subject(), format!("{}: settings change", old.ip())));
         }
     }
