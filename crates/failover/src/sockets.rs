@@ -44,7 +44,7 @@ pub(crate) struct ReceiverSettings {
 }
 
 /// The receivers that a configuration requires. `device_of` returns a router's VMAC, `buffer_of`
-/// its buffer size.
+/// its share of the buffer.
 pub(crate) fn wanted<'a>(
     routers: impl Iterator<Item = &'a RouterConfig>,
     device_of: impl Fn(&RouterConfig) -> Option<String>,
@@ -68,7 +68,8 @@ pub(crate) fn wanted<'a>(
             entry.groups.insert(group);
         }
         entry.vrids.insert(router.vrid.get());
-        entry.buffer = entry.buffer.max(buffer_of(router));
+        entry.buffer =
+            entry.buffer.into_iter().chain(buffer_of(router)).reduce(usize::saturating_add);
     }
     out
 }
@@ -86,7 +87,7 @@ struct Open {
 impl Open {
     /// Whether the open socket is sufficient; the routers that it serves can change.
     fn serves(&self, wanted: &ReceiverSettings) -> bool {
-        (&self.wanted.groups, self.wanted.buffer) == (&wanted.groups, wanted.buffer)
+        self.wanted.groups == wanted.groups
     }
 
     /// Whether an advert is for a router of this receiver.
@@ -171,7 +172,12 @@ impl Sockets {
         let mut complaints = Vec::new();
         for (place, wanted) in wanted {
             if let Some(open) = self.open.values_mut().find(|open| open.place == *place) {
-                open.wanted.vrids.clone_from(&wanted.vrids);
+                if let Some(bytes) = wanted.buffer.filter(|_| wanted.buffer > open.wanted.buffer)
+                    && let Err(error) = open.receiver.reserve(bytes)
+                {
+                    complaints.push(format!("cannot enlarge the buffer for adverts: {error}"));
+                }
+                open.wanted.clone_from(wanted);
                 continue;
             }
             let ifindex = match place.listens_on() {

@@ -29,8 +29,7 @@ pub struct ReceiverConfig {
     pub protocol: u8,
     /// Receive only packets from this interface.
     pub ifindex: Option<u32>,
-    /// Size of the receive buffer in bytes, beyond the system's limit if permitted; `None`: the
-    /// system's default.
+    /// See [`Receiver::reserve`]; `None`: the system's default.
     pub buffer: Option<usize>,
 }
 
@@ -71,10 +70,24 @@ impl Receiver {
                 ffi::set_option(socket, libc::IPPROTO_IPV6, libc::IPV6_RECVHOPLIMIT, on)?;
             }
         }
+        let receiver = Self { fd, family };
         if let Some(bytes) = config.buffer {
-            ffi::set_buffer(socket, libc::SO_RCVBUFFORCE, libc::SO_RCVBUF, bytes)?;
+            receiver.reserve(bytes)?;
         }
-        Ok(Self { fd, family })
+        Ok(receiver)
+    }
+
+    /// Enlarges the receive buffer to so many bytes, beyond the system's limit if permitted. It never shrinks: adverts
+    /// come in bursts, and the kernel charges each with many times its length.
+    ///
+    /// # Errors
+    /// The socket is broken.
+    pub fn reserve(&self, bytes: usize) -> io::Result<()> {
+        // The kernel reports twice what it was given.
+        if bytes <= socket2::SockRef::from(&self.fd).recv_buffer_size()? / 2 {
+            return Ok(());
+        }
+        ffi::set_buffer(self.fd.as_fd(), libc::SO_RCVBUFFORCE, libc::SO_RCVBUF, bytes)
     }
 
     /// Joins a multicast group on an interface. No error if it is joined already. At most 20

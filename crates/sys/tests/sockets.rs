@@ -331,7 +331,8 @@ fn v4_unicast_is_heard_on_any_interface() {
         family: Family::V4,
         protocol: wire::vrrp::PROTOCOL,
         ifindex: None,
-        buffer: None,
+        // It leaves room for a burst all the same.
+        buffer: Some(400),
     };
     let receiver = Receiver::open(&config).unwrap();
     let sender = Sender::open(Family::V4, wire::vrrp::PROTOCOL).unwrap();
@@ -339,9 +340,9 @@ fn v4_unicast_is_heard_on_any_interface() {
     let source = Ipv4Addr::new(198, 51, 100, 3);
     let mut bytes = v4_packet(wire::vrrp::PROTOCOL, destination, 5);
     bytes[12..16].copy_from_slice(&source.octets());
-    let failed = sender.send(&[packet(None, source.into(), destination.into(), &bytes)]);
+    let failed = sender.send(&[packet(None, source.into(), destination.into(), &bytes); 20]);
     assert!(failed.is_empty(), "{failed:?}");
-    let heard = hear(&receiver, 1).remove(0);
+    let heard = hear(&receiver, 20).remove(0);
     assert_eq!((heard.source, heard.destination), (source.into(), destination.into()));
 }
 

@@ -303,3 +303,11 @@ fn groups_and_paces_are_taken_over() {
     assert_eq!(plan.engine.groups[0].members, ["A"]);
     assert_eq!(plan.engine.groups[0].tracks[0].name, "eth9");
 }
+
+#[test]
+fn routers_that_share_a_socket_each_bring_their_buffer() {
+    let (_, plan) = plan_of(&instance(""));
+    let routers = std::iter::repeat_n(&plan.engine.routers[0], 40);
+    let wanted = crate::sockets::wanted(routers, |_| None, |_| Some(4500));
+    assert_eq!(wanted.values().map(|it| it.buffer).collect::<Vec<_>>(), [Some(180_000)]);
+}
