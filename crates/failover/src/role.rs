@@ -261,7 +261,7 @@ impl Role {
         if let Some(late) = woken.late {
             self.tuning.late_by(late);
         }
-        // What has arrived during a standstill counts before the timers. A wait that it interrupts reports nothing.
+        // What has arrived during long work, or a standstill in it, counts before the timers.
         if deadline.is_some_and(|due| Time(self.events.now()) > Time(due) + OVERDUE) {
             let woken = self.events.wait(deadline, ready)?;
             self.handle_inputs(ready, woken.waker);

@@ -134,7 +134,7 @@ impl EventLoop {
     /// descriptors, also if the deadline is in the past. A descriptor is reported each time until it
     /// is read (or written); a hang-up or error counts as ready.
     ///
-    /// An interrupting signal makes it return early without events.
+    /// An interrupting signal makes it return early, with what is ready then.
     ///
     /// # Errors
     /// Only programming errors of the loop itself; it cannot be used afterwards.
@@ -153,7 +153,8 @@ impl EventLoop {
                     timeout = EpollTimeout::ZERO;
                 }
                 Ok(count) => break count,
-                Err(Errno::EINTR) => break 0,
+                // Also when a stopped process goes on: much may have arrived meanwhile.
+                Err(Errno::EINTR) => timeout = EpollTimeout::ZERO,
                 Err(error) => return Err(error.into()),
             }
         };
