@@ -112,7 +112,8 @@ pub struct Arrival<'a> {
     pub to: IpAddr,
     /// TTL or hop limit.
     pub ttl: u8,
-    /// When it came, which may be a while before it is read.
+    /// When it came, which may be a while before it is read. It counts where
+    /// [that is on purpose](crate::Session::may_read_late).
     pub at: Time,
     /// Payload.
     pub payload: &'a [u8],

@@ -140,7 +140,10 @@ impl Sessions {
             },
         };
         near_enough(arrival.ttl, &self.sessions[&id].settings)?;
-        self.with(id, now, |session| session.packet(&packet, arrival.at));
+        // After a standstill the oldest packets are read first, and the newest may have found no room. Only a session
+        // that asks before it gives its neighbour up can go by their age.
+        let at = if self.sessions[&id].may_read_late() { arrival.at } else { now };
+        self.with(id, now, |session| session.packet(&packet, at));
         Ok(())
     }
 

@@ -463,3 +463,21 @@ fn a_stranger_gets_an_answer_from_who_wants_to_give_one() {
     assert_eq!(sessions[0].session(asking).expect("it exists").state(), State::Up);
     assert_eq!(sessions[1].find(&key(1)).expect("it exists").state(), State::Up);
 }
+
+#[test]
+fn the_first_of_the_packets_that_wait_after_a_standstill_keeps_the_session() {
+    let mut world = World::new(1);
+    (0..2).for_each(|node| world.start(node, fast(3)));
+    world.run(3 * SECOND);
+    let (at, awake) = (world.now + 10 * MS, world.now + SECOND);
+    let [ours, theirs] = world.nodes.each_mut().map(|node| &mut node.sessions);
+    theirs.handle_timeout(at);
+    let Some(Output::Transmit(packet)) = theirs.poll_output() else { panic!("no packet") };
+    let (from, to, payload) = (address(1), address(0), &packet.payload);
+    let arrival = Arrival { hops: Hops::Single, interface: LINK, from, to, ttl: 255, at, payload };
+    ours.handle(&arrival, awake).expect("it is for the session");
+    ours.handle_timeout(awake);
+    assert!(world.up());
+    world.nodes[0].sessions.handle_timeout(awake + 30 * MS);
+    assert_eq!(world.session(0).state(), State::Down);
+}
