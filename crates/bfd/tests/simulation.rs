@@ -481,3 +481,16 @@ fn the_first_of_the_packets_that_wait_after_a_standstill_keeps_the_session() {
     world.nodes[0].sessions.handle_timeout(awake + 30 * MS);
     assert_eq!(world.session(0).state(), State::Down);
 }
+
+#[test]
+fn a_passive_session_that_replaces_another_is_soon_up() {
+    let (mut world, passive) = (World::new(1), Settings { passive: true, ..fast(5) });
+    world.start(0, passive);
+    world.start(1, fast(5));
+    world.run(3 * SECOND);
+    let old = world.id(0);
+    world.nodes[0].sessions.remove(old, world.now);
+    world.start(0, passive);
+    world.run(2 * SECOND);
+    assert!(world.up());
+}

@@ -93,7 +93,13 @@ impl Role {
     pub(crate) fn configure_sessions(&mut self, is_first_start: bool) {
         let now = self.now().mono;
         let earlier = std::mem::take(&mut self.sessions.earlier);
-        let mut old = std::mem::take(&mut self.sessions.names);
+        // Farewells first: a neighbour that hears a new session while the old one is up takes that for a failure.
+        let wanted: HashSet<Key> = self.plan.sessions.iter().map(key).collect();
+        for id in std::mem::take(&mut self.sessions.names).into_keys() {
+            if self.sessions.bfd.session(id).is_some_and(|it| !wanted.contains(it.key())) {
+                self.sessions.bfd.remove(id, now);
+            }
+        }
         let mut standings = std::mem::take(&mut self.sessions.standings);
         for instance in self.plan.sessions.clone() {
             let name = instance.name.text.clone();
@@ -109,7 +115,6 @@ impl Role {
                 Some((saved, _)) => bfd.resume(saved, settings, now),
                 None => bfd.add(key, settings, now),
             };
-            old.remove(&id);
             self.sessions.names.insert(id, name);
             let Some(session) = bfd.session(id) else { continue };
             let mut standing = standings.remove(&id).unwrap_or_else(|| {
@@ -129,9 +134,6 @@ impl Role {
             } else {
                 self.pass_session_on(&instance, standing.works);
             }
-        }
-        for id in old.into_keys() {
-            self.sessions.bfd.remove(id, now);
         }
         let others = earlier.into_iter().filter_map(|(mut saved, interface)| {
             saved.key.interface = Some(self.ids.interface(&interface?));

@@ -43,6 +43,8 @@ fn main() -> ExitCode {
         let (second, name) = (keepalived.clone(), format!("cut_path_with_{first}"));
         trials.push(trial(name, move || cut(&first, &second)));
     }
+    let ours = standfast.clone();
+    trials.push(trial("reload_changes_the_source".to_owned(), move || change_source(&ours)));
     trials.push(trial("reload_replaces_vmacs".to_owned(), move || replace_vmacs(&standfast)));
     let mut arguments = Arguments::from_args();
     // 30 ms are little when others work beside.
@@ -162,6 +164,22 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     lab.daemon(1).reload();
     let ended = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN));
     Ok(ended.map(drop).ok_or_else(|| lab.story())?)
+}
+
+/// For the neighbour it is the same session, and no failure of the path.
+fn change_source(ours: &Subject) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 200");
+    lab.start(1, ours, &path(1).replace("source_ip 203.0.113.1", ""))?;
+    lab.start(2, ours, &path(2))?;
+    let told = |text, since| lab.daemon(2).wait_line(text, since, LIMIT).ok_or_else(|| lab.story());
+    told("Entering Up state", Duration::ZERO)?;
+    let changed = lab.now();
+    lab.write(1, &ours.config, &path(1))?;
+    lab.daemon(1).reload();
+    told("Entering Down state (the neighbour ended the session on purpose)", changed)?;
+    told("Entering Up state", changed)?;
+    Ok(())
 }
 
 /// The first machine has the address as long as its session is up.
