@@ -19,11 +19,13 @@ pub(crate) struct Tuning {
 impl Tuning {
     /// Applies the configured scheduling to the calling thread.
     pub(crate) fn apply(&mut self, global: &Global) {
-        role::apply_scheduling(&global.vrrp_process, "vrrp");
         self.most = u8::try_from(global.max_auto_priority).unwrap_or(0);
         self.tolerated = global.min_auto_priority_delay;
-        let process = &global.vrrp_process;
+        let mut process = global.vrrp_process.clone();
         self.is_set = process.rt_priority.is_some() || process.nice != 0 || self.most > 0;
+        // The limit kills, and was not written for the priority that `be_punctual` takes unasked.
+        process.rlimit_rttime = process.rlimit_rttime.filter(|_| self.is_set);
+        role::apply_scheduling(&process, "vrrp");
     }
 
     /// Timers of a few hundredths of a second count now: the thread gets this real-time priority, if it

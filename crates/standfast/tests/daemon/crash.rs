@@ -13,6 +13,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("with_nopreempt_a_role_that_stood_still_and_died_leaves_the_address", stood_still),
     ("a_backup_that_stood_still_reads_the_adverts_that_wait", backup_wakes),
     ("a_master_that_stood_still_sees_its_fault_before_it_answers", master_wakes),
+    ("a_real_time_limit_without_a_priority_kills_nobody", limit_alone),
     ("what_was_known_is_known_after_a_crash", memory),
     ("a_role_that_is_dead_at_a_reload_leaves_nothing_behind", dead_at_a_reload),
     ("a_role_that_dies_again_and_again_lets_go", often),
@@ -88,6 +89,14 @@ fn master_wakes(stage: &mut Stage) {
     send(role, Signal::SIGCONT);
     stage.wait_line("Entering FAULT STATE");
     assert_eq!(stage.lines("lower priority"), 0);
+}
+
+fn limit_alone(stage: &mut Stage) {
+    stage.start(&format!("global_defs {{\n vrrp_rlimit_rttime 12346\n}}\n{CONFIG}"));
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", stage.wait_role(None)))
+        .expect("its limits");
+    let limit = limits.lines().find(|it| it.contains("realtime timeout")).expect("a line");
+    assert!(!limit.contains("12346"), "{limit}");
 }
 
 /// Why a script fails, and what happened: told before a crash and after it.
