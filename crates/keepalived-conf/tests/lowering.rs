@@ -382,6 +382,17 @@ fn a_takeover_that_a_script_tells_to_a_cloud_is_not_hurried() {
 }
 
 #[test]
+fn who_bears_interruptions_is_not_hurried() {
+    let is_fast =
+        |lines: &str, after: &str| read(&(router(lines) + after)).model.vrrp[0].fast_takeover;
+    assert!(is_fast("down_timer_adverts 3", "") && !is_fast("down_timer_adverts 4", ""));
+    assert!(is_fast("down_timer_adverts 4\nfast_takeover", ""));
+    for (line, fast) in [("eth0 1.5", false), ("eth0 0 1.5", true), ("eth1 1.5", true)] {
+        assert_eq!(is_fast("", &format!("interface_up_down_delays {{\n {line}\n}}\n")), fast);
+    }
+}
+
+#[test]
 fn weights_of_references() {
     let text = "vrrp_script a {\n script /bin/true\n weight 5 reverse\n}\n".to_owned()
         + &router(

@@ -200,6 +200,9 @@ impl<'a> Lowering<'a> {
         let Self { mut cx, mut model, groups, void } = self;
         server_group::check_groups(&mut cx, &model);
         cx.duplicate_vrids(&mut model.vrrp);
+        for instance in &mut model.vrrp {
+            instance.bear_interruptions(&model.interface_delays);
+        }
         model.address_vmacs = devices::settle(&mut cx, &mut model.vrrp, &model.global.vrrp);
         model.sync_groups = cx.settle_groups(groups, &mut model.vrrp, &void);
         cx.settle_track_groups(&mut model.track_groups, &model.vrrp, &void);

@@ -139,8 +139,26 @@ impl Instance {
     /// address is. A master that has only stood still would not run its own script again, and the cloud would go
     /// on leading to the backup: so that waits for three adverts, unless `fast_takeover` is written.
     pub(crate) fn wait_for_adverts(&mut self, span: Span) {
-        let is_unicast = matches!(self.transport, Transport::Unicast { .. });
-        if is_unicast && self.origin("fast_takeover").is_default() {
+        if self.transport.is_unicast() {
+            self.slow_down(span);
+        }
+    }
+
+    /// Who raises `down_timer_adverts`, or lets its interface be down for a while, wants a short interruption to
+    /// move nothing.
+    pub(crate) fn bear_interruptions(&mut self, delays: &[super::InterfaceDelay]) {
+        if self.down_timer_adverts > 3 {
+            self.slow_down(self.place("down_timer_adverts"));
+        }
+        let delay = delays.iter().rfind(|it| self.interface.as_deref() == Some(&*it.interface));
+        if let Some(delay) = delay.filter(|it| !it.down.is_zero()) {
+            self.slow_down(delay.interface.span);
+        }
+    }
+
+    /// No fast takeover because of what is written at `span`, unless `fast_takeover` is written too.
+    fn slow_down(&mut self, span: Span) {
+        if self.origin("fast_takeover").is_default() {
             self.force("fast_takeover", span).fast_takeover = false;
         }
     }
