@@ -13,7 +13,7 @@
 mod proxies;
 mod routers;
 mod servers;
-mod tracked;
+pub(crate) mod tracked;
 
 use std::fmt::Write as _;
 use std::path::Path;

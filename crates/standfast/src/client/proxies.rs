@@ -1,11 +1,11 @@
 //! Asks the proxies of this machine on their own sockets, as the console does: for a machine on which no
-//! daemon runs that could be asked instead.
+//! daemon runs that could be asked instead, and for the supervisor.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -30,8 +30,10 @@ struct Connection(BufReader<UnixStream>);
 
 impl Connection {
     /// Asks, and waits for the first reply.
-    fn ask(path: PathBuf, request: &ProxyRequest) -> io::Result<(Self, ProxyReply)> {
-        let mut stream = UnixStream::connect(path)?;
+    fn ask(path: &Path, request: &ProxyRequest) -> io::Result<(Self, ProxyReply)> {
+        // One that hangs may have no room for another client.
+        let mut stream = UnixStream::from(sys::channel::connect(path)?);
+        stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(ANSWER))?;
         stream.write_all(&(serde_json::to_string(request)? + "\n").into_bytes())?;
         let mut connection = Self(BufReader::new(stream));
@@ -63,7 +65,7 @@ fn ask(request: &ProxyRequest) -> io::Result<Vec<(Connection, ProxyReply)>> {
     paths.sort_unstable();
     let mut answers = Vec::new();
     for path in paths {
-        match Connection::ask(path, request) {
+        match Connection::ask(&path, request) {
             Ok(answer) => answers.push(answer),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
             // One that has gone may have left its socket.
@@ -74,7 +76,7 @@ fn ask(request: &ProxyRequest) -> io::Result<Vec<(Connection, ProxyReply)>> {
 }
 
 /// The state of all proxies that answer.
-pub(super) fn running() -> Vec<ProxyStatus> {
+pub(crate) fn running() -> Vec<ProxyStatus> {
     let answers = ask(&ProxyRequest::Status).unwrap_or_default().into_iter();
     answers
         .filter_map(|(_, reply)| match reply {

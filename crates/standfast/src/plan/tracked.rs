@@ -43,7 +43,8 @@ pub(super) fn compare(model: Option<&Model>, config: Option<&Config>, now: &Stat
         .collect()
 }
 
-fn runs(proxy: &ProxyStatus, part: &Part) -> bool {
+/// Whether the proxy has this part, in whatever state.
+pub(crate) fn runs(proxy: &ProxyStatus, part: &Part) -> bool {
     match part {
         Part::Proxy => true,
         Part::Frontend(name) => proxy.frontends.iter().any(|it| it.name == *name),

@@ -15,12 +15,15 @@ use keepalived_conf::checks::{Environment as _, Interface};
 use keepalived_conf::diagnostic::Diagnostic;
 use keepalived_conf::model::Model;
 use status::control::{Reason, ToRole};
+use status::proxy::Part;
 
 use super::Supervisor;
 use super::kind::Kind;
 use super::role::{self, Role};
 use super::settings::Settings;
+use crate::client::proxies;
 use crate::machine::{self, ThisMachine};
+use crate::plan::tracked;
 use crate::reading::{self, Read};
 
 /// Time for a role to apply a configuration before another reload is accepted.
@@ -30,7 +33,8 @@ const TAKEOVER: Duration = Duration::from_secs(30);
 /// machine lacks that this one needs too.
 pub(super) fn known_errors(read: &Read) -> HashSet<String> {
     let needs = needs(&read.model).map(|need| need.to_string());
-    read.errors().map(|finding| finding.message.clone()).chain(needs).collect()
+    let sections = sections(&read.model).map(|(_, error)| error);
+    read.errors().map(|finding| finding.message.clone()).chain(needs).chain(sections).collect()
 }
 
 /// What instances need of the machine: most go to FAULT without it.
@@ -82,6 +86,16 @@ pub(super) fn missing(model: &Model) -> Vec<String> {
         Need::Source(_, address) => !addresses.is_empty() && !addresses.contains(address),
     };
     needs(model).filter(is_missing).map(|need| need.to_string()).collect()
+}
+
+/// The sections that `track_proxy` names, each with what is said when it is missing.
+fn sections(model: &Model) -> impl Iterator<Item = (Part, String)> {
+    model.tracks().flat_map(|it| &it.proxies).filter_map(|tracked| {
+        let part = tracked.name.parse::<Part>().ok().filter(|part| *part != Part::Proxy)?;
+        let error =
+            format!("track_proxy: the proxy has no {part}; if that is new, reload the proxy first");
+        Some((part, error))
+    })
 }
 
 impl Supervisor {
@@ -155,10 +169,25 @@ impl Supervisor {
             .or_else(|| {
                 Some(findings::render::log_line(read.errors().find(new_error)?, &read.sources))
             })
-            .or_else(|| missing().map(|error| format!("{path}: {error}")))
+            .or_else(|| {
+                missing()
+                    .or_else(|| self.unknown_section(&read.model))
+                    .map(|error| format!("{path}: {error}"))
+            })
             .or_else(|| {
                 self.unchangeable(&Settings::of(&read.model)).map(|what| format!("{path}: {what}"))
             })
+    }
+
+    /// A newly tracked section that the running proxies do not have. Only then they are asked, which takes half a
+    /// second if one hangs. Where none answers, nothing can be said of the name.
+    fn unknown_section(&self, model: &Model) -> Option<String> {
+        let mut new =
+            sections(model).filter(|(_, error)| !self.known_errors.contains(error)).peekable();
+        new.peek()?;
+        let proxies = Some(proxies::running()).filter(|all| !all.is_empty())?;
+        let (_, error) = new.find(|(part, _)| !proxies.iter().any(|it| tracked::runs(it, part)))?;
+        Some(error)
     }
 
     /// Warns about changed settings that need a restart.

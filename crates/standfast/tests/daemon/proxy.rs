@@ -204,6 +204,21 @@ fn a_refused_reload_is_told(play: &Play) {
     }
 }
 
+fn a_misspelt_section_is_refused(play: &Play) {
+    let daemon = play.cluster.program(1, "keepalived").expect("it runs");
+    for (section, told) in [
+        ("frontend wbe", "the proxy has no frontend wbe"),
+        ("frontend web", "Reload complete"),
+        ("", "Reload complete"),
+    ] {
+        let text = vrrp(1, 150).replace("track_proxy\n", &format!("track_proxy {section}\n"));
+        play.cluster.lab().write(1, &daemon.subject().config, &text).expect("a file");
+        let since = play.now();
+        daemon.reload();
+        assert!(daemon.wait_line(told, since, LIMIT).is_some(), "{section}");
+    }
+}
+
 /// The client's requests, as the API of the node tells them that serves.
 fn requests_are_told(play: &Play) {
     let mut api = UnixStream::connect(play.cluster.lab().node(1).outside(SOCKET)).expect("the API");
@@ -256,6 +271,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     parts_are_explained(&play);
     requests_are_told(&play);
     a_refused_reload_is_told(&play);
+    a_misspelt_section_is_refused(&play);
 
     // A planned stop: the address goes first. Only a request that is under way at that moment is cut.
     let since = play.now();
