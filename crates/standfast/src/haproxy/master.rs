@@ -446,6 +446,9 @@ impl Master {
                 self.ending.get_or_insert((signal, None));
                 // While any process has them open, clients would queue there.
                 self.listeners = Listeners::default();
+                if let Some((_, listeners)) = &mut self.before {
+                    *listeners = Listeners::default();
+                }
                 self.pass_on(signal);
             }
             Signal::Reload | Signal::DumpStats => self.reload(),

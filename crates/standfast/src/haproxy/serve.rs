@@ -339,6 +339,9 @@ impl Server {
     }
 
     fn renew(&mut self, generation: &Generation, sent: Listeners) -> Result<(), String> {
+        if matches!(self.phase, Phase::Ending { .. } | Phase::Concluding { .. }) {
+            return Err("the worker is stopping".to_owned());
+        }
         // New listeners and the runtime API begin when nothing can be refused any more, and would stay deaf.
         let spare =
             (0..SPARE + sent.iter().count()).map(|_| self.signals.as_fd().try_clone_to_owned());
