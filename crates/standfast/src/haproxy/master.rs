@@ -219,7 +219,9 @@ impl Master {
                 // The new configuration may be the cause.
                 self.is_replaced = self.before.is_none();
                 if self.before.is_some() {
-                    self.undone = Some("the worker died during the last reload".to_owned());
+                    let reason = "the worker died during the last reload";
+                    orders::confirm(&self.overview, Err(reason));
+                    self.undone = Some(reason.to_owned());
                 }
                 self.return_to_before();
                 let _ = self.events.deregister(&worker.channel);
