@@ -126,15 +126,15 @@ impl Master {
         generation.is_renewal = is_renewal;
         self.vault.add(&read.config);
         let before = self.generation.record.text(&self.options.files);
-        let last = std::mem::replace(&mut self.generation, generation);
-        let held = std::mem::replace(&mut self.listeners, listeners);
-        self.before.get_or_insert_with(|| (last, held.clone()));
         if let Some(worker) = &mut self.worker {
-            self.generation
-                .send(&self.listeners, &held, &worker.channel)
+            generation
+                .send(&listeners, &self.listeners, &worker.channel)
                 .map_err(|error| format!("the worker does not respond: {error}"))?;
             worker.is_loading = true;
         }
+        let last = std::mem::replace(&mut self.generation, generation);
+        let held = std::mem::replace(&mut self.listeners, listeners);
+        self.before.get_or_insert((last, held));
         // Only now: this takes time, and the worker need not wait for it.
         self.history.reloads(&self.options, &before, &self.generation.record);
         Ok(read)
