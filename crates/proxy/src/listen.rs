@@ -67,7 +67,8 @@ fn reason(error: &io::Error) -> String {
 }
 
 /// Opens the network namespaces in which connections to servers begin, or which clients' PROXY headers may name:
-/// to be called before the root changes.
+/// to be called before the root changes, and at each reload, for a name may mean another one by then. Those that
+/// cannot be found any more stay as they were.
 ///
 /// # Errors
 /// There is none of a name.
@@ -80,7 +81,11 @@ pub fn keep_namespaces(config: &Config) -> Result<(), String> {
     }
     let own = (!names.is_empty()).then_some(sys::netns::HOME);
     for name in names.into_iter().filter(|name| *name != "*").chain(own) {
-        sys::netns::keep(name).map_err(|error| format!("namespace '{name}': {error}"))?;
+        if let Err(error) = sys::netns::keep(name)
+            && !sys::netns::is_kept(name)
+        {
+            return Err(format!("namespace '{name}': {error}"));
+        }
     }
     Ok(())
 }

@@ -358,6 +358,8 @@ impl Server {
         {
             return Err(format!("{}; restart it", start::NO_PRIVILEGE));
         }
+        proxy::listen::keep_namespaces(&config)
+            .map_err(|error| format!("{error}; with `chroot` a new one needs a restart"))?;
         let limits = |it: &Global| (it.maxconn, it.descriptors, it.most_descriptors);
         let maxconn = match limits(&self.proxy.world().config.global) == limits(&config.global) {
             true => None,
