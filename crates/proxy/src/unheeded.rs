@@ -60,6 +60,7 @@ pub fn warn_anew(before: &Config, now: &Config) {
         ("cpu-map", old.processors != new.processors),
         ("user and group", (old.uid, old.gid) != (new.uid, new.gid)),
         ("chroot", old.chroot != new.chroot),
+        ("set-dumpable", old.core_dumps != new.core_dumps),
     ];
     for (what, _) in changed.iter().filter(|(_, changed)| *changed) {
         log::warn!("{what}: the new value counts from the next start");
