@@ -302,6 +302,8 @@ impl Supervisor {
 
     /// The reload timed out: another one is accepted.
     pub(super) fn reload_took_too_long(&mut self) {
+        // It ends below, and not in `taken_over`: its end may be the beginning of the next one.
+        self.reloading = None;
         for kind in Kind::all() {
             if self.role(kind).taking_over {
                 let reason = format!("the {} role did not apply it in time", kind.word);
@@ -310,10 +312,7 @@ impl Supervisor {
                 self.taken_over(kind);
             }
         }
-        // `taken_over` may have ended the reload already.
-        if self.reloading.is_some() {
-            self.reload_done();
-        }
+        self.reload_done();
     }
 
     /// All roles have finished.

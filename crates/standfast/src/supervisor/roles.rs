@@ -221,10 +221,11 @@ impl Supervisor {
             match message {
                 FromRole::Ready => self.role_mut(kind).ready = true,
                 FromRole::RefusalNoted => self.role_mut(kind).refusal_is_noted(),
-                FromRole::Reloaded { generation } => {
-                    if generation == self.generation {
-                        self.role_mut(kind).is_up_to_date();
-                    }
+                // A late answer: that to the latest configuration follows.
+                FromRole::Reloaded { generation } | FromRole::ReloadFailed { generation, .. }
+                    if generation != self.generation => {}
+                FromRole::Reloaded { .. } => {
+                    self.role_mut(kind).is_up_to_date();
                     self.taken_over(kind);
                 }
                 FromRole::ReloadFailed { reason, .. } => {
