@@ -417,7 +417,7 @@ impl Supervisor {
                 match Kind::told_by(token) {
                     Some((kind, sign)) => self.hear(kind, sign),
                     None if token == SIGNALS => self.hear_signals(),
-                    None if token == ANSWERED => self.answered(),
+                    None if token == ANSWERED && self.known.has_answers() => self.answered(),
                     None if token == RELOAD_TIME => self.reload_time_changed(),
                     None => {}
                 }

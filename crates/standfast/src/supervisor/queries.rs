@@ -203,6 +203,11 @@ impl Known {
         self.abandoned.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
     }
 
+    /// Whether the query has ended. [`ANSWERED`] may be left of one that a reload has interrupted in the same turn.
+    pub(super) fn has_answers(&self) -> bool {
+        self.queries.as_ref().is_some_and(|queries| queries.child.has_ended())
+    }
+
     /// Whether a new configuration waits for answers.
     pub(super) fn delays_reload(&self) -> bool {
         self.queries.as_ref().is_some_and(|queries| queries.reload.is_some())

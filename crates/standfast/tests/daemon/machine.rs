@@ -5,7 +5,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, send, text};
+use crate::stage::{CONFIG, LIMIT, Stage, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
@@ -13,6 +13,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_key_that_is_away_at_the_start_is_waited_for", late_key),
     ("a_new_key_that_cannot_be_read_refuses_a_reload", new_key),
     ("nobody_waits_for_what_hangs", hanging),
+    ("the_end_of_one_query_is_not_that_of_the_next", overlap),
 ];
 
 const KEY: &str = "0123456789abcdef0123456789abcdef\n";
@@ -112,4 +113,27 @@ fn hanging(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
     assert_eq!(stage.lines("Reload complete"), 0);
     assert_eq!(stage.stop(), 0);
+}
+
+fn overlap(stage: &mut Stage) {
+    // The missing key is looked for again, and the user with it.
+    let config = with_key("/run/none").replace("priority", "notify /bin/true nobody\n priority");
+    stage.launch(&config, &["-D"]);
+    stage.wait_line("Startup complete");
+    let role = stage.wait_role(None);
+    for command in ["mkfifo /run/hangs", "mount --bind /run/hangs /etc/passwd"] {
+        stage.lab.node(1).command(command).expect(command);
+    }
+    let asks = || stage.daemon().roles().into_iter().find(|pid| *pid != role);
+    let asking = wait_until(LIMIT, asks).expect("a process that finds out");
+    // The supervisor hears of the reload and of that one's end at once.
+    stage.daemon().signal(Signal::SIGSTOP);
+    stage.write("/run/key", KEY);
+    let since = stage.reload(&with_key("/run/key"));
+    if asks() == Some(asking) {
+        send(asking, Signal::SIGKILL);
+        wait_gone(asking);
+    }
+    stage.daemon().signal(Signal::SIGCONT);
+    stage.wait_line_since("Reload complete", since);
 }
