@@ -1,6 +1,7 @@
 //! One direction of an exchange: a head, then a body as it comes, from one connection to the other.
 //! Two of them run at the same time; what was written last is never copied.
 
+mod backlog;
 mod gone;
 
 use std::future::poll_fn;

@@ -135,7 +135,9 @@ impl Session {
 
     /// Serves one request. `true`: another one may follow.
     async fn one(&mut self, mut rest: Rest) -> bool {
+        let mut was_served = true;
         if let Err(end) = self.request(&mut rest).await {
+            was_served = false;
             self.answer(end, &mut rest).await;
         }
         if let Some(served) = &self.txn.served {
@@ -143,6 +145,9 @@ impl Session {
         }
         if !rest.keep_alive {
             self.part(rest.unread).await;
+            if was_served && rest.unread {
+                self.see_off().await;
+            }
             return false;
         }
         true

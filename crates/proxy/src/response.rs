@@ -33,6 +33,8 @@ const LINGER: Millis = 1000;
 /// The same at most for the client of a WebSocket that goes on talking: the end of what its server said may still be
 /// on its way, and a reset would destroy it.
 const LINGER_OF_TUNNELS: Millis = 30_000;
+/// How long a client may pause at most while it takes the rest of a connection that has ended.
+const LAST_PAUSE: Millis = 30_000;
 
 /// An answer whose head is there.
 #[derive(Debug)]
@@ -374,6 +376,21 @@ impl Session {
         {
             self.client.input.clear();
             deadline = latest.min(clock::now() + LINGER);
+        }
+    }
+
+    /// After [`Self::part`], for a client that was served and may go on talking: the socket stays open as long as the
+    /// client takes what the system still has for it.
+    pub(crate) async fn see_off(&mut self) {
+        let fin = clock::span(self.txn.front.config.timeouts.client_fin);
+        let longest = self.txn.client_timeout().min(fin).min(LAST_PAUSE);
+        let Self { client, timer, .. } = self;
+        while timer.cut().is_none() && client.backlog().is_some_and(|it| it.pause < longest) {
+            client.input.clear();
+            let heard = timer.within(clock::now() + LINGER, client.input.fill(&mut client.stream));
+            if matches!(heard.await, Ok(Ok(0) | Err(_))) {
+                return;
+            }
         }
     }
 }

@@ -85,6 +85,9 @@ impl Session {
         let speaks = !carrier.is_silent();
         self.client = carrier.into_side();
         self.part(speaks).await;
+        if speaks && !self.txn.first {
+            self.see_off().await;
+        }
         self.client = Side::new(Stream::nowhere());
         // They know that the client has gone, and conclude.
         while poll_fn(|context| streams.poll_left(context)).await.is_some() {}

@@ -42,6 +42,9 @@ impl Session {
         self.conclude(up.data, down.data);
         if refused || up.is_cut() {
             self.part(true).await;
+            if down.is_whole() {
+                self.see_off().await;
+            }
         }
         None
     }

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use crate::subject::Subject;
 use crate::wire::{
-    CONTINUATION, DATA, END_HEADERS, HEADERS, PING, PRIORITY, Peer, RST_STREAM, SETTINGS, WHOLE,
-    WINDOW_UPDATE, block, frame, headers, number, setting,
+    CONTINUATION, DATA, END_HEADERS, GOAWAY, HEADERS, PING, PRIORITY, Peer, RST_STREAM, SETTINGS,
+    WHOLE, WINDOW_UPDATE, block, frame, headers, number, setting,
 };
 
 const CONFIG: &str = "
@@ -212,6 +212,22 @@ fn a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer() {
     let mut peer = Peer::client(subject.port, &windows);
     peer.say(get(1, "/large"));
     // The client pauses for longer than an idle connection stays and lingers.
+    thread::sleep(Duration::from_millis(1400));
+    peer.say(number(WINDOW_UPDATE, 0, 1));
+    let deadline = Instant::now() + Duration::from_secs(10);
+    assert!(peer.until(deadline, |frame| frame.kind == DATA && frame.flags != 0).is_some());
+}
+
+#[test]
+fn a_client_that_has_said_goaway_gets_the_rest_of_its_answer() {
+    if crate::subject::is_other() {
+        return;
+    }
+    let subject = Subject::start("leaving", &CONFIG.replace("SERVER", &origin().to_string()));
+    let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
+    let mut peer = Peer::client(subject.port, &windows);
+    peer.say([get(1, "/large"), frame(GOAWAY, 0, 0, &[0; 8])].concat());
+    // The client pauses for longer than any connection lingers.
     thread::sleep(Duration::from_millis(1400));
     peer.say(number(WINDOW_UPDATE, 0, 1));
     let deadline = Instant::now() + Duration::from_secs(10);

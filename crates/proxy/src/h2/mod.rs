@@ -16,7 +16,6 @@ mod stream;
 pub(crate) mod upstream;
 pub(crate) mod websocket;
 
-use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
@@ -247,12 +246,7 @@ impl Carrier {
 
     /// If the system has not sent all that it got: for how long the other side has taken nothing.
     pub(crate) fn unsent_for(&self) -> Option<Millis> {
-        let socket = self.side.stream.options()?;
-        let state =
-            sys::accept::tcp_state(socket.as_raw_fd(), sys::accept::cookie(&*socket).ok()?)?;
-        // Who has vanished gets data again and again; who reads nothing still acknowledges.
-        let pause = state.tcpi_last_data_sent.max(state.tcpi_last_ack_recv);
-        (state.tcpi_notsent_bytes > 0).then_some(pause.into())
+        self.side.backlog().filter(|it| it.has_unsent).map(|it| it.pause)
     }
 
     /// Nothing is to be heard of the other side any more: it has closed its connection, or at least its

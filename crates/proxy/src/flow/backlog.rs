@@ -1,0 +1,29 @@
+//! What was written to a connection and has not arrived yet. The system takes megabytes, so a slow peer still receives
+//! long after our last write. If the socket is closed then, the peer's next byte draws a reset, and the rest is lost.
+
+use std::os::fd::AsRawFd as _;
+
+use super::Side;
+use crate::clock::Millis;
+
+/// Bytes that the system has taken, and the peer has not acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backlog {
+    /// For how long the peer has taken none of them.
+    pub pause: Millis,
+    /// Some are not even on their way.
+    pub has_unsent: bool,
+}
+
+impl Side {
+    /// Asks the system. `None`: everything has arrived, or it is no connection of TCP.
+    pub(crate) fn backlog(&self) -> Option<Backlog> {
+        let socket = self.stream.options()?;
+        let state =
+            sys::accept::tcp_state(socket.as_raw_fd(), sys::accept::cookie(&*socket).ok()?)?;
+        // Who has vanished gets data again and again; who reads nothing still acknowledges.
+        let pause = state.tcpi_last_data_sent.max(state.tcpi_last_ack_recv).into();
+        let has_unsent = state.tcpi_notsent_bytes > 0;
+        (has_unsent || state.tcpi_unacked > 0).then_some(Backlog { pause, has_unsent })
+    }
+}
