@@ -663,6 +663,14 @@ impl Exchange<'_> {
             let since = self.client.awaited_since(self.up);
             let client = deadline(waits(self.up, down) && !may_pause, since, client);
             ready!(timer.poll(context, client.min(server)));
+            let has_moved = match client > server {
+                true => self.server.note_progress(down),
+                false => self.client.note_progress(self.up),
+            };
+            if has_moved && timer.cut().is_none() {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             if client > server {
                 return Poll::Ready(Err(Halt::ServerTimeout));
             }

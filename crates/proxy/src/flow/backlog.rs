@@ -3,8 +3,8 @@
 
 use std::os::fd::AsRawFd as _;
 
-use super::Side;
-use crate::clock::Millis;
+use super::{Flow, Side};
+use crate::clock::{self, Millis};
 
 /// Bytes that the system has taken, and the peer has not acknowledged.
 #[derive(Clone, Copy, Debug)]
@@ -25,5 +25,14 @@ impl Side {
         let pause = state.tcpi_last_data_sent.max(state.tcpi_last_ack_recv).into();
         let has_unsent = state.tcpi_notsent_bytes > 0;
         (has_unsent || state.tcpi_unacked > 0).then_some(Backlog { pause, has_unsent })
+    }
+
+    /// Its time seems to be over: what it has taken of its backlog counts as a write. `true`: that gives it more time.
+    pub(super) fn note_progress(&mut self, says: &Flow) -> bool {
+        let Some(backlog) = self.backlog() else { return false };
+        let before = self.awaited_since(says);
+        let written = if self.listens { &mut self.took } else { &mut self.last };
+        *written = clock::now().saturating_sub(backlog.pause).max(*written);
+        self.awaited_since(says) > before
     }
 }

@@ -184,3 +184,38 @@ fn who_has_closed_first_keeps_its_usual_time_to_take_the_rest() {
         });
     }
 }
+
+#[test]
+fn who_takes_what_the_system_holds_is_not_silent() {
+    const LIMIT: Millis = 600;
+    let ((_first, client), (mut server, mut last)) = (pair(), pair());
+    socket2::SockRef::from(&last).set_recv_buffer_size(1 << 16).unwrap();
+    server.set_nonblocking(true).unwrap();
+    let mut piece = vec![0; 200_000];
+    while server.write(&piece).is_ok() {}
+    crate::worker::runtime().unwrap().block_on(async {
+        clock::tick();
+        let (mut client, mut server) = (side(client), side(server));
+        let (mut up, mut down, mut timer) = (Flow::tunnel(), Flow::tunnel(), Timer::default());
+        let limits = SilenceLimits {
+            client: NEVER,
+            server: LIMIT,
+            client_fin: NEVER,
+            server_fin: LIMIT,
+            may_leave: false,
+            may_listen: true,
+        };
+        let mut exchange =
+            Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
+        let mut ended = pin!(exchange.finish(&mut down, &mut timer));
+        assert!(
+            ended.as_mut().poll(&mut Context::from_waker(std::task::Waker::noop())).is_pending()
+        );
+        std::thread::sleep(std::time::Duration::from_millis(LIMIT));
+        let took = clock::tick();
+        last.read_exact(&mut piece).unwrap();
+        clock::tick();
+        assert_eq!(ended.await, Err(Halt::ServerTimeout));
+        assert!(clock::tick() > took + LIMIT / 2);
+    });
+}
