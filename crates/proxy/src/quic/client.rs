@@ -456,6 +456,11 @@ impl Client {
                 if !exchange.begun && exchange.request.has_head() {
                     exchange.begun = true;
                     self.fresh.push(id);
+                    if !exchange.request.has_ended() {
+                        let uploads =
+                            self.exchanges.iter().filter(|it| it.begun && !it.request.has_ended());
+                        self.connection.window.widen(uploads.count(), &mut self.connection.inner);
+                    }
                 }
             }
             Err(Failure::Connection(code)) => self.fail(code),

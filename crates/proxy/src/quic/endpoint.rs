@@ -25,6 +25,7 @@ use tokio::io::Interest;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 
+use super::window::{self, Window};
 use super::{Connection, Gate, Handshake, Message, Told};
 use crate::accept::{ListenerContext, SharedContext, admit, current, free_places, refuse};
 use crate::datagrams;
@@ -37,8 +38,6 @@ const WAITING: usize = 4096;
 const BATCH: usize = 8;
 /// No row is longer.
 const LONGEST: usize = 65536;
-/// A stream's data that may come before any is taken, at most.
-const WINDOW: usize = 1 << 18;
 /// Streams by which a client speaks of the connection. Three are known.
 const OTHERS: u8 = 16;
 
@@ -228,8 +227,7 @@ fn config(context: &ListenerContext) -> Option<Arc<ServerConfig>> {
         tells_keys: context.world.config.needs.contains(Needs::KEYS),
     };
     let number = |value: usize| VarInt::from_u32(value.min(u32::MAX as usize) as u32);
-    let streams = quic.streams as usize;
-    let all = quic.receive.unwrap_or(streams * tune.buffer);
+    let all = Window::new(tune).size();
     // 0 is no limit (RFC 9000, section 18.2); for the library every first packet would be too old.
     let idle = quic.idle.as_millis() as usize;
     let idle = (idle > 0).then(|| IdleTimeout::from(number(idle)));
@@ -239,7 +237,7 @@ fn config(context: &ListenerContext) -> Option<Arc<ServerConfig>> {
         .max_concurrent_uni_streams(OTHERS.into())
         .max_idle_timeout(idle)
         .receive_window(number(all))
-        .stream_receive_window(number(all.min(WINDOW)))
+        .stream_receive_window(number(all.min(window::OF_STREAM)))
         .send_window(u64::from(quic.buffers) * tune.buffer as u64)
         .datagram_receive_buffer_size(None)
         .enable_segmentation_offload(!quic.single);
@@ -433,6 +431,7 @@ impl Socket {
             },
             ping: None,
             unsent: None,
+            window: Window::new(tune),
             handshake: Some(handshake),
             is_proven,
             parts: false,

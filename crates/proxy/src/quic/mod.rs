@@ -14,6 +14,7 @@
 mod client;
 mod endpoint;
 mod unwanted;
+mod window;
 
 use std::cell::RefCell;
 use std::fmt;
@@ -121,6 +122,7 @@ pub struct Connection {
     ping: Option<Instant>,
     /// What the system had no room for.
     unsent: Option<(Transmit, Vec<u8>)>,
+    window: window::Window,
     handshake: Option<Handshake>,
     /// It was known before the handshake that the client is where it says.
     is_proven: bool,

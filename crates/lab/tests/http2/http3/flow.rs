@@ -140,3 +140,25 @@ fn an_upload_is_not_stopped_by_an_early_answer() {
         sending.write_all(&data).await.expect("it reads");
     });
 }
+
+#[test]
+fn uploads_that_wait_leave_room_for_others() {
+    if is_other() {
+        return;
+    }
+    let config = CONFIG.replace("SERVER proto h2", "SERVER\n  http-request pause 60000");
+    let subject = start_with("http3-waiting", &config, super::NOWHERE);
+    run(async {
+        let endpoint = endpoint();
+        let connection = connect(&endpoint, subject.port).await;
+        let post = fields(&[(":method", "POST"), GET[1], (":path", "/1"), GET[3]]);
+        let upload = [post, super::frame(0, &[0; 10_000]).repeat(25)].concat();
+        let mut waiting = Vec::new();
+        for _ in 0..10 {
+            let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
+            let sent = tokio::time::timeout(Duration::from_secs(10), sending.write_all(&upload));
+            sent.await.expect("room").expect("it reads");
+            waiting.push((sending, hearing));
+        }
+    });
+}
