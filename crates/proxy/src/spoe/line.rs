@@ -52,6 +52,8 @@ struct State {
     heard: Millis,
     /// It takes no more questions.
     over: bool,
+    /// See [`Line::make_way`].
+    makes_way: bool,
     /// Whom to wake when there is something to send.
     waker: Option<Waker>,
 }
@@ -106,8 +108,12 @@ impl Line {
 
     fn has_room(&self) -> bool {
         let state = self.state.borrow();
-        let stays = self.slot.server().idle.emptied() == self.emptied;
-        stays && !state.over && state.waiting.len() < self.engine.config.most_waiting
+        self.may_stay() && !state.over && state.waiting.len() < self.engine.config.most_waiting
+    }
+
+    /// Its server has not been told to close its connections.
+    fn may_stay(&self) -> bool {
+        self.slot.server().idle.emptied() == self.emptied
     }
 
     /// Asks a question of this stream.
@@ -131,9 +137,11 @@ impl Line {
         answer.map_err(Code::from)
     }
 
-    /// Gives up its slot if no other is free: another thread may have no connection at all.
+    /// Gives up its slot if no other is free: another thread may have no connection at all. After the last answer its
+    /// connection waits for whoever gets the slot.
     pub(super) fn make_way(&self, world: &World) {
         if world.process.threads > 1 && self.slot.is_last() {
+            self.state.borrow_mut().makes_way = true;
             self.end();
         }
     }
@@ -167,8 +175,7 @@ impl Line {
             if state.waiting.values().any(|waiter| !waiter.is_closed()) {
                 used = clock::now();
             }
-            let server = &self.slot.server().idle;
-            let idle = used + patience <= clock::now() || server.emptied() != self.emptied;
+            let idle = used + patience <= clock::now() || !self.may_stay();
             if idle && state.waiting.values().all(oneshot::Sender::is_closed) {
                 break Status::TIMEOUT;
             }
@@ -179,6 +186,10 @@ impl Line {
             state.over = true;
             std::mem::take(&mut state.waiting)
         };
+        let is_sound = status == Status::TIMEOUT && waiting.is_empty() && self.may_stay();
+        if is_sound && self.state.borrow().makes_way {
+            return self.engine.keep(link, self.slot.server());
+        }
         for waiter in waiting.into_values() {
             let _ = waiter.send(Err(status));
         }

@@ -65,7 +65,7 @@ impl Search<'_> {
     /// One more for an agent that takes several questions at a time. Nobody waits until it is made.
     async fn another(&self) -> Option<Way> {
         let call = self.call(&Wish::default(), clock::now()).await?;
-        if let Some(link) = call.waiting(None) {
+        if let Some(link) = call.waiting() {
             return Some(Way::Own(link, call.slot));
         }
         if self.engine.may_connect() {
@@ -109,7 +109,7 @@ impl Search<'_> {
             for place in self.agents(has_one) {
                 let wish = Wish { server: Some(place), ..Wish::default() };
                 if let Some(call) = self.call(&wish, clock::now()).await
-                    && let Some(link) = call.waiting(Some(0))
+                    && let Some(link) = call.waiting()
                 {
                     return Way::Own(link, call.slot);
                 }
@@ -157,20 +157,16 @@ struct Call {
 impl Call {
     /// A connection that waits, or a new one.
     async fn reach(self) -> Result<Way, Code> {
-        let link = match self.waiting(None) {
-            Some(link) => link,
-            None if self.engine.may_connect() => {
-                return self.begin().await.unwrap_or(Err(Code::TIME));
-            }
-            // That of another thread is better than none.
-            None => self.waiting(Some(0)).ok_or(Code::NONE_FREE)?,
-        };
-        Ok(Way::Own(link, self.slot))
+        match self.waiting() {
+            Some(link) => Ok(Way::Own(link, self.slot)),
+            None if self.engine.may_connect() => self.begin().await.unwrap_or(Err(Code::TIME)),
+            None => Err(Code::NONE_FREE),
+        }
     }
 
-    /// See [`Idle::take`](crate::idle::Idle::take).
-    fn waiting(&self, low: Option<u32>) -> Option<Held> {
-        let mut link = self.slot.server().idle.take(&self.spec, 0, low)?;
+    /// Also one of another thread: it holds no slot, so a new one beside it might be beyond the agent's `maxconn`.
+    fn waiting(&self) -> Option<Held> {
+        let mut link = self.slot.server().idle.take(&self.spec, 0, Some(0))?;
         link.reused = true;
         Some(link)
     }
