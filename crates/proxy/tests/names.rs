@@ -4,6 +4,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, TcpListener, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -364,6 +365,17 @@ fn names_of_a_disabled_backend_are_not_asked_for() {
     let servers = " disabled\n server s a.example:80\nbackend b\n \
                    server s a.example:81 resolvers r init-addr none\n";
     Stage::start(servers).expect(&["-", "203.0.113.1:81"]);
+}
+
+#[test]
+fn a_backend_is_not_empty_while_its_only_server_gets_another_srv_record() {
+    let stage = Stage::start(" server-template only 1 _pods._tcp.example\n");
+    let outages = [1, 2, 3].map(|host| {
+        *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, host));
+        stage.expect(&[&format!("203.0.113.{host}:81")]);
+        stage.proxy.world().proxies[0].outages.count.load(Ordering::Relaxed)
+    });
+    assert_eq!(outages[1], outages[2]);
 }
 
 #[test]

@@ -197,6 +197,10 @@ impl Health {
                 };
                 self.set_admin(admin, &Cause::Resolution, now, &mut changes);
             }
+            Event::Replaced => {
+                changes = self.handle(Event::Resolved(false), now);
+                changes.extend(self.handle(Event::Resolved(true), now));
+            }
             Event::Tick => {
                 let over =
                     self.settings.slow_start.is_none_or(|length| now.since(self.changed) >= length);

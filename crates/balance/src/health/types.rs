@@ -120,6 +120,8 @@ pub enum Event {
     Tracked(View),
     /// Its name has an address, or none (any more).
     Resolved(bool),
+    /// Its name stands for another machine: it goes through maintenance in one step.
+    Replaced,
     /// Time went by: ends a slow start.
     Tick,
 }

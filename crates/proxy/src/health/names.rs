@@ -310,11 +310,10 @@ impl Group {
         let wishes: Vec<_> = servers.iter().map(|server| Wish::of(&server.config, both)).collect();
         for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
         {
-            if answer.is_none() || at >= staying {
-                self.lose(server, "No IP for server");
-            }
-            if let Some(answer) = answer {
-                self.move_to(server, answer);
+            match answer {
+                Some(answer) if at < staying => self.move_to(server, answer, Event::Resolved(true)),
+                Some(answer) => self.move_to(server, answer, Event::Replaced),
+                None => self.lose(server, "No IP for server"),
             }
         }
     }
@@ -327,7 +326,7 @@ impl Group {
         !places.any(|place| place.0 == at.ip() || self.hosts.get(&place) == Some(&host))
     }
 
-    fn move_to(&self, server: &ServerState, answer: Answer) {
+    fn move_to(&self, server: &ServerState, answer: Answer, event: Event) {
         let port = answer.service.map_or_else(|| server.port(), |(port, _)| port);
         let new = SocketAddr::new(answer.ip, port);
         *lock(&server.target) = self.hosts.get(&answer.place()).cloned();
@@ -345,7 +344,7 @@ impl Group {
             self.proxy.serve_queue();
         }
         // Also where it had an address: a reload may have copied that just before the name was lost.
-        let release = || tell(&self.world, &self.proxy, server, Event::Resolved(true), None);
+        let release = || tell(&self.world, &self.proxy, server, event, None);
         if old == Some(new) {
             return release();
         }
