@@ -91,14 +91,19 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
     while subject.renew() {
         let checks = Arc::clone(&subject.server.checks);
         if lock(&subject.server.health).is_checked() {
+            let mut first_at = subject.server.address();
             let verdict = loop {
                 let lost = clock::lost();
                 // On the heap: most servers wait for their next check, and hold no room for it.
                 let check = Box::pin(subject.check(&reaper));
                 let verdict = during(&checks.checking, check).await;
                 clock::tick();
+                // The machine that it has left does not count. Only once: a name may move all the time.
+                let has_moved =
+                    first_at.take().zip(subject.server.address()).is_some_and(|(a, b)| a != b);
                 // If we stood still meanwhile, the server may have answered in time.
-                if clock::lost() == lost || verdict.status.outcome() != Some(Outcome::Failed) {
+                let is_fair = clock::lost() == lost && !has_moved;
+                if is_fair || verdict.status.outcome() != Some(Outcome::Failed) {
                     break verdict;
                 }
             };
