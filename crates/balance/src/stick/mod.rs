@@ -282,18 +282,20 @@ impl Table {
         }
     }
 
-    /// The entries that are wanted, ordered by key. The others take no memory meanwhile.
-    pub fn rows(&self, now: Time, wanted: impl Fn(&Row) -> bool) -> Vec<Row> {
-        let mut rows = Vec::new();
+    /// The entries that are wanted, ordered by key. Each is read when its turn comes: all rows at once would take more
+    /// memory than the table.
+    pub fn rows(&self, now: Time, wanted: impl Fn(&Row) -> bool) -> impl Iterator<Item = Row> {
+        let mut keys = Vec::new();
         for shard in &self.shards {
             let mut shard = lock(shard);
             self.purge(&mut shard, usize::MAX, now);
             // Those that another process told of may end before older ones.
             let entries = shard.iter().filter(|entry| !self.is_over(entry, now));
-            rows.extend(entries.map(|entry| self.row(entry, now)).filter(&wanted));
+            let rows = entries.map(|entry| self.row(entry, now));
+            keys.extend(rows.filter(&wanted).map(|row| row.key));
         }
-        rows.sort_by(|a: &Row, b| a.key.cmp(&b.key));
-        rows
+        keys.sort_unstable();
+        keys.into_iter().filter_map(move |key| self.row_of(&key, now)).filter(wanted)
     }
 
     /// The entry of one key.

@@ -86,12 +86,23 @@ fn entries_go_when_nobody_uses_them() {
 }
 
 #[test]
+fn rows_are_not_held_all_at_once() {
+    let table = table(3, None, "gpc0");
+    for number in [3, 2, 1] {
+        table.touch(&key(number), at(0));
+    }
+    let rows = table.rows(at(0), |row| row.values[0].value == 0);
+    table.add(&key(2), Data::Gpc0, 0, 1, at(0));
+    assert_eq!(rows.map(|row| row.key).collect::<Vec<_>>(), [key(1), key(3)]);
+}
+
+#[test]
 fn a_full_table_forgets_the_oldest() {
     let table = table(3, Some(100 * SECOND), "gpc0");
     for number in [1, 2, 3, 1, 4] {
         assert!(table.add(&key(number), Data::Gpc0, 0, 1, at(u64::from(number))).is_some());
     }
-    let keys: Vec<_> = table.rows(at(9), |_| true).into_iter().map(|row| row.key).collect();
+    let keys: Vec<_> = table.rows(at(9), |_| true).map(|row| row.key).collect();
     assert_eq!(keys, [key(1), key(3), key(4)]);
     for number in [1, 3, 4] {
         table.track(&key(number), at(10));
@@ -193,7 +204,7 @@ fn threads_share_a_table_and_never_exceed_its_size() {
             }
         });
         assert_eq!(table.len(at(0)), size);
-        assert_eq!(table.rows(at(0), |_| true).len(), size, "the count is that of the entries");
+        assert_eq!(table.rows(at(0), |_| true).count(), size, "the count is that of the entries");
         assert!(table.is_empty(at(1000)));
     }
 }

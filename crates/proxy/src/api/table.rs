@@ -104,19 +104,19 @@ impl Filter {
             .ok_or_else(|| "Invalid key\n".to_owned())
     }
 
-    fn rows(&self, table: &Table, now: Time) -> Vec<Row> {
+    fn rows<'a>(&'a self, table: &'a Table, now: Time) -> Box<dyn Iterator<Item = Row> + 'a> {
         match self {
-            Self::All => table.rows(now, |_| true),
-            Self::Key(key) => table.row_of(key, now).into_iter().collect(),
+            Self::All => Box::new(table.rows(now, |_| true)),
+            Self::Key(key) => Box::new(table.row_of(key, now).into_iter()),
             Self::Data(conditions) => {
-                let holds = |row: &Row| {
+                let holds = move |row: &Row| {
                     conditions.iter().all(|(data, index, compare, value)| {
                         let shown =
                             row.values.iter().find(|it| it.data == *data && it.index == *index);
                         shown.is_some_and(|shown| compare.holds(shown.value, *value))
                     })
                 };
-                table.rows(now, holds)
+                Box::new(table.rows(now, holds))
             }
         }
     }
@@ -147,8 +147,8 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
             }
         };
     }
-    let rows = filter.rows(table, now);
-    if matches!(filter, Filter::Key(_)) && rows.is_empty() {
+    let mut rows = filter.rows(table, now).peekable();
+    if matches!(filter, Filter::Key(_)) && rows.peek().is_none() {
         return Ok(String::new());
     }
     let mut out = head(name, table);

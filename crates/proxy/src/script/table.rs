@@ -34,8 +34,7 @@ pub(super) fn answer(world: &World, args: &[Datum]) -> Result<Vec<Datum>, String
                 return Err(format!("at most {CONDITIONS} conditions"));
             }
             let conditions: Vec<_> = conditions.iter().map(|(_, it)| it.entries()).collect();
-            let rows =
-                table.rows(time(), |row| conditions.iter().all(|it| holds(row, it))).into_iter();
+            let rows = table.rows(time(), |row| conditions.iter().all(|it| holds(row, it)));
             Datum::Table(
                 rows.map(|row| (row.key.to_string().into(), Datum::Table(values(&row)))).collect(),
             )
