@@ -2,6 +2,7 @@
 
 use balance::stick::{Key, KeyType, Row, Shown, Table};
 use lua::Datum;
+use sample::Value;
 
 use crate::state::World;
 use crate::transaction::time;
@@ -19,7 +20,8 @@ pub(super) fn answer(world: &World, args: &[Datum]) -> Result<Vec<Datum>, String
     Ok(vec![match &*text(0) {
         "info" => info(table),
         "lookup" => {
-            let key = Key::from_bytes(table.settings().kind, text(2).as_bytes());
+            let bytes = args.get(2).and_then(Datum::text).unwrap_or_default();
+            let key = Value::Text(bytes.into()).key(table.settings().kind);
             key.and_then(|key| table.row_of(&key, time())).map_or(Datum::Nil, |row| {
                 let expires = row.expires.map_or(-1, |left| left.as_millis() as i64);
                 let mut all = values(&row);
@@ -35,9 +37,7 @@ pub(super) fn answer(world: &World, args: &[Datum]) -> Result<Vec<Datum>, String
             }
             let conditions: Vec<_> = conditions.iter().map(|(_, it)| it.entries()).collect();
             let rows = table.rows(time(), |row| conditions.iter().all(|it| holds(row, it)));
-            Datum::Table(
-                rows.map(|row| (row.key.to_string().into(), Datum::Table(values(&row)))).collect(),
-            )
+            Datum::Table(rows.map(|row| (index(&row.key), Datum::Table(values(&row)))).collect())
         }
     }])
 }
@@ -63,6 +63,15 @@ fn info(table: &Table) -> Datum {
         ("data", Datum::Table(data.collect())),
     ];
     Datum::Table(all.into_iter().map(|(key, value)| (key.into(), value)).collect())
+}
+
+/// What `dump` has an entry under.
+fn index(key: &Key) -> Datum {
+    match key {
+        Key::Integer(number) => Datum::Int((*number).into()),
+        Key::Text(text) => Datum::Text(text.to_vec()),
+        Key::Ip(_) | Key::Ipv6(_) | Key::Binary(_) => key.to_string().into(),
+    }
 }
 
 /// What an entry stores, by name.
