@@ -215,6 +215,7 @@ impl Session {
                 self.events.push_back(Event::Asked);
             }
             Message::Finished | Message::Partial => {
+                self.tables.iter().for_each(|shared| shared.table.line_up());
                 self.learns = false;
                 self.confirms += 1;
                 self.events.push_back(Event::Taught(message == Message::Finished));

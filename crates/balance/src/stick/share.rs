@@ -204,6 +204,11 @@ impl Table {
                 self.learn(&key, expires, values, now);
             }
         }
+        self.line_up();
+    }
+
+    /// To be called when a whole table has been learned, in any order: the oldest entries are to make room first.
+    pub fn line_up(&self) {
         for shard in &self.shards {
             lock(shard).line_up();
         }

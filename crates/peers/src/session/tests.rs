@@ -86,6 +86,20 @@ fn a_busy_table_does_not_hold_up_the_next_one() {
 }
 
 #[test]
+fn of_entries_that_were_taught_the_oldest_makes_room() {
+    let small = || Arc::new(Table::new(Settings { size: 2, ..usual().settings().clone() }));
+    let (here, there) = (small(), small());
+    for (number, now) in [(1, 0), (2, 1000), (1, 2000)] {
+        here.touch(&key(number), at(now));
+    }
+    let (mut one, mut other) = (session(&here), session(&there));
+    other.ask();
+    talk(&mut one, &mut other, at(3000), 1000);
+    there.touch(&key(3), at(3000));
+    assert_eq!([1, 2].map(|number| there.contains(&key(number), at(3000))), [true, false]);
+}
+
+#[test]
 fn changes_are_told_and_confirmed() {
     let (here, there) = (usual(), usual());
     let (mut one, mut other) = (session(&here), session(&there));
