@@ -23,7 +23,7 @@ use crate::connect_spec::{ConnectSpec, Protocol, To};
 use crate::datagrams;
 use crate::flow::Side;
 use crate::h2::Codec;
-use crate::h2::upstream::{self, Visitor, Waits};
+use crate::h2::upstream::{self, Ending, Visitor, Waits};
 use crate::socks;
 use crate::spoe::frame::Agreed;
 use crate::state::{ProxyState, ServerState, World, count};
@@ -319,7 +319,8 @@ async fn make(
                 uses: Cell::new(1),
                 most: u32::try_from(server.config.max_reuse).map_or(u32::MAX, |most| most + 1),
             });
-        let stream = upstream::begin(side, codec, waits, clock::span(back.config.timeouts.server));
+        let patience = clock::span(back.config.timeouts.server);
+        let stream = upstream::begin(side, codec, waits, Ending { patience, in_order: false });
         side = Side::new(Stream::Http2(Box::new(stream)));
     }
     side.listens = back.config.options.independent_streams;

@@ -108,6 +108,17 @@ pub fn tcp_state(descriptor: i32, cookie: u64) -> Option<libc::tcp_info> {
     Some(state)
 }
 
+/// How many bytes were written to a connection and have not been acknowledged yet.
+///
+/// # Errors
+/// It is no connection.
+pub fn unacknowledged(socket: impl AsFd) -> io::Result<u32> {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: this request writes one `int`, and the pointer is to a live local.
+    ffi::check(unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) })?;
+    Ok(bytes.unsigned_abs())
+}
+
 /// Accepts a connection as a non-blocking socket that is closed at exec; also returns the peer's
 /// address.
 ///

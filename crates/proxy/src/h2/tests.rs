@@ -115,7 +115,8 @@ fn a_connection_that_nobody_needs_ends_although_its_server_takes_nothing() {
         clock::tick();
         let (ours, mut server) = tokio::io::duplex(1);
         let codec = Codec::Http2(Connection::new(Role::Client, Settings::default()));
-        drop(upstream::begin(Side::new(stream::Stream::Plain(ours.into())), codec, None, 0));
+        let side = Side::new(stream::Stream::Plain(ours.into()));
+        drop(upstream::begin(side, codec, None, upstream::Ending::default()));
         // It is not read any more: only the end of the connection ends this.
         let writing = tokio::io::AsyncWriteExt::write_all(&mut server, &[0; 8]);
         tokio::time::timeout(std::time::Duration::from_secs(10), writing).await

@@ -22,6 +22,9 @@ use crate::idle::{Idle, SharedWaiting};
 use crate::state::lock;
 use crate::timer::Timer;
 
+/// The frames that end a connection have no more bytes than this, with TLS.
+const FAREWELL: u32 = 256;
+
 thread_local! {
     /// Those of this thread that take more requests.
     static UPSTREAMS: RefCell<Vec<Rc<Upstream>>> = const { RefCell::new(Vec::new()) };
@@ -72,15 +75,23 @@ pub(crate) struct Waits {
     pub most: u32,
 }
 
+/// How a connection ends.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Ending {
+    /// So long the server may pause before it takes what is still to be sent.
+    pub patience: Millis,
+    /// Not with a reset, although that blocks our port for a minute.
+    pub in_order: bool,
+}
+
 /// Takes a connection over, and gives a stream for its first request. Without `waits` it ends with that.
-/// At its end the server may pause for `patience` before it takes what is still to be sent.
-pub(crate) fn begin(side: Side, codec: Codec, waits: Option<Waits>, patience: Millis) -> Stream {
+pub(crate) fn begin(side: Side, codec: Codec, waits: Option<Waits>, ending: Ending) -> Stream {
     let carrier = Carrier { hears_out: true, ..Carrier::over(side, codec) };
     let shared = Arc::clone(&carrier.shared);
     let stream = Stream::to_server(Arc::clone(&shared));
     let upstream = waits.map(|waits| Rc::new(Upstream { shared, waits }));
     UPSTREAMS.with_borrow_mut(|upstreams| upstreams.extend(upstream.clone()));
-    tokio::task::spawn_local(carry(carrier, upstream, patience));
+    tokio::task::spawn_local(carry(carrier, upstream, ending));
     stream
 }
 
@@ -145,7 +156,7 @@ pub(crate) fn join(spec: &ConnectSpec, visitor: &Visitor) -> Option<(Stream, Arc
 }
 
 /// Moves what the connection carries, until it is over.
-async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, patience: Millis) {
+async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, ending: Ending) {
     let mut timer = Timer::default();
     let mut used = clock::now();
     let (mut waiting, mut ended) = (None, false);
@@ -176,7 +187,7 @@ async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, patience: M
             waiting = None;
             continue;
         }
-        if ended && used.max(carrier.last()).saturating_add(patience) <= clock::now() {
+        if ended && used.max(carrier.last()).saturating_add(ending.patience) <= clock::now() {
             // Or the system would go on keeping what the server does not take.
             carrier.side.stream.reset_on_drop();
             break;
@@ -200,5 +211,12 @@ async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, patience: M
             .with_borrow_mut(|upstreams| upstreams.retain(|other| !Rc::ptr_eq(other, &upstream)));
     }
     let mut side = carrier.into_side();
-    let _ = timer.within(clock::now() + 1000, side.stream.close()).await;
+    // A server that has answered early may still be reading an upload, whose rest a reset would throw away.
+    let under_way = side.stream.options().and_then(|it| sys::accept::unacknowledged(&*it).ok());
+    if ending.in_order || under_way.is_none_or(|bytes| bytes > FAREWELL) {
+        let _ = timer.within(clock::now() + 1000, side.stream.close()).await;
+    } else if !side.stream.is_closed_there() {
+        // As with HTTP/1: under load there would be no port left to this server.
+        side.stream.reset_on_drop();
+    }
 }

@@ -258,6 +258,10 @@ impl Link {
             }
             (_, plain) => plain,
         };
+        let carried = |stream, codec| {
+            let ending = upstream::Ending { patience: 0, in_order };
+            Stream::Http2(Box::new(upstream::begin(Side::new(stream), codec, None, ending)))
+        };
         let stream = match spec.protocol {
             Protocol::Http2(settings) => carried(stream, Codec::http2(settings)),
             Protocol::Agreed(settings) if agreed => carried(stream, Codec::http2(settings)),
@@ -327,11 +331,6 @@ impl Link {
         let _ = self.stream.options().map(|options| options.set_linger(None));
         let _ = tokio::time::timeout(Duration::from_millis(100), self.stream.close()).await;
     }
-}
-
-/// A stream for one request.
-fn carried(stream: Stream, codec: Codec) -> Stream {
-    Stream::Http2(Box::new(upstream::begin(Side::new(stream), codec, None, 0)))
 }
 
 async fn connect(
