@@ -25,6 +25,8 @@ pub struct Idle {
     closed: AtomicBool,
     /// How many times all of them ended at once.
     emptied: AtomicU32,
+    /// How many connections of HTTP/2 wait besides the first of each thread.
+    further: AtomicU32,
     need: Need,
     /// Made with the first connection that waits: most servers of a large file never have one.
     lists: OnceLock<Box<[List]>>,
@@ -73,8 +75,10 @@ impl SharedWaiting {
 
 impl Drop for SharedWaiting {
     fn drop(&mut self) {
-        if let Some(idle) = &self.0 {
-            idle.own_list().shared.fetch_sub(1, Ordering::Relaxed);
+        if let Some(idle) = &self.0
+            && idle.own_list().shared.fetch_sub(1, Ordering::Relaxed) > 1
+        {
+            idle.further.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
@@ -123,14 +127,14 @@ impl Idle {
         &self.lists.get_or_init(|| (0..LISTS).map(|_| List::default()).collect())[own()]
     }
 
-    /// A connection of HTTP/2 is free. `None`: nobody needs it any more. Those of other threads do not count, since
-    /// this one cannot take them.
+    /// A connection of HTTP/2 is free. `None`: nobody needs it any more. Each thread keeps one in any case, since it
+    /// cannot take those of others.
     pub(crate) fn keep_shared(self: &Arc<Self>, low: u32) -> Option<SharedWaiting> {
-        let waiting = &self.own_list().shared;
-        (waiting.load(Ordering::Relaxed) < self.most(low).max(1)).then(|| {
-            waiting.fetch_add(1, Ordering::Relaxed);
-            SharedWaiting(Some(Arc::clone(self)))
-        })
+        let is_first = self.own_list().shared.fetch_add(1, Ordering::Relaxed) == 0;
+        let waiting = SharedWaiting(Some(Arc::clone(self)));
+        (is_first
+            || self.further.fetch_add(1, Ordering::Relaxed) < self.most(low).saturating_sub(1))
+        .then_some(waiting)
     }
 
     /// A connection that was made in this way and carried at least so many requests: the one that was
