@@ -191,8 +191,10 @@ impl Idle {
             return;
         }
         if !list.is_empty() && self.count() + requests > self.most(low) {
-            // It gives way if the server has closed it, which nobody has noticed yet.
-            if list.front_mut().is_some_and(|oldest| oldest.is_alive()) {
+            // It gives way if the server has closed it, which nobody has noticed yet. Or if it was made for another
+            // client (PROXY header) or engine of SPOE, which may have gone.
+            let header = &link.spec.header;
+            if list.front_mut().is_some_and(|it| it.spec.header == *header && it.is_alive()) {
                 return;
             }
             list.pop_front();
