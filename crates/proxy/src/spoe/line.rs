@@ -172,6 +172,7 @@ impl Line {
                 break status;
             }
             let state = self.state.borrow();
+            used = used.max(state.heard);
             if state.waiting.values().any(|waiter| !waiter.is_closed()) {
                 used = clock::now();
             }
