@@ -156,6 +156,12 @@ impl Session {
     /// The next request. `None`: the connection ends.
     pub(crate) async fn next(&mut self) -> Option<Rest> {
         let parsed = self.head().await?;
+        if parsed.framing != Framing::None
+            && !headers::is_complete(self.client.input.bytes(), parsed.framing)
+        {
+            // The client may hold the body back until the head is acknowledged (Nagle), which our system puts off.
+            let _ = self.client.stream.options().map(|socket| socket.set_tcp_quickack(true));
+        }
         Some(self.begin(&parsed))
     }
 
