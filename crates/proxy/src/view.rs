@@ -204,6 +204,7 @@ impl inputs::World for World {
         ProcessStatus {
             stopping: self.process.told_to_stop.load(Relaxed),
             threads: self.process.threads,
+            thread: crate::worker::here(),
             host: host().into(),
             connections: self.process.connections.load(Relaxed),
             uptime: clock::start().elapsed(),

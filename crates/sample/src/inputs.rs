@@ -454,6 +454,8 @@ pub struct ProcessStatus {
     pub stopping: bool,
     /// Threads.
     pub threads: u32,
+    /// The one that asks, from 0.
+    pub thread: u32,
     /// The name of this machine.
     pub host: Arc<str>,
     /// Connections now.

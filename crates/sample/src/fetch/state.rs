@@ -105,7 +105,7 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["stopping"], Bool, |inputs, _| Value::Bool(inputs.world.process().stopping).into()),
     Row::new(&["nbproc", "proc"], Int, |_, _| Value::Int(1).into()),
     Row::new(&["nbthread"], Int, |inputs, _| number(inputs.world.process().threads).into()),
-    Row::new(&["thread"], Int, |_, _| Value::Int(0).into()),
+    Row::new(&["thread"], Int, |inputs, _| number(inputs.world.process().thread).into()),
     Row::new(&["tgroup"], Int, |_, _| Value::Int(0).into()),
     Row::new(&["pid"], Int, |_, _| number(std::process::id()).into()),
     Row::new(&["uptime"], Int, |inputs, _| number(inputs.world.process().uptime.as_secs()).into()),
