@@ -134,7 +134,7 @@ fn the_answer_of_a_server_that_has_closed_is_read_although_a_write_fails() {
         drop(script);
         let codec = Codec::FastCgi(fcgi::Connection::new(fcgi::Settings::default()), None);
         let side = Side::new(stream::Stream::Plain(ours.into()));
-        let mut stream = upstream::begin(side, codec, None, 0);
+        let mut stream = upstream::begin(side, codec, None, upstream::Ending::default());
         stream.begin_script(b"", false, Framing::Length(9));
         let head = std::future::poll_fn(|context| stream.poll_head(context));
         let _ = Timer::default().within(clock::now() + 10_000, head).await;
