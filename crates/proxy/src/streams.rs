@@ -73,7 +73,7 @@ impl Session {
                 Some(News::Over) => break,
                 None if farewell.is_some() => break,
                 None if stuck.is_none() && self.still_receives(&carrier) => {
-                    respite = clock::now() + PARTING
+                    respite = clock::now() + PARTING;
                 }
                 None => {
                     carrier.end(Reason::NoError);
