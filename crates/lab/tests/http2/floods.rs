@@ -226,7 +226,7 @@ fn a_client_that_has_said_goaway_gets_the_rest_of_its_answer() {
     let subject = Subject::start("leaving", &CONFIG.replace("SERVER", &origin().to_string()));
     let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
     let mut peer = Peer::client(subject.port, &windows);
-    peer.say([get(1, "/large"), frame(GOAWAY, 0, 0, &[0; 8])].concat());
+    peer.say([get(1, "/large"), frame(GOAWAY, 0, 0, [0; 8])].concat());
     // The client pauses for longer than any connection lingers.
     thread::sleep(Duration::from_millis(1400));
     peer.say(number(WINDOW_UPDATE, 0, 1));
