@@ -578,3 +578,13 @@ fn a_closed_stream_gets_no_more_window() {
     assert_eq!(client.read(id, &mut [0; 10]), Read::Data(6));
     assert!(frames(client.output()).iter().all(|(_, _, stream, _)| *stream == 0));
 }
+
+#[test]
+fn the_window_of_a_stream_that_was_reset_does_not_count() {
+    let mut server = Server::new();
+    server.asks(1, END_HEADERS, &POST);
+    server.says(&frame(WINDOW_UPDATE, 0, 1, &[0x70, 0, 0, 0]));
+    server.says(&frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]));
+    server.says(&frame(SETTINGS, 0, 0, &[0, 4, 0x70, 0, 0, 0]));
+    assert!(server.0.is_open());
+}

@@ -213,7 +213,8 @@ impl<W: Default> Connection<W> {
                             self.changed.push(stream.id);
                         }
                     }
-                    if value > LARGEST || self.streams.iter().any(|it| it.window > LARGEST) {
+                    let mut live = self.streams.iter().filter(|it| it.reset.is_none());
+                    if value > LARGEST || live.any(|it| it.window > LARGEST) {
                         return Err(Reason::FlowControl);
                     }
                 }
