@@ -255,7 +255,7 @@ impl Watch {
             if pair.is_configured == is_configured && (exists || pair.session.is_none()) {
                 continue;
             }
-            if let Some(session) = pair.session.take().filter(|_| !pair.is_configured) {
+            if let Some(session) = pair.session.take() {
                 end(session, sessions, now);
             }
             pair.next = Some(now);
@@ -343,7 +343,7 @@ impl Pair {
 
     /// Leaves a neighbour alone that does not answer.
     fn rest(&mut self, sessions: &mut Sessions, now: Time) {
-        if let Some(session) = self.session.take().filter(|_| !self.is_configured) {
+        if let Some(session) = self.session.take() {
             end(session, sessions, now);
         }
         let pause = PAUSE.saturating_mul(1 << self.unanswered.min(16)).min(PAUSE_MOST);
@@ -352,8 +352,11 @@ impl Pair {
     }
 }
 
-/// Ends a session of ours. Who never answered is told nothing.
+/// Ends a session, unless it is one of the configuration. Who never answered is told nothing.
 fn end(session: SessionId, sessions: &mut Sessions, now: Time) {
+    if sessions.session(session).is_none_or(|it| it.key().hops != Hops::Private) {
+        return;
+    }
     sessions.change(session, settings(false), now);
     sessions.remove(session, now);
 }

@@ -259,3 +259,22 @@ fn guests_are_counted_and_must_be_neighbours() {
         assert_eq!(sessions.iter().count(), expected);
     }
 }
+
+#[test]
+fn a_session_of_the_configuration_outlives_the_restart_of_a_master() {
+    let mut link = Link::new(2);
+    let configure = |link: &mut Link, node: usize| {
+        let key = key(&to(node, 1 - node).unwrap(), Hops::Single);
+        link.nodes[node].sessions.add(key, Settings::on_link(OFTEN, MULTIPLIER), link.now)
+    };
+    let [theirs, ours] = [0, 1].map(|node| configure(&mut link, node));
+    link.wish(1, 0, to(1, 0));
+    link.run(SECOND * 3);
+    // The master resigns, its backup takes over, and only then the session goes down.
+    link.wish(1, 0, None);
+    link.nodes[0].sessions.abandon(theirs);
+    link.run(LINGER * 2);
+    configure(&mut link, 0);
+    link.run(SECOND * 3);
+    assert_eq!(link.nodes[1].sessions.session(ours).map(bfd::Session::state), Some(State::Up));
+}
