@@ -147,6 +147,8 @@ impl Engine {
             if self.may_answer(id) {
                 self.advertise(id);
             }
+            // Who resigns has had the addresses too.
+            self.announce_when_rival_is_gone(id);
             return;
         }
         let router = &mut self.routers[id];
@@ -188,8 +190,8 @@ impl Engine {
         self.step_down(id, cause);
     }
 
-    /// Whether we became MASTER because the previous one stopped sending without resigning. It may
-    /// have been MASTER all the time behind a failed link, and clients may have learned our
+    /// Whether we became MASTER although the previous one had not resigned. It may have been MASTER
+    /// all the time, behind a failed link or with another password, and clients may have learned our
     /// hardware address. It must announce its addresses again, which it does when it receives our
     /// advert.
     fn took_over_without_resignation(&self, id: RouterId) -> bool {
@@ -198,7 +200,9 @@ impl Engine {
             last.is_some_and(|last| {
                 matches!(
                     last.cause,
-                    Cause::MasterDown { last: Some(_), .. } | Cause::PathLost { .. }
+                    Cause::MasterDown { last: Some(_), .. }
+                        | Cause::MasterRejected { .. }
+                        | Cause::PathLost { .. }
                 )
             })
         })

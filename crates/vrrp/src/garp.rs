@@ -78,6 +78,16 @@ impl Engine {
         }
     }
 
+    /// Announces the addresses again if a master whose adverts we rejected has fallen silent: a node that was
+    /// restarted with our new password, for instance. Clients may still have its hardware address.
+    pub(crate) fn announce_after_rejected(&mut self, id: RouterId) {
+        let router = &mut self.routers[id];
+        let rivals = router.rejected_now(self.now.mono).count();
+        if rivals < std::mem::replace(&mut router.rejected_rivals, rivals) {
+            self.announce_when_rival_is_gone(id);
+        }
+    }
+
     /// Announces the addresses again when the master before us must have removed them.
     pub(crate) fn announce_when_predecessor_is_gone(&mut self, id: RouterId) {
         let addresses = self.routers[id].config.addresses.len();

@@ -306,6 +306,7 @@ impl Engine {
             return;
         }
         self.advertise(id);
+        self.announce_after_rejected(id);
         // Return to the regular schedule gradually: the advert after a late one must not follow too
         // soon.
         let interval = self.routers[id].config.advert_interval;
@@ -418,6 +419,7 @@ impl Engine {
         router.stats.release_master += 1;
         router.yielding = None;
         router.rival = None;
+        router.rejected_rivals = 0;
         router.contest = None;
         router.rival_owner = None;
     }

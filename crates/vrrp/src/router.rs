@@ -65,6 +65,8 @@ pub(crate) struct Router {
     /// An owner that yields to another owner.
     pub(crate) acting_254: bool,
     pub(crate) rival: Option<Rival>,
+    /// How many other masters it rejected when its last advert was due.
+    pub(crate) rejected_rivals: usize,
     /// A router with our priority; reported once.
     pub(crate) equal: Option<IpAddr>,
     /// Another master that this router must yield to, after its group has decided.
@@ -149,6 +151,7 @@ impl Router {
             rival_owner: None,
             acting_254: false,
             rival: None,
+            rejected_rivals: 0,
             equal: None,
             contest: None,
             last_advert: None,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vrrp::State::{Backup, Master};
-use vrrp::{Announced, Cause, EventKind, Family, Input, Version};
+use vrrp::{Announced, Auth, Cause, EventKind, Family, Input, Secret, Version};
 
 use crate::support::lan::{Lan, secs};
 use crate::support::{ms, router, unicast, vip};
@@ -388,4 +388,50 @@ fn a_group_that_gets_another_address_node_by_node_has_one_master() {
         lan.run(ms(10_000));
         assert_eq!(states(&lan), [Master, Backup]);
     }
+}
+
+/// Does what ends the second master, and expects the first one to call the clients back in time.
+fn clients_are_called_back(mut lan: Lan, within: u64, end: impl FnOnce(&mut Lan)) {
+    lan.run(ms(20_000));
+    assert_eq!(states(&lan), [Master, Master]);
+    end(&mut lan);
+    until(&mut lan, |lan| lan.holders(V) == [0]);
+    lan.nodes[0].announced.clear();
+    lan.run(ms(within));
+    assert!(lan.nodes[0].announced.iter().any(|(_, what, _)| *what == Announced::All));
+    lan.run(ms(10_000));
+    lan.nodes[0].announced.clear();
+    lan.run(ms(20_000));
+    assert_eq!(lan.nodes[0].announced, []);
+}
+
+fn set_password(lan: &mut Lan, node: usize) {
+    let mut config = lan.nodes[node].config.clone();
+    config.routers[0].auth = Auth::Pass(Secret::new(*b"secret12"));
+    lan.input(node, Input::Reload(Box::new(config)));
+}
+
+#[test]
+fn clients_return_when_the_master_gets_the_new_password_too() {
+    let mut lan = settled(pair(150, 100));
+    set_password(&mut lan, 1);
+    clients_are_called_back(lan, 300, |lan| set_password(lan, 0));
+}
+
+#[test]
+fn clients_return_when_a_master_with_the_old_password_stops() {
+    let mut lan = settled(pair(150, 100));
+    set_password(&mut lan, 0);
+    clients_are_called_back(lan, 5000, |lan| lan.input(1, Input::Stop));
+}
+
+/// Keepalived 2.2.7 may send no adverts while it rejects ours.
+#[test]
+fn clients_return_when_a_silent_second_master_resigns() {
+    let mut lan = settled(pair(150, 100));
+    (lan.faults[0].mute[1], lan.faults[0].deaf[1]) = (true, true);
+    clients_are_called_back(lan, 300, |lan| {
+        lan.faults[0].mute[1] = false;
+        lan.input(1, Input::Release);
+    });
 }
