@@ -48,16 +48,21 @@ impl Role {
     /// A neighbour would like to watch us.
     pub(crate) fn path_wanted(&mut self, stranger: &Stranger) {
         let key = &stranger.key;
-        let shares_router = self.engine.routers().any(|router| {
+        let is_shared = |&router: &RouterId| {
             let source = self.engine.source(router);
             let config = self.engine.config(router);
             source == Some(key.local)
                 && self.engine.holds(router)
                 && config.is_some_and(|config| is_neighbour(config, stranger))
-        });
-        let now = self.now().mono;
+        };
+        let shared: Vec<RouterId> = self.engine.routers().filter(is_shared).collect();
+        let now = self.now();
         let sessions = &mut self.sessions;
-        sessions.watch.welcome(stranger, shares_router, &mut sessions.bfd, now);
+        if sessions.watch.welcome(stranger, !shared.is_empty(), &mut sessions.bfd, now.mono) {
+            for router in shared {
+                self.engine.handle(Input::Followed { router }, now);
+            }
+        }
     }
 
     pub(crate) fn path_timers(&mut self) {

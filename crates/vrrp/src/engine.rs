@@ -86,7 +86,14 @@ impl Engine {
             Input::Release if !self.stopped => self.release(),
             Input::Handover { router } if self.operable(router) => self.hand_over(router),
             Input::Reclaim { router } if self.operable(router) => self.reclaim(router),
-            Input::Stop | Input::Release | Input::Handover { .. } | Input::Reclaim { .. } => {}
+            Input::Followed { router } if self.operable(router) => {
+                self.announce_for_follower(router)
+            }
+            Input::Stop
+            | Input::Release
+            | Input::Handover { .. }
+            | Input::Reclaim { .. }
+            | Input::Followed { .. } => {}
         }
         self.check_invariants();
     }

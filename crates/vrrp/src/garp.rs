@@ -88,6 +88,16 @@ impl Engine {
         }
     }
 
+    /// [`Input::Followed`](crate::Input::Followed). That router may have been MASTER until it heard us, while our
+    /// announcements were lost at a switch port that was still blocked. It yields without an advert, since it cannot
+    /// tell that from a preemption.
+    pub(crate) fn announce_for_follower(&mut self, id: RouterId) {
+        let router = &self.routers[id];
+        if router.yielding.is_none() && router.timers.at(Timer::GarpSecond).is_none() {
+            self.announce_when_rival_is_gone(id);
+        }
+    }
+
     /// Announces the addresses again when the master before us must have removed them.
     pub(crate) fn announce_when_predecessor_is_gone(&mut self, id: RouterId) {
         let addresses = self.routers[id].config.addresses.len();

@@ -59,6 +59,11 @@ pub enum Input<'a> {
         /// The router (with its sync group).
         router: RouterId,
     },
+    /// A BACKUP has begun to watch this MASTER.
+    Followed {
+        /// The router (with its sync group).
+        router: RouterId,
+    },
     /// Stops at once: masters send priority 0 and remove their addresses without waiting for a
     /// successor.
     Release,

@@ -237,8 +237,8 @@ impl Engine {
         }
         let place = |id: &RouterId| self.order.iter().position(|other| other == id);
         let step = match input {
-            // Recorded once it is judged.
-            Input::Packet { .. } => None,
+            // A packet is recorded once it is judged, and announcements decide nothing.
+            Input::Packet { .. } | Input::Followed { .. } => None,
             Input::Start => {
                 let waits = self.order.iter().any(|&id| self.is_yielding(id));
                 (!self.started || waits).then_some(Step::Start)

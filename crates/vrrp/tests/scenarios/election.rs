@@ -435,3 +435,17 @@ fn clients_return_when_a_silent_second_master_resigns() {
         lan.input(1, Input::Release);
     });
 }
+
+#[test]
+fn a_new_follower_causes_an_announcement_unless_one_is_due() {
+    let mut lan = pair(150, 100);
+    lan.boot(0);
+    for expected in [0, 1] {
+        lan.run(ms(5000));
+        lan.nodes[0].announced.clear();
+        let router = lan.id(0, V);
+        lan.input(0, Input::Followed { router });
+        lan.run(ms(300));
+        assert_eq!(lan.nodes[0].announced.len(), expected);
+    }
+}
