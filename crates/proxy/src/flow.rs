@@ -376,8 +376,9 @@ impl Flow {
             let sends = self.pass > 0 || self.written < self.head.len();
             let most = match &mut self.brake {
                 None => usize::MAX,
+                Some(_) if from.input.is_empty() || self.body.is_done() => usize::MAX,
                 Some(_) if sends => 0,
-                Some(brake) => match brake.poll(context) {
+                Some(brake) => match brake.poll(context, from.input.bytes().len()) {
                     Poll::Ready(most) => most,
                     Poll::Pending => 0,
                 },
@@ -390,9 +391,6 @@ impl Flow {
             self.look(from, most)?;
             if let Some(meter) = &mut self.meter {
                 meter.see(self.data);
-            }
-            if let Some(brake) = &mut self.brake {
-                brake.see(self.data);
             }
             if self.body.is_done() {
                 self.copied();
