@@ -233,3 +233,25 @@ fn a_client_that_has_said_goaway_gets_the_rest_of_its_answer() {
     let deadline = Instant::now() + Duration::from_secs(10);
     assert!(peer.until(deadline, |frame| frame.kind == DATA && frame.flags != 0).is_some());
 }
+
+#[test]
+fn streams_that_wait_for_their_turn_are_not_silent() {
+    if crate::subject::is_other() {
+        return;
+    }
+    let config = CONFIG.replace("client 20s", "client 1500ms");
+    let subject = Subject::start("turns", &config.replace("SERVER", &origin().to_string()));
+    let mut peer = Peer::client(subject.port, &setting(4, 0));
+    for id in (1..41).step_by(2) {
+        peer.say([get(id, "/large"), number(WINDOW_UPDATE, id, 1 << 30)].concat());
+    }
+    // A slow client: a round takes four seconds. Later it asks for something of which it takes nothing.
+    let reset = (0..50).find_map(|turn| {
+        if turn == 1 {
+            peer.say(get(41, "/large"));
+        }
+        peer.say(number(WINDOW_UPDATE, 0, 100));
+        peer.until(Instant::now() + Duration::from_millis(200), |frame| frame.kind == RST_STREAM)
+    });
+    assert_eq!(reset.map(|frame| frame.stream), Some(41));
+}

@@ -5,6 +5,7 @@ use std::os::fd::AsRawFd as _;
 
 use super::{Flow, Side};
 use crate::clock::{self, Millis};
+use crate::stream::Stream;
 
 /// Bytes that the system has taken, and the peer has not acknowledged.
 #[derive(Clone, Copy, Debug)]
@@ -27,12 +28,17 @@ impl Side {
         (has_unsent || state.tcpi_unacked > 0).then_some(Backlog { pause, has_unsent })
     }
 
-    /// Its time seems to be over: what it has taken of its backlog counts as a write. `true`: that gives it more time.
+    /// Its time seems to be over: what it has taken of its backlog, or of the streams ahead of this one, counts as a
+    /// write. `true`: that gives it more time.
     pub(super) fn note_progress(&mut self, says: &Flow) -> bool {
-        let Some(backlog) = self.backlog() else { return false };
+        let took = match &self.stream {
+            Stream::Http2(stream) => stream.last_turn(),
+            _ => self.backlog().map(|it| clock::now().saturating_sub(it.pause)),
+        };
+        let Some(took) = took else { return false };
         let before = self.awaited_since(says);
         let written = if self.listens { &mut self.took } else { &mut self.last };
-        *written = clock::now().saturating_sub(backlog.pause).max(*written);
+        *written = took.max(*written);
         self.awaited_since(says) > before
     }
 }

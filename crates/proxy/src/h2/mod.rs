@@ -60,6 +60,8 @@ struct Shared {
     dropped: Option<Disconnect>,
     /// When the other side said something last.
     heard: Millis,
+    /// When there was room for data of some stream last.
+    took: Millis,
     /// The carrier reads nothing more until somebody has taken what came.
     held: bool,
 }
@@ -209,6 +211,7 @@ impl Carrier {
             private: false,
             dropped: None,
             heard: clock::now(),
+            took: 0,
             held: false,
         }));
         Self { side, shared, calm: clock::now(), unflushed: false, closed: false, hears_out: false }

@@ -323,6 +323,9 @@ impl Stream {
                 };
                 let piece = sends.advance(&input[..input.len().min(most)]);
                 let piece = piece.map_err(|_| io::Error::from(ErrorKind::InvalidData))?;
+                if !piece.data.is_empty() {
+                    shared.took = clock::now();
+                }
                 match &piece.instead {
                     Some(trailers) if sends.is_done() && trailers.len() > 2 => {
                         shared.connection.send_trailers(*id, trailers);
@@ -348,6 +351,13 @@ impl Stream {
         }
         wait(&mut shared, *id, context);
         Poll::Pending
+    }
+
+    /// If it waits behind other streams of HTTP/2: when the last of them had its turn.
+    pub(crate) fn last_turn(&self) -> Option<Millis> {
+        let shared = lock(&self.shared);
+        matches!(&shared.connection, Codec::Http2(it) if it.waits_for_turn(self.id))
+            .then_some(shared.took)
     }
 
     /// Reads what came of a body.

@@ -192,6 +192,11 @@ impl<W: Default> Connection<W> {
         Some(if full { 0 } else { room })
     }
 
+    /// The other side would take data of this stream, but the connection had no [room](Self::room).
+    pub fn waits_for_turn(&self, id: u32) -> bool {
+        self.crowded.contains(&id) && self.place(id).is_ok_and(|at| self.streams[at].window > 0)
+    }
+
     /// Sends data, no more than there is [room](Self::room) for.
     pub fn send(&mut self, id: u32, data: &[u8], ends: bool) {
         let turn = self.turn;
