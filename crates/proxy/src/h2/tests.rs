@@ -142,3 +142,19 @@ fn the_answer_of_a_server_that_has_closed_is_read_although_a_write_fails() {
     });
     assert_eq!(answer.map(|(head, _)| head.status()), Some(413));
 }
+
+#[test]
+fn a_server_gets_the_rest_of_an_upload_after_its_connection_has_ended() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let (mut server, _) = listener.accept().unwrap();
+    socket.set_nonblocking(true).unwrap();
+    let sent: usize = std::iter::from_fn(|| socket.write(&[0; 10_000]).ok()).sum();
+    crate::worker::runtime().unwrap().block_on(async {
+        clock::tick();
+        let codec = Codec::FastCgi(fcgi::Connection::new(fcgi::Settings::default()), None);
+        let carrier = Carrier::over(Side::new(stream::Stream::Plain(socket.into())), codec);
+        upstream::carry(carrier, None, upstream::Ending::default()).await;
+    });
+    assert_eq!(std::io::copy(&mut server, &mut std::io::sink()).unwrap(), sent as u64);
+}

@@ -32,7 +32,7 @@ thread_local! {
 
 /// A connection to a server.
 #[derive(Debug)]
-struct Upstream {
+pub(super) struct Upstream {
     shared: Arc<Mutex<Shared>>,
     waits: Waits,
 }
@@ -156,7 +156,7 @@ pub(crate) fn join(spec: &ConnectSpec, visitor: &Visitor) -> Option<(Stream, Arc
 }
 
 /// Moves what the connection carries, until it is over.
-async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, ending: Ending) {
+pub(super) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, ending: Ending) {
     let mut timer = Timer::default();
     let mut used = clock::now();
     let (mut waiting, mut ended) = (None, false);
