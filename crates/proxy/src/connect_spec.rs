@@ -1,6 +1,7 @@
 //! What a connection to a server is made with. One that waits may serve a request only if it was made
 //! with all that the request asks for.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
@@ -70,7 +71,7 @@ pub(crate) struct ConnectSpec {
 }
 
 /// Where a connection leads.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum To {
     /// An address.
     Ip(SocketAddr),
@@ -248,6 +249,12 @@ impl ConnectSpec {
         if let Some(tls) = self.tls.as_mut().filter(|_| !alpn.is_empty()) {
             *tls = tls.offering(vec![only.to_vec()]);
         }
+    }
+
+    /// A number that equal ones have in common, and others seldom.
+    pub(crate) fn digest(&self) -> u64 {
+        let parts = (self.owner, &self.to, self.from, &self.name, &self.header);
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(parts)
     }
 
     /// It leads to this server.

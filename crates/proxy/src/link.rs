@@ -314,7 +314,7 @@ async fn make(
                 low: server.config.pool_low,
                 delay: server.config.pool_purge.as_millis() as Millis,
                 client: Cell::new(visitor.client),
-                private: visitor.reuse == Reuse::Never,
+                reuse: visitor.reuse,
                 left: Cell::new(false),
                 uses: Cell::new(1),
                 most: u32::try_from(server.config.max_reuse).map_or(u32::MAX, |most| most + 1),

@@ -5,6 +5,7 @@
 //! and as with HTTP/1 a client's first request rests on no connection that has waited.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -26,15 +27,25 @@ use crate::timer::Timer;
 const FAREWELL: u32 = 256;
 
 thread_local! {
-    /// Those of this thread that take more requests.
-    static UPSTREAMS: RefCell<Vec<Rc<Upstream>>> = const { RefCell::new(Vec::new()) };
+    /// Those of this thread that take more requests. Each client with a long stream has one: no request can look at all.
+    static UPSTREAMS: RefCell<BTreeMap<Key, Rc<Upstream>>> = const { RefCell::new(BTreeMap::new()) };
+    /// How many there have been.
+    static BEGUN: Cell<u64> = const { Cell::new(0) };
 }
+
+/// Who finds a connection, its digest, and its number. Each is listed for its last client, and also for `None` while
+/// others may take it.
+type Key = (Option<Client>, u64, u64);
 
 /// A connection to a server.
 #[derive(Debug)]
 pub(super) struct Upstream {
     shared: Arc<Mutex<Shared>>,
     waits: Waits,
+    /// [`ConnectSpec::digest`]
+    digest: u64,
+    /// The oldest one is taken first, so that those which are not needed end.
+    number: u64,
 }
 
 /// The number of a client's connection.
@@ -65,8 +76,8 @@ pub(crate) struct Waits {
     pub delay: Millis,
     /// Whose request it carried last.
     pub client: Cell<Client>,
-    /// It is for nobody else.
-    pub private: bool,
+    /// `http-reuse`
+    pub reuse: Reuse,
     /// That client has gone.
     pub left: Cell<bool>,
     /// How many requests it carried.
@@ -89,8 +100,7 @@ pub(crate) fn begin(side: Side, codec: Codec, waits: Option<Waits>, ending: Endi
     let carrier = Carrier { hears_out: true, ..Carrier::over(side, codec) };
     let shared = Arc::clone(&carrier.shared);
     let stream = Stream::to_server(Arc::clone(&shared));
-    let upstream = waits.map(|waits| Rc::new(Upstream { shared, waits }));
-    UPSTREAMS.with_borrow_mut(|upstreams| upstreams.extend(upstream.clone()));
+    let upstream = waits.map(|waits| Upstream::listed(shared, waits));
     tokio::task::spawn_local(carry(carrier, upstream, ending));
     stream
 }
@@ -99,9 +109,10 @@ pub(crate) fn begin(side: Side, codec: Codec, waits: Option<Waits>, ending: Endi
 pub(crate) fn leave(client: Client) {
     // A thread that ends has none any more.
     let _ = UPSTREAMS.try_with(|upstreams| {
-        for upstream in upstreams.borrow().iter().filter(|it| it.waits.client.get() == client) {
+        let own = (Some(client), 0, 0)..=(Some(client), u64::MAX, u64::MAX);
+        for (_, upstream) in upstreams.borrow().range(own) {
             let mut shared = lock(&upstream.shared);
-            if upstream.waits.private || shared.private {
+            if upstream.waits.reuse == Reuse::Never || shared.private {
                 upstream.waits.left.set(true);
                 shared.wake_carrier();
             }
@@ -110,16 +121,36 @@ pub(crate) fn leave(client: Client) {
 }
 
 impl Upstream {
+    /// One that carries its first request.
+    fn listed(shared: Arc<Mutex<Shared>>, waits: Waits) -> Rc<Self> {
+        let (digest, number) = (waits.spec.digest(), BEGUN.replace(BEGUN.get() + 1));
+        let upstream = Rc::new(Self { shared, waits, digest, number });
+        upstream.list(Some(upstream.waits.client.get()));
+        if upstream.waits.reuse == Reuse::Always {
+            upstream.list(None);
+        }
+        upstream
+    }
+
+    fn list(self: &Rc<Self>, client: Option<Client>) {
+        let key = (client, self.digest, self.number);
+        UPSTREAMS.with_borrow_mut(|all| all.insert(key, Rc::clone(self)));
+    }
+
+    fn unlist(&self, client: Option<Client>) {
+        UPSTREAMS.with_borrow_mut(|all| all.remove(&(client, self.digest, self.number)));
+    }
+
     /// It is free. `None`: nobody needs it any more.
-    fn wait(&self) -> Option<SharedWaiting> {
+    fn wait(self: &Rc<Self>) -> Option<SharedWaiting> {
         let waits = &self.waits;
         if waits.uses.get() >= waits.most {
             return None;
         }
-        if waits.private || lock(&self.shared).private {
+        if waits.reuse == Reuse::Never || lock(&self.shared).private {
             return Some(SharedWaiting::PRIVATE);
         }
-        waits.idle.keep_shared(waits.low)
+        waits.idle.keep_shared(waits.low).inspect(|_| self.list(None))
     }
 
     /// Whether this client may use it now.
@@ -131,7 +162,7 @@ impl Upstream {
         if waits.client.get() == visitor.client {
             return true;
         }
-        if waits.private || shared.private {
+        if waits.reuse == Reuse::Never || shared.private {
             return false;
         }
         match visitor.reuse {
@@ -146,13 +177,27 @@ impl Upstream {
 
 /// A stream of a connection that was made in this way and takes another request.
 pub(crate) fn join(spec: &ConnectSpec, visitor: &Visitor) -> Option<(Stream, Arc<Connection>)> {
-    UPSTREAMS.with_borrow(|upstreams| {
-        let upstream = upstreams.iter().find(|it| it.waits.spec == *spec && it.is_for(visitor))?;
-        let waits = &upstream.waits;
-        waits.client.set(visitor.client);
-        waits.uses.set(waits.uses.get() + 1);
-        Some((Stream::to_server(Arc::clone(&upstream.shared)), Arc::clone(&waits.connection)))
-    })
+    let digest = spec.digest();
+    let upstream = UPSTREAMS.with_borrow(|all| {
+        let find = |client| {
+            let mut listed = all.range((client, digest, 0)..=(client, digest, u64::MAX));
+            listed.find(|(_, it)| it.waits.spec == *spec && it.is_for(visitor))
+        };
+        let found = match visitor.reuse {
+            Reuse::Safe if visitor.first => find(Some(visitor.client)),
+            Reuse::Always => find(None).or_else(|| find(Some(visitor.client))),
+            _ => find(Some(visitor.client)).or_else(|| find(None)),
+        };
+        found.map(|(_, it)| Rc::clone(it))
+    })?;
+    let waits = &upstream.waits;
+    let before = waits.client.replace(visitor.client);
+    if before != visitor.client {
+        upstream.unlist(Some(before));
+        upstream.list(Some(visitor.client));
+    }
+    waits.uses.set(waits.uses.get() + 1);
+    Some((Stream::to_server(Arc::clone(&upstream.shared)), Arc::clone(&waits.connection)))
 }
 
 /// Moves what the connection carries, until it is over.
@@ -184,7 +229,11 @@ pub(super) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
         }
         if carrier.is_used() {
             used = clock::now();
-            waiting = None;
+            if let (Some(_), Some(upstream)) = (waiting.take(), &upstream)
+                && upstream.waits.reuse != Reuse::Always
+            {
+                upstream.unlist(None);
+            }
             continue;
         }
         if ended && used.max(carrier.last()).saturating_add(ending.patience) <= clock::now() {
@@ -207,8 +256,8 @@ pub(super) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
         }
     }
     if let Some(upstream) = upstream {
-        UPSTREAMS
-            .with_borrow_mut(|upstreams| upstreams.retain(|other| !Rc::ptr_eq(other, &upstream)));
+        upstream.unlist(Some(upstream.waits.client.get()));
+        upstream.unlist(None);
     }
     let mut side = carrier.into_side();
     // A server that has answered early may still be reading an upload, whose rest a reset would throw away.
