@@ -190,7 +190,7 @@ impl Idle {
         if self.closed.load(Ordering::Relaxed) {
             return;
         }
-        if !list.is_empty() && self.count() + requests > self.most(low) {
+        while !list.is_empty() && self.count() + requests > self.most(low) {
             // It gives way if the server has closed it, which nobody has noticed yet. Or if it was made for another
             // client (PROXY header) or engine of SPOE, which may have gone.
             let header = &link.spec.header;
@@ -276,6 +276,23 @@ impl Reserve {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::flow::Side;
+    use crate::link::Link;
+    use crate::stream::Stream;
+
+    #[test]
+    fn connections_of_former_clients_get_fewer_when_fewer_are_needed() {
+        let idle = Idle::default();
+        let keep = |client, low| {
+            let mut link = Link::inside(Side::new(Stream::nowhere()));
+            link.spec.header = vec![client];
+            idle.keep(link, 1, low);
+        };
+        (0..10).for_each(|client| keep(client, 10));
+        assert_eq!(idle.count(), 10);
+        keep(10, 2);
+        assert_eq!(idle.count(), 2);
+    }
 
     #[test]
     fn no_more_is_needed_than_was_needed_lately() {
