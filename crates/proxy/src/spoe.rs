@@ -101,6 +101,10 @@ impl EngineState {
     /// Keeps a connection for the next question.
     fn keep(&self, link: Held, server: &ServerState) {
         if !self.is_retired.load(Ordering::Relaxed) {
+            // Engines cannot use each other's: together they need more than there are questions at once. None makes a
+            // connection while one of its own waits.
+            let maxconn = server.config.maxconn;
+            server.idle.needed(if maxconn > 0 { maxconn } else { u32::MAX });
             link::keep(link, server);
             self.freed.notify_one();
         }

@@ -4,7 +4,6 @@
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use balance::select::Wish;
@@ -201,10 +200,7 @@ impl Call {
             Line::begin(&self.engine, link, self.slot);
             return;
         }
-        let server = self.slot.server();
-        // Questions that are still connecting count as if they had a connection: it would be one too many.
-        server.idle.needed(2 * server.counters.sessions.load(Ordering::Relaxed));
-        self.engine.keep(link, server);
+        self.engine.keep(link, self.slot.server());
     }
 
     /// Connects, and waits for the agent's hello.
