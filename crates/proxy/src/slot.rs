@@ -173,6 +173,13 @@ impl Slot {
         place.is_some_and(|at| pool.limit(at).is_some_and(|limit| pool.served(at) >= limit))
     }
 
+    /// Other servers get the new requests now, and its own gets none.
+    pub(crate) fn is_passed_over(&self) -> bool {
+        let pool = lock(&self.back.pool);
+        let (place, in_use) = (pool.find(self.seat.0, |it| it.is(&self.seat.1)), pool.in_use());
+        !in_use.is_empty() && place.is_none_or(|place| !in_use.contains(&place))
+    }
+
     /// The server, and where it stands in the backend.
     pub(crate) fn seat(&self) -> &Seat {
         &self.seat

@@ -171,6 +171,9 @@ impl Line {
             if let Some(status) = moved.await {
                 break status;
             }
+            if self.slot.is_passed_over() {
+                self.end();
+            }
             let state = self.state.borrow();
             used = used.max(state.heard);
             if state.waiting.values().any(|waiter| !waiter.is_closed()) {
