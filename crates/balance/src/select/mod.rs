@@ -341,7 +341,6 @@ impl<T> Pool<T> {
     pub fn set_maxconn(&mut self, server: usize, maxconn: u32) {
         if let Some(it) = self.servers.get_mut(server) {
             it.member.maxconn = maxconn;
-            it.member.minconn = it.member.minconn.min(maxconn);
         }
     }
 
@@ -386,9 +385,7 @@ impl<T> Pool<T> {
     /// Likewise, while there are so many sessions.
     fn limit_with(&self, server: usize, sessions: u32) -> Option<u32> {
         let it = self.servers.get(server)?;
-        let Member { maxconn, minconn, .. } = it.member;
-        // `minconn` alone is a `maxconn`.
-        let most = maxconn.max(minconn);
+        let Member { maxconn: most, minconn, .. } = it.member;
         if most == 0 {
             return None;
         }

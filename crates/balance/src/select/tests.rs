@@ -493,6 +493,16 @@ fn fullconn_moves_the_limit_between_minconn_and_maxconn() {
 }
 
 #[test]
+fn minconn_outlasts_a_lower_maxconn() {
+    let member = Member { maxconn: 50, minconn: 20, ..Member::default() };
+    let mut pool = Pool::new(Settings { fullconn: 1000, ..Settings::default() }, [member]);
+    for (maxconn, limit) in [(1, Some(1)), (50, Some(20)), (0, None), (50, Some(20))] {
+        pool.set_maxconn(0, maxconn);
+        assert_eq!(pool.limit(0), limit);
+    }
+}
+
+#[test]
 fn who_asks_counts_towards_fullconn() {
     let member = Member { maxconn: 4, minconn: 1, ..Member::default() };
     let settings = Settings { fullconn: 4, ..Settings::default() };
