@@ -411,9 +411,6 @@ async fn open(
             made => break made?,
         }
     };
-    if back.config.options.smart.1 {
-        let _ = SockRef::from(&stream).set_tcp_quickack(false);
-    }
     let local = stream.local_addr().ok();
     let mut stream = Socket::from(stream);
     if next != to {
