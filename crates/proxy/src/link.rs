@@ -312,6 +312,7 @@ async fn make(
                 connection: Arc::clone(&connection),
                 idle: Arc::clone(&server.idle),
                 low: server.config.pool_low,
+                high: u32::try_from(server.config.pool_max).unwrap_or(u32::MAX),
                 delay: server.config.pool_purge.as_millis() as Millis,
                 client: Cell::new(visitor.client),
                 reuse: visitor.reuse,

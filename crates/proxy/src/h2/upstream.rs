@@ -72,6 +72,8 @@ pub(crate) struct Waits {
     pub idle: Arc<Idle>,
     /// `pool-low-conn`
     pub low: u32,
+    /// `pool-max-conn`
+    pub high: u32,
     /// So long at most.
     pub delay: Millis,
     /// Whose request it carried last.
@@ -150,7 +152,7 @@ impl Upstream {
         if waits.reuse == Reuse::Never || lock(&self.shared).private {
             return Some(SharedWaiting::PRIVATE);
         }
-        waits.idle.keep_shared(waits.low).inspect(|_| self.list(None))
+        waits.idle.keep_shared(waits.low, waits.high).inspect(|_| self.list(None))
     }
 
     /// Whether this client may use it now.
