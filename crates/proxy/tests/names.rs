@@ -287,27 +287,31 @@ fn that_a_name_is_gone_counts_although_another_name_server_is_silent() {
 }
 
 #[test]
-fn a_name_server_may_speak_tcp_alone() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let at = listener.local_addr().expect("an address");
-    let relay = move |port: u16| -> io::Result<()> {
-        let (mut client, _) = listener.accept()?;
-        let server = UdpSocket::bind("127.0.0.1:0")?;
-        let (mut length, mut message) = ([0; 2], [0; 4096]);
-        loop {
-            client.read_exact(&mut length)?;
-            let question = &mut message[..u16::from_be_bytes(length).into()];
-            client.read_exact(question)?;
-            server.send_to(question, ("127.0.0.1", port))?;
-            let length = server.recv(&mut message)?;
-            client.write_all(&[&(length as u16).to_be_bytes(), &message[..length]].concat())?;
+fn a_name_server_may_speak_tcp_alone_and_have_fewer_workers_than_there_are_names() {
+    let work = |listener: TcpListener, port: u16| {
+        let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+        let (mut length, mut buffer) = ([0; 2], [0; 4096]);
+        for mut stream in listener.incoming().flatten() {
+            while stream.read_exact(&mut length).is_ok() {
+                let question = &mut buffer[..u16::from_be_bytes(length).into()];
+                stream.read_exact(question).expect("a question");
+                socket.send_to(question, ("127.0.0.1", port)).expect("a name server");
+                let length = socket.recv(&mut buffer).expect("an answer");
+                let _ =
+                    stream.write_all(&[&(length as u16).to_be_bytes(), &buffer[..length]].concat());
+            }
         }
     };
     let lines = |port| {
-        std::thread::spawn(move || relay(port));
-        format!("nameserver n tcp@{at}")
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        for _ in 0..10 {
+            let listener = listener.try_clone().expect("a descriptor");
+            std::thread::spawn(move || work(listener, port));
+        }
+        format!("nameserver n tcp@{}", listener.local_addr().expect("an address"))
     };
-    Stage::asking(lines, " server s a.example:80\n").expect(&["203.0.113.1:80"]);
+    let servers: Vec<_> = (0..15).map(|it| format!(" server s{it} h{it}.example:80\n")).collect();
+    Stage::asking(lines, &servers.concat()).expect(&["203.0.113.1:80"; 15]);
 }
 
 #[test]

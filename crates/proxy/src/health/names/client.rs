@@ -17,6 +17,7 @@ use hickory_resolver::proto::op::{
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
 use tokio::net::UdpSocket;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use super::Trouble;
@@ -25,12 +26,22 @@ use super::Trouble;
 const LEAST_PAYLOAD: u16 = 1232;
 /// How often an alias is asked for in turn.
 const MOST_ALIASES: usize = 8;
+/// So many connections to a name server stay open at most: some serve only ten or twenty at a time.
+const KEPT: usize = 8;
+
+/// Connects when it is needed, and again when the connection has ended.
+type Connection = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
 
 /// Asks one name server.
 pub(super) struct Client {
     /// `None`: it speaks TCP alone.
     by_udp: Option<SocketAddr>,
-    by_tcp: RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>,
+    by_tcp: NameServerConfig,
+    context: Arc<PoolContext>,
+    /// Each has one question at a time: a name server may answer in order, and be slow with one name.
+    kept: [Mutex<Option<Connection>>; KEPT],
+    /// A permit for each of these that nobody has locked.
+    free: Semaphore,
     payload: u16,
     /// How often a question is sent, and how long each one is waited for.
     tries: u32,
@@ -45,12 +56,14 @@ impl Client {
         let mut options = ResolverOpts::default();
         options.timeout = section.timeout;
         let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
-        let pool = NameServerPool::from_config([server], context, TokioRuntimeProvider::default());
         // `resolve_retries` counts the first question too.
         let tries = section.retries.max(1);
         Ok(Self {
             by_udp: (!section.by_tcp.contains(&address)).then_some(address),
-            by_tcp: RetryDnsHandle::new(pool, tries as usize - 1),
+            by_tcp: server,
+            context,
+            kept: Default::default(),
+            free: Semaphore::new(KEPT),
             payload: section.payload.max(LEAST_PAYLOAD),
             tries,
             patience: section.timeout,
@@ -96,14 +109,29 @@ impl Client {
             },
             None => None,
         };
-        let request = DnsRequest::new(question, DnsRequestOptions::default());
-        match self.by_tcp.send(request).first_answer().await {
-            Ok(answer) => Ok(answer.into_message()),
+        match self.stream(question).await {
+            Ok(answer) => Ok(answer),
             // Firewalls often let UDP alone through. As in HAProxy, the SRV records that fit are used then.
             Err(error) => {
                 part.filter(|it| is_service && !it.answers.is_empty()).ok_or(trouble(&error))
             }
         }
+    }
+
+    /// Asks over a connection that is kept. If slow names hold all of them, over one that ends with the answer.
+    async fn stream(&self, question: Message) -> Result<Message, NetError> {
+        let permit = timeout(self.patience, self.free.acquire()).await;
+        let mut kept =
+            self.kept.iter().filter(|_| permit.is_ok()).find_map(|it| it.try_lock().ok());
+        let mut own = None;
+        let connection = kept.as_deref_mut().unwrap_or(&mut own).get_or_insert_with(|| {
+            let (server, context) = (self.by_tcp.clone(), Arc::clone(&self.context));
+            let pool =
+                NameServerPool::from_config([server], context, TokioRuntimeProvider::default());
+            RetryDnsHandle::new(pool, self.tries as usize - 1)
+        });
+        let request = DnsRequest::new(question, DnsRequestOptions::default());
+        Ok(connection.send(request).first_answer().await?.into_message())
     }
 
     /// Sends the question until it is answered; a late answer to an earlier try counts. `None`: the answer cannot be

@@ -33,7 +33,13 @@ impl Lookups {
         if let Some(known) = all.get(&key).filter(|known| known.section == *section) {
             return Ok(Rc::clone(known));
         }
-        let new = Rc::new(Lookup::new(process, section, name)?);
+        // All names of a section share its connections.
+        let sources = match all.values().find(|other| other.section == *section) {
+            Some(other) => other.sources.clone(),
+            None => Source::all(process, section)?,
+        };
+        let (name, section) = (name.to_owned(), section.clone());
+        let new = Rc::new(Lookup { name, section, sources, last: Default::default() });
         all.insert(key, Rc::clone(&new));
         Ok(new)
     }
@@ -68,21 +74,17 @@ pub(super) struct Round {
     pub(super) due: Instant,
 }
 
-impl Lookup {
-    fn new(process: &Process, section: &Resolvers, name: &str) -> Result<Self, NetError> {
+impl Source {
+    fn all(process: &Process, section: &Resolvers) -> Result<Vec<Self>, NetError> {
         let sources = section.servers.iter().map(|(name, address)| {
             let resolver = Rc::new(Client::new(section, *address)?);
-            Ok(Source { resolver, tally: process.name_servers.of(&section.name, name) })
+            Ok(Self { resolver, tally: process.name_servers.of(&section.name, name) })
         });
-        let sources = sources.collect::<Result<_, NetError>>()?;
-        Ok(Self {
-            name: name.to_owned(),
-            section: section.clone(),
-            sources,
-            last: Default::default(),
-        })
+        sources.collect()
     }
+}
 
+impl Lookup {
     /// A round that the caller has not had: that of another backend, or a new one. `known`: [`Round::due`] of its last.
     pub(super) async fn next(&self, families: Families, known: Option<Instant>) -> Round {
         let interval = self.section.interval.max(Duration::from_millis(10));
