@@ -5,6 +5,7 @@
 const QUIET = 3000; // Milliseconds between two looks while events come by themselves.
 const ALONE = 2000; // The same without the stream of events.
 const SOON = 150; // Events often come together.
+const HELD = 5000; // A selection that was forgotten must not hide an outage.
 const AGAIN = 15000; // A browser does not try again by itself after a refusal.
 
 let events = null;
@@ -12,6 +13,7 @@ let begun = 0;
 let timer = 0;
 let asking = null;
 let touched = false;
+let shown = 0;
 
 const page = () => location.pathname + location.search;
 const token = () => sessionStorage.getItem('token');
@@ -31,8 +33,9 @@ async function refresh() {
     if (answer.status === 401 && token()) sessionStorage.removeItem('token');
     if (!answer.ok) throw new Error(`status ${answer.status}`);
     const text = await answer.text();
-    // Nothing moves under a finger or a selection.
-    if (!touched && getSelection().isCollapsed) {
+    // Nothing moves under a finger or a selection, for a while.
+    if ((!touched && getSelection().isCollapsed) || performance.now() - shown > HELD) {
+      shown = performance.now();
       const fresh = new DOMParser().parseFromString(text, 'text/html');
       document.title = fresh.title;
       change(document.body, fresh.body);

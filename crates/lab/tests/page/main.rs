@@ -84,8 +84,11 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     // This is the same document until the end, and what the reader has opened stays open.
     browser.value("document.getElementById('r-WEB').open = window.isSame = true");
 
+    // The reader has copied something.
+    browser.value("getSelection().selectAllChildren(document.querySelector('h2'))");
     lab.daemon(1).kill_tree();
     browser.wait(&cell(2, "MASTER"));
+    browser.value("getSelection().empty()");
     browser.wait("document.body.textContent.includes('does not answer')");
     lab.start(1, subject, &config(1, 200))?;
     browser.wait(&cell(1, "MASTER"));
