@@ -5,6 +5,7 @@
 const QUIET = 3000; // Milliseconds between two looks while events come by themselves.
 const ALONE = 2000; // The same without the stream of events.
 const SOON = 150; // Events often come together.
+const BUSY = 1000; // While they do not stop coming.
 const HELD = 5000; // A selection that was forgotten must not hide an outage.
 const AGAIN = 15000; // A browser does not try again by itself after a refusal.
 
@@ -14,6 +15,7 @@ let timer = 0;
 let asking = null;
 let touched = false;
 let shown = 0;
+let hasNews = false;
 
 const page = () => location.pathname + location.search;
 const token = () => sessionStorage.getItem('token');
@@ -24,7 +26,14 @@ function look(after) {
   timer = setTimeout(refresh, after);
 }
 
+// An event neither puts off the look that an earlier one has asked for, nor ends one that is under way.
+function hurry() {
+  if (!hasNews && !asking) look(SOON);
+  hasNews = true;
+}
+
 async function refresh() {
+  hasNews = false;
   asking?.abort();
   const now = (asking = new AbortController());
   const limit = setTimeout(() => now.abort(), 10000);
@@ -47,8 +56,9 @@ async function refresh() {
     if (asking === now && !document.hidden) {
       const follows = events.readyState === EventSource.OPEN;
       if (events.readyState === EventSource.CLOSED && Date.now() - begun > AGAIN) follow();
-      look(follows ? QUIET : ALONE);
+      look(hasNews ? BUSY : follows ? QUIET : ALONE);
     }
+    if (asking === now) asking = null;
   }
 }
 
@@ -105,8 +115,8 @@ function follow() {
   events?.close();
   begun = Date.now();
   events = new EventSource('/v1/events');
-  events.onmessage = () => look(SOON);
-  events.onopen = () => look(SOON);
+  events.onmessage = hurry;
+  events.onopen = hurry;
 }
 
 function go(address) {

@@ -90,6 +90,8 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     browser.wait(&cell(2, "MASTER"));
     browser.value("getSelection().empty()");
     browser.wait("document.body.textContent.includes('does not answer')");
+    // Events without a pause, as of many servers that flap.
+    browser.value("setInterval(() => events.onmessage(), 20)");
     lab.start(1, subject, &config(1, 200))?;
     browser.wait(&cell(1, "MASTER"));
     browser.wait(&cell(2, "BACKUP"));
