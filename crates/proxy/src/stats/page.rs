@@ -177,11 +177,11 @@ fn section(out: &mut String, uri: &str, wanted: &Wanted, group: &[Object<'_>], a
         for (word, _, text) in Order::FORM {
             let _ = write!(out, "<option value=\"{word}\">{text}</option>");
         }
+        // By its name: after a reload its number may be another backend's.
         let _ = write!(
             out,
-            "</select></label><input type=\"hidden\" name=\"b\" value=\"#{}\">\
-             <button type=\"submit\">Apply</button></p></form>",
-            config.id
+            "</select></label><input type=\"hidden\" name=\"b\" value=\"{name}\">\
+             <button type=\"submit\">Apply</button></p></form>"
         );
     }
     out.push_str("</section>\n");

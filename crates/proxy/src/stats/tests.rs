@@ -114,6 +114,8 @@ fn the_page_takes_orders_as_haproxy_does() {
         place.map(|(_, place)| place.clone()).unwrap()
     };
     assert_eq!(order("s=s1&action=maint&b=%233", false), "/stats;st=DENY");
+    let page = String::from_utf8(ask(&world, &request("GET", "/stats"), "", true).body).unwrap();
+    assert!(page.contains(r#"name="b" value="app""#), "a reload may change its number");
     assert_eq!(order("s=s1&action=foo&b=app", true), "/stats;st=ERRP");
     assert_eq!(order("s=s1&action=ready", true), "/stats;st=NONE");
     assert_eq!(order("action=maint&b=app", true), "/stats;st=NONE");
