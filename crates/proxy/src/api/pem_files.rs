@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use haproxy_cfg::model::bind::{Certificate, PemFile, ServerTls};
+use haproxy_cfg::model::section::Peers;
 use haproxy_cfg::model::server::{ClientTls, Server};
 use haproxy_cfg::model::{Config, Global, Proxy};
 use haproxy_cfg::{Memory, tidy_pem};
@@ -136,14 +137,21 @@ fn of_proxy(proxy: &Proxy, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>))
     servers.for_each(|tls| of_client(tls, kind, found));
 }
 
+fn of_peers(section: &Peers, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+    let binds = section.binds.iter().filter_map(|bind| bind.tls.as_deref());
+    binds.for_each(|tls| of_server(tls, kind, found));
+    let peers = section.peers.iter().filter_map(|peer| peer.tls.as_deref());
+    peers.for_each(|tls| of_client(tls, kind, found));
+}
+
 /// Files that the configuration uses.
 pub(super) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
     let mut all = BTreeMap::new();
-    for proxy in &config.proxies {
-        of_proxy(proxy, kind, &mut |path, pem| {
-            all.insert(path.to_owned(), Arc::clone(pem));
-        });
-    }
+    let mut found = |path: &str, pem: &Arc<[u8]>| {
+        all.insert(path.to_owned(), Arc::clone(pem));
+    };
+    config.peers.iter().for_each(|section| of_peers(section, kind, &mut found));
+    config.proxies.iter().for_each(|proxy| of_proxy(proxy, kind, &mut found));
     all
 }
 
@@ -182,6 +190,42 @@ pub(super) fn keep(server: &Server, shelves: &mut Shelves) {
 
 /// Gives all lines that name a file another content. Returns how many there are.
 fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usize {
+    let file = |file: &mut Option<PemFile>| {
+        if let Some(file) = file.as_mut().filter(|file| *file.path == *path) {
+            file.pem = Arc::clone(pem);
+        }
+    };
+    let certificate = |it: &mut Certificate| {
+        if it.path.to_string_lossy() == path {
+            it.pem = Arc::clone(pem);
+        }
+    };
+    let listening = |tls: &mut ServerTls| {
+        match kind {
+            Kind::Certificate => tls.certificates.iter_mut().for_each(certificate),
+            Kind::Authorities => {
+                file(&mut tls.authorities);
+                file(&mut tls.unnamed_authorities);
+            }
+            Kind::Revocations => file(&mut tls.revoked),
+        }
+        for own in tls.certificates.iter_mut().filter_map(|it| it.settings.as_mut()) {
+            match kind {
+                Kind::Certificate => {}
+                Kind::Authorities => {
+                    let own = Arc::make_mut(own);
+                    file(&mut own.authorities);
+                    file(&mut own.unnamed_authorities);
+                }
+                Kind::Revocations => file(&mut Arc::make_mut(own).revoked),
+            }
+        }
+    };
+    let calling = |tls: &mut ClientTls| match kind {
+        Kind::Certificate => tls.certificate.iter_mut().for_each(certificate),
+        Kind::Authorities => file(&mut tls.authorities),
+        Kind::Revocations => file(&mut tls.revoked),
+    };
     let mut count = 0;
     for proxy in &mut config.proxies {
         let before = count;
@@ -189,46 +233,15 @@ fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usiz
         if count == before {
             continue;
         }
-        let file = |file: &mut Option<PemFile>| {
-            if let Some(file) = file.as_mut().filter(|file| *file.path == *path) {
-                file.pem = Arc::clone(pem);
-            }
-        };
-        let certificate = |it: &mut Certificate| {
-            if it.path.to_string_lossy() == path {
-                it.pem = Arc::clone(pem);
-            }
-        };
         let proxy = Arc::make_mut(proxy);
-        for tls in proxy.binds.iter_mut().filter_map(|bind| bind.tls.as_mut()) {
-            match kind {
-                Kind::Certificate => tls.certificates.iter_mut().for_each(certificate),
-                Kind::Authorities => {
-                    file(&mut tls.authorities);
-                    file(&mut tls.unnamed_authorities);
-                }
-                Kind::Revocations => file(&mut tls.revoked),
-            }
-            for own in tls.certificates.iter_mut().filter_map(|it| it.settings.as_mut()) {
-                match kind {
-                    Kind::Certificate => {}
-                    Kind::Authorities => {
-                        let own = Arc::make_mut(own);
-                        file(&mut own.authorities);
-                        file(&mut own.unnamed_authorities);
-                    }
-                    Kind::Revocations => file(&mut Arc::make_mut(own).revoked),
-                }
-            }
-        }
-        for server in proxy.servers.iter_mut().filter(|server| server.tls.is_some()) {
-            let Some(tls) = &mut Arc::make_mut(server).tls else { continue };
-            match kind {
-                Kind::Certificate => tls.certificate.iter_mut().for_each(certificate),
-                Kind::Authorities => file(&mut tls.authorities),
-                Kind::Revocations => file(&mut tls.revoked),
-            }
-        }
+        proxy.binds.iter_mut().filter_map(|bind| bind.tls.as_deref_mut()).for_each(listening);
+        let servers = proxy.servers.iter_mut().filter(|server| server.tls.is_some());
+        servers.filter_map(|server| Arc::make_mut(server).tls.as_deref_mut()).for_each(calling);
+    }
+    for section in &mut config.peers {
+        of_peers(section, kind, &mut |found, _| count += usize::from(found == path));
+        section.binds.iter_mut().filter_map(|bind| bind.tls.as_deref_mut()).for_each(listening);
+        section.peers.iter_mut().filter_map(|peer| peer.tls.as_deref_mut()).for_each(calling);
     }
     count
 }
