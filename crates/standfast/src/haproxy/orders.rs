@@ -295,6 +295,7 @@ fn obey(
     client: &dyn Client,
 ) -> io::Result<ControlFlow<()>> {
     let (to, command) = match command.strip_prefix('@') {
+        None if is_about_session(command) => (String::new(), command),
         None => (session.target.clone(), command),
         Some(rest) => {
             let (to, command) = rest.split_once(' ').unwrap_or((rest, ""));
@@ -329,6 +330,12 @@ fn obey(
         }
     }
     Ok(ControlFlow::Continue(()))
+}
+
+/// Whether a command sets something for those that follow. The worker would forget it: it gets each by itself.
+fn is_about_session(command: &str) -> bool {
+    let words: Vec<_> = command.split_ascii_whitespace().collect();
+    matches!(words[..], ["operator" | "user"] | ["experimental-mode", "on" | "off"])
 }
 
 impl Session {
@@ -496,6 +503,11 @@ mod tests {
         talk(&ours, level, &overview()).unwrap();
         drop(ours);
         io::read_to_string(client).unwrap()
+    }
+
+    #[test]
+    fn the_level_is_lowered_also_while_the_worker_is_chosen() {
+        assert_eq!(said(Level::Admin, "@1; user; @master show cli level\n"), "user\n\n");
     }
 
     #[test]
