@@ -249,7 +249,8 @@ fn virtual_server(of: &VirtualServer, found: &mut Vec<Problem>) {
             _ => "is disabled",
         };
         found.push(Problem {
-            command: format!("standfast server enable {} {}", word(&of.name), word(&server.name)),
+            // With the protocol: without it, it means the virtual servers of TCP and of UDP.
+            command: format!("standfast server enable '{}' {}", of.name, word(&server.name)),
             since: server.ordered,
             ..problem(Weight::Intended, &of.name, format!("{} {what}", plain(&server.name)))
         });

@@ -57,7 +57,11 @@ impl<'a> Service<'a> {
         let cause = if server.cause.is_empty() { "too few servers are up" } else { &server.cause };
         Self {
             name: &server.name,
-            kind: "virtual server",
+            kind: match server.protocol.as_str() {
+                "udp" => "virtual server, UDP",
+                "sctp" => "virtual server, SCTP",
+                _ => "virtual server",
+            },
             down: (server.state == Health::Down).then_some(cause),
             open: servers.iter().map(|server| server.open).sum(),
             servers,

@@ -62,6 +62,16 @@ fn farm(services: usize) -> Status {
 }
 
 #[test]
+fn virtual_servers_of_tcp_and_udp_are_told_apart() {
+    let mut status = farm(1);
+    let dns = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
+    (dns.name, dns.protocol) = ("[10.1.0.0]:udp:53".into(), "udp".into());
+    dns.real_servers[0].order = Some(status::balancing::Order::Disable);
+    let page = page(&status, Asked::default(), true);
+    assert!(page.contains("virtual server, UDP") && page.contains("enable &#39;[10.1.0.0]:udp:53"));
+}
+
+#[test]
 fn the_state_is_text_and_nothing_runs_within_the_page() {
     let hostile = "<img src=x onerror=alert(1)>";
     let mut status = instances(["WEB".to_owned(), hostile.to_owned()], State::Master);
