@@ -170,7 +170,8 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
         let terms = || snapshot.instances.iter().flat_map(|instance| &instance.priority.terms);
         let is_it = |kind: &str, name: &str| kind == tracker.kind && name == tracker.name;
         tracker.state == "down"
-            && terms().any(|term| term.weight.is_some() && is_it(&term.kind, &term.name))
+            && terms()
+                .any(|term| term.weight.is_some() && !term.reverse && is_it(&term.kind, &term.name))
     };
     for tracker in snapshot.trackers.iter().filter(lowers) {
         found.push(Problem {
@@ -421,6 +422,24 @@ mod tests {
         let told =
             |problem: Problem| (problem.weight, format!("{}: {}", problem.subject, problem.what));
         of(status, Timestamp::default()).into_iter().map(told).collect()
+    }
+
+    #[test]
+    fn a_reversed_tracker_that_is_down_lowers_nothing() {
+        for reverse in [false, true] {
+            let term = serde_json::json!({"kind": "", "name": "", "state": "down", "adds": 0});
+            let term = serde_json::from_value(term).unwrap();
+            let mut instance = status::snapshot::Instance::default();
+            instance.priority.terms.push(status::snapshot::Term {
+                weight: Some(-30),
+                reverse,
+                ..term
+            });
+            let trackers = vec![Tracker { state: "down".into(), ..Tracker::default() }];
+            let snapshot = Snapshot { instances: vec![instance], trackers, ..Snapshot::default() };
+            let told = told(&Status { failover: Some(snapshot), ..Status::default() });
+            assert_eq!(told.iter().any(|(_, what)| what.ends_with("is down")), !reverse);
+        }
     }
 
     #[test]
