@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use findings::meant::closest;
 use findings::render::names_secret;
 
 /// The text with passwords, keys and tokens blotted out, byte for byte as long as before.
@@ -57,7 +58,14 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
     for (place, word) in words.iter().enumerate() {
         let next = |ahead| words.get(place + ahead).cloned().unwrap_or(line.len()..line.len());
         let name = line[next(1)].trim_matches(['"', '\'']);
-        match &line[word.clone()] {
+        let written = &line[word.clone()];
+        // Who finds a misspelt keyword shows its line.
+        let meant = match (&line[words[0].clone()], place) {
+            ("user", 2..) => closest(written, ["password", "insecure-password"]),
+            ("stats", 1) => closest(written, ["auth"]),
+            _ => None,
+        };
+        match meant.unwrap_or(written) {
             "password" | "insecure-password" | "ca-sign-pass" | "cluster-secret"
             | "dynamic-cookie-key" => {
                 hidden.push(next(1));
@@ -217,6 +225,8 @@ mod tests {
             ("acl a hdr_sub(authorization) xyz", "acl a hdr_sub(authorization) ***"),
             (r"HTTP/1.1\r\nHost:key:80\r\nX-Key:x", r"HTTP/1.1\r\nHost:key:80\r\nX-Key:*"),
             ("setenv DB pg://me:xyz@db:1/a@b", "setenv DB pg://me:***@db:1/a@b"),
+            ("stats auht me:xyz", "stats auht me:***"),
+            ("user a insecure_pasword xyz", "user a insecure_pasword ***"),
             ("cluster-secret xyz", "cluster-secret ***"),
             ("setenv DB_PASSWORD xyz", "setenv DB_PASSWORD ***"),
             ("setenv PASSIVE_IP 192.0.2.1", "setenv PASSIVE_IP 192.0.2.1"),
