@@ -13,7 +13,7 @@ use status::api::{Ask, Ordered, Reply, Request};
 use status::control::Question;
 use status::daemon::{Daemon, RoleState, Status};
 use status::journal::PROXY;
-use status::proxy::{ProxyReply, ProxyRequest, ProxyStatus};
+use status::proxy::{ProxyReply, ProxyRequest, ProxyStatus, ServedCertificate};
 use status::snapshot::Snapshot;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -185,6 +185,16 @@ impl Link {
             _ => ProxyStatus { silent: true, ..ProxyStatus::default() },
         });
         status.collect()
+    }
+
+    /// The certificates that they show to clients.
+    pub(crate) async fn certificates(&self) -> Vec<ServedCertificate> {
+        let answers = self.ask_proxies(&ProxyRequest::Certificates).await.into_iter();
+        let served = answers.filter_map(|(reply, _)| match reply {
+            Some(ProxyReply::Certificates(served)) => Some(served),
+            _ => None,
+        });
+        served.flatten().collect()
     }
 
     /// Asks all proxies of this machine: the first reply of each, if it came in time, and the connection.

@@ -9,11 +9,11 @@ use status::daemon::Status;
 use status::overview::Nodes;
 
 use crate::neighbours::{Neighbours, is_proven, proof};
-use crate::nodes;
 use crate::page::html::put;
 use crate::page::{Asked, Sample, View};
 use crate::request::{Answer, Problem, Request};
 use crate::role::Console;
+use crate::{nodes, problems};
 
 /// Traffic is noted at most so often, in seconds.
 const SAMPLED: f64 = 1.9;
@@ -74,7 +74,12 @@ pub(crate) fn proven(console: &Console, request: &Request, mut answer: Answer) -
 pub(crate) async fn nodes(console: &Console, status: &Status) -> Nodes {
     let way = console.way.borrow().clone();
     let past = console.recent.entries(&console.link).await;
-    let mut nodes = vec![nodes::here(status, &past, now())];
+    let mut here = nodes::here(status, &past, now());
+    if status.proxies.iter().any(|proxy| !proxy.silent) {
+        here.problems.extend(problems::of_certificates(&console.link.certificates().await, now()));
+        here.problems.sort_by_key(|problem| problem.weight);
+    }
+    let mut nodes = vec![here];
     nodes.extend(console.overview.neighbours.nodes(status, &way).await);
     nodes::name_apart(&mut nodes);
     Nodes { problems: nodes::together(&nodes, now()), nodes }
