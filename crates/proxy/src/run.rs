@@ -4,7 +4,8 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use haproxy_cfg::States;
@@ -90,6 +91,8 @@ struct Shared {
     authorities: Mutex<Option<Authorities>>,
     keeper: Option<Arc<dyn Keeper>>,
     api: Mutex<Option<oneshot::Sender<()>>>,
+    /// Wakes the thread of [`Proxy::keep_states`], which drops what it gets when it has told them.
+    states: OnceLock<Sender<Sender<()>>>,
 }
 
 impl Proxy {
@@ -137,6 +140,7 @@ impl Proxy {
             authorities: Mutex::default(),
             keeper: options.keeper,
             api: Mutex::default(),
+            states: OnceLock::new(),
         });
         let _ = world.process.orders.0.set(Arc::new(Handle(Arc::clone(&shared))));
         shared.serve(&world, bound_sockets);
@@ -259,8 +263,10 @@ impl Proxy {
     /// Out of threads.
     pub fn keep_states(&self, mut keep: impl FnMut(&str) + Send + 'static) -> io::Result<()> {
         let proxy = Self(Arc::clone(&self.0));
+        let (wake, woken) = channel();
+        self.0.states.set(wake).map_err(|_| io::ErrorKind::AlreadyExists)?;
         std::thread::Builder::new().name("states".to_owned()).spawn(move || {
-            let mut last = String::new();
+            let (mut last, mut waiter) = (String::new(), None);
             loop {
                 let began = std::time::Instant::now();
                 let now = api::states(&proxy.world());
@@ -268,11 +274,20 @@ impl Proxy {
                     keep(&now);
                     last = now;
                 }
+                drop(waiter);
                 // With very many servers more seldom: this is to cost nothing.
-                std::thread::sleep(Duration::from_secs(1).max(began.elapsed() * 200));
+                waiter = woken.recv_timeout(Duration::from_secs(1).max(began.elapsed() * 200)).ok();
             }
         })?;
         Ok(())
+    }
+
+    /// Returns when [`Self::keep_states`] has told what is known now.
+    pub fn tell_states(&self) {
+        let (waiter, told) = channel();
+        if self.0.states.get().is_some_and(|wake| wake.send(waiter).is_ok()) {
+            let _ = told.recv();
+        }
     }
 
     /// Tells those who depend on this proxy that it is going to stop. `false`: nobody does.

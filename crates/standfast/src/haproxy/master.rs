@@ -23,13 +23,12 @@ use super::orders::{self, Present, Shared};
 use super::passing::Generation;
 use super::programs::{self, Programs};
 use super::record::Record;
-use super::reload::tell_of_failure;
+use super::reload::{Upgrading, tell_of_failure};
 use super::serve::{REFUSED, SERVING};
 use super::start;
 use super::upgrade::Predecessor;
 use super::watched::WatchSocket;
 use crate::cli::haproxy::Options;
-use crate::successor::Trial;
 
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
@@ -72,9 +71,8 @@ pub(super) struct Master {
     pub(super) overview: Shared,
     /// The programs that run beside the worker.
     pub(super) programs: Programs,
-    /// The installed program, while it is asked whether it could take over; and whether another reload
-    /// was ordered meanwhile.
-    pub(super) trial: Option<Trial>,
+    /// The installed program, until it takes over; and whether another reload was ordered meanwhile.
+    pub(super) upgrading: Option<Upgrading>,
     pub(super) reload_again: bool,
     /// The files are to be read as soon as the worker can take another configuration.
     pub(super) is_reload_due: bool,
@@ -153,7 +151,7 @@ pub(super) fn run(
         starting,
         overview,
         programs,
-        trial: None,
+        upgrading: None,
         reload_again: false,
         is_reload_due: false,
         failed: None,
@@ -193,14 +191,14 @@ impl Master {
                 (None, None) => Some(self.start_at),
                 _ => kill_at,
             };
-            let trial = self.trial.as_ref().and_then(Trial::poll_timeout);
-            let deadline = deadline.into_iter().chain(trial).min();
+            let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
+            let deadline = deadline.into_iter().chain(upgrade).min();
             let woken = self.events.wait(deadline, &mut ready).map_err(failed)?;
             while let Ok(Some(received)) = self.signals.read() {
                 self.obey(received.signal);
             }
-            self.go_on_with_reload();
             self.hear_worker()?;
+            self.go_on_with_reload();
             self.renew_if_due();
             if ready.contains(&FILES) {
                 self.keep_files();
@@ -309,7 +307,8 @@ impl Master {
         }
         self.has_served = true;
         (self.worker, self.is_behind) = (Some(former), true);
-        tell_of_failure();
+        crate::systemd::status("the new program cannot serve: the worker of the old one goes on");
+        crate::systemd::ready();
         true
     }
 
@@ -349,7 +348,7 @@ impl Master {
     }
 
     /// Writes what an authority has made for the worker. Whoever takes its place finds that too.
-    fn keep_files(&mut self) {
+    pub(super) fn keep_files(&mut self) {
         let Some(worker) = &self.worker else { return };
         let mut heard = Vec::new();
         if !self.vault.serve(&worker.files, &mut heard) {
@@ -415,6 +414,10 @@ impl Master {
             for former in &self.former {
                 let _ = former.child.signal(Signal::DumpData.number());
             }
+        }
+        if matches!(self.upgrading, Some(Upgrading::Decided { .. })) {
+            // The reload ends when the next program's worker serves.
+            return Ok(());
         }
         log::info!("Loading success.");
         crate::systemd::ready();

@@ -1,6 +1,8 @@
 //! The master's reloads: it reads the files again and sends the worker what is new, or becomes the
 //! installed program, if that or a library is another one.
 
+use std::path::PathBuf;
+
 use haproxy_cfg::Environment;
 use proxy::listen::{self, Listeners};
 use sys::signals::Signal;
@@ -13,13 +15,34 @@ use super::{PROCESS_NAME, orders, start};
 use crate::cli::haproxy::Options;
 use crate::successor::{self, Trial};
 
+/// Time for the worker to load its last configuration. One that hangs is replaced all the same.
+const LAST_LOAD: u64 = 10_000_000_000;
+
+/// How far a reload is that brings another program.
+pub(super) enum Upgrading {
+    /// The installed program is asked whether it could run.
+    Asked(Trial),
+    /// It takes over when the worker has loaded the files, or at this time.
+    Decided { program: PathBuf, until: u64 },
+}
+
+impl Upgrading {
+    /// When [`Master::go_on_with_reload`] is due without an event.
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        match self {
+            Self::Asked(trial) => trial.poll_timeout(),
+            Self::Decided { until, .. } => Some(*until),
+        }
+    }
+}
+
 impl Master {
     /// Reads the files again. If they are invalid nothing changes.
     pub(super) fn reload(&mut self) {
         if self.ending.is_some() {
             return;
         }
-        if self.trial.is_some() {
+        if self.upgrading.is_some() {
             self.reload_again = true;
             return;
         }
@@ -28,7 +51,7 @@ impl Master {
         // A worker of the program before may not understand us, and has other sockets.
         if self.is_behind || sys::process::is_outdated() || successor::has_old_libraries() {
             match Trial::begin(PROCESS_NAME, &self.directory, &[], &self.events, TRIED) {
-                Ok(trial) => return self.trial = Some(trial),
+                Ok(trial) => return self.upgrading = Some(Upgrading::Asked(trial)),
                 Err(reason) => stay(&reason),
             }
         }
@@ -37,9 +60,16 @@ impl Master {
 
     /// Becomes the installed program, once that has said that it could run.
     pub(super) fn go_on_with_reload(&mut self) {
-        let answer = self.trial.as_mut().and_then(|trial| trial.answer(&self.events));
+        let is_loading = self.is_loading();
+        let answer = match &mut self.upgrading {
+            Some(Upgrading::Asked(trial)) => trial.answer(&self.events),
+            Some(Upgrading::Decided { program, until }) => {
+                (!is_loading || *until <= self.events.now()).then(|| Ok(program.clone()))
+            }
+            None => None,
+        };
         let Some(answer) = answer else { return };
-        self.trial = None;
+        let was_asked = matches!(self.upgrading.take(), Some(Upgrading::Asked(_)));
         if self.ending.is_some() {
             return;
         }
@@ -47,8 +77,30 @@ impl Master {
             // It may have seen other files.
             return self.reload();
         }
-        stay(&answer.map_or_else(|reason| reason, |program| self.become_program(&program)));
+        match answer {
+            Ok(program) if was_asked && self.send_last_configuration() => {
+                let until = self.events.now() + LAST_LOAD;
+                self.upgrading = Some(Upgrading::Decided { program, until });
+                return;
+            }
+            Ok(program) => {
+                self.keep_files();
+                stay(&self.become_program(&program));
+            }
+            Err(reason) => stay(&reason),
+        }
         self.order_renewal();
+    }
+
+    /// Only a worker that has both configurations knows which states of servers outlast the change: so the old one
+    /// reloads before it leaves them to the new one. `false`: it cannot, as with a keyword of the new program.
+    fn send_last_configuration(&mut self) -> bool {
+        let can_load = self.worker.is_some() && !self.is_loading() && !self.is_behind;
+        can_load && self.go_over(Recorder::default(), false).is_ok()
+    }
+
+    fn is_loading(&self) -> bool {
+        self.worker.as_ref().is_some_and(|it| it.is_loading)
     }
 
     fn order_renewal(&mut self) {
@@ -62,8 +114,7 @@ impl Master {
     /// The worker gets one configuration at a time: its answer does not say which one it means. Reloads that are
     /// ordered meanwhile become one.
     pub(super) fn renew_if_due(&mut self) {
-        let is_loading = self.worker.as_ref().is_some_and(|it| it.is_loading);
-        if is_loading || self.ending.is_some() || !std::mem::take(&mut self.is_reload_due) {
+        if self.is_loading() || self.ending.is_some() || !std::mem::take(&mut self.is_reload_due) {
             return;
         }
         // Who orders one from now on may have changed a file that is read already.

@@ -332,6 +332,8 @@ impl Server {
         }
         let said = if refusal.is_none() { SERVING } else { REFUSED };
         self.proxy.remember_refusal(refusal);
+        // The next worker must not get those of the configuration before.
+        self.proxy.tell_states();
         if let Some((master, _)) = &self.master {
             let _ = master.send(said, &[]);
         }

@@ -3,12 +3,13 @@
 //!
 //! ```text
 //!  running master    asks the installed program whether the configuration is valid; if not, goes on
+//!        │           its worker reloads, and tells the states of its servers
 //!        │ exec: same process id; listening sockets, worker and programs are inherited
 //!        ▼
 //!  installed master  starts a worker of its own; once that serves, the old one ends its last requests
 //! ```
 //!
-//! Whether an address can be bound shows only afterwards. Then the installed master runs the configuration that was in
+//! If an address cannot be bound, the installed master runs the configuration that was in
 //! force, and refuses the reload.
 
 use std::fs::File;
