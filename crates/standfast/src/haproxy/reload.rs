@@ -172,6 +172,12 @@ impl Master {
         recorder: Recorder<impl Environment>,
         is_renewal: bool,
     ) -> Result<start::Read, String> {
+        if let Some(folder) = &self.options.directory {
+            // `-C`: a deployment may have put another one in its place.
+            std::env::set_current_dir(self.directory.join(folder)).map_err(|error| {
+                format!("Could not change to directory {} : {error}", folder.display())
+            })?;
+        }
         let (read, record, listeners) = prepare(&self.options, recorder, &self.listeners)?;
         let mut generation = Generation::new(self.options.clone(), record, &listeners);
         generation.is_renewal = is_renewal;
