@@ -414,6 +414,8 @@ impl Master {
             for former in &self.former {
                 let _ = former.child.signal(Signal::DumpData.number());
             }
+        } else if self.ending.is_none() {
+            start::renew_pid(&self.options);
         }
         if matches!(self.upgrading, Some(Upgrading::Decided { .. })) {
             // The reload ends when the next program's worker serves.

@@ -308,8 +308,7 @@ fn bind(options: &Options, config: &Config, mut inherited: Listeners) -> Option<
 /// It cannot be created.
 pub(super) fn write_pid(options: &Options) -> Result<Option<PidFile>, String> {
     let Some(path) = &options.pid_file else { return Ok(None) };
-    let text = sys::fsafe::read(path).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    let before = text.and_then(|text| text.trim().parse().ok());
+    let before = read_pid(path);
     let mut file = sys::fsafe::create(path)
         .or_else(|error| match error.kind() {
             // That of a start as another user: HAProxy replaces it too.
@@ -323,6 +322,20 @@ pub(super) fn write_pid(options: &Options) -> Result<Option<PidFile>, String> {
         log::warn!("[haproxy.main()] pidfile {} is empty : {error}", path.display());
     }
     Ok(Some(PidFile { file, before }))
+}
+
+/// Writes the pid file again if somebody has removed it, or the disk was full. One that names another process may be
+/// that of our successor.
+pub(super) fn renew_pid(options: &Options) {
+    if options.pid_file.as_deref().and_then(read_pid).is_none()
+        && let Err(error) = write_pid(options)
+    {
+        log::warn!("{error}");
+    }
+}
+
+fn read_pid(path: &Path) -> Option<u32> {
+    String::from_utf8(sys::fsafe::read(path).ok()?).ok()?.trim().parse().ok()
 }
 
 /// The processes of `-sf` and `-st`, each with the signal that stops it.
