@@ -426,13 +426,14 @@ impl Health {
         self.changed = changed;
     }
 
-    /// What HAProxy's columns do not tell: 1 it tracks another server, 2 the last order came from its agent; and what
-    /// is left of a reload: 4 [`Self::give_chance`], 8 [`Self::hear_agent_afresh`].
+    /// What HAProxy's columns do not tell: 1 it tracks another server, 2 the last order came from its agent, 16 that has
+    /// said `down`; and what is left of a reload: 4 [`Self::give_chance`], 8 [`Self::hear_agent_afresh`].
     pub fn own_bits(&self) -> u32 {
         u32::from(self.settings.track.is_some())
             | u32::from(self.by_agent) << 1
             | u32::from(self.has_chance) << 2
             | u32::from(self.is_agent_new) << 3
+            | u32::from(self.settings.agent.is_some() && !self.agent.is_up()) << 4
     }
 
     /// After [`Self::restore`]: `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and [`Self::own_bits`]. What
@@ -443,6 +444,9 @@ impl Health {
         self.agent.enabled &= !is_off(agent);
         self.by_agent = own & 2 != 0;
         (self.has_chance, self.is_agent_new) = (own & 4 != 0, own & 8 != 0);
+        if own & 16 != 0 {
+            self.agent.settle(false);
+        }
         let is_configured = |bits: u32| bits & 2 != 0;
         let (check, agent) = (is_configured(check), is_configured(agent));
         self.forget_who_is_gone(Sources { check, agent, track: own & 1 != 0 }, now);

@@ -149,6 +149,22 @@ fn a_tracked_server_does_not_bring_up_what_an_agent_has_taken_down() {
 }
 
 #[test]
+fn the_next_worker_knows_what_an_agent_has_said() {
+    let settings = Settings { agent: Some(Duration::from_secs(2)), rise: 1, ..checked() };
+    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
+    let mut old = Health::new(settings.clone(), START);
+    old.handle(said("down\n"), START);
+    old.hear_agent_afresh();
+    let (mut new, (check, agent)) = (Health::new(settings, START), old.check_bits());
+    new.restore(old.state() as u8, old.admin(), old.check().number(), START);
+    new.restore_sources(check.into(), agent.into(), old.own_bits(), START);
+    new.handle(Event::Check(Outcome::Passed), START);
+    assert_eq!(new.usable(), Usable::No);
+    new.handle(said("100%\n"), START);
+    assert_eq!(new.usable(), Usable::Yes);
+}
+
+#[test]
 fn an_agent_that_says_nothing_after_a_reload_takes_nothing_back() {
     let agent = Some(Duration::from_secs(2));
     let mut health = Health::new(Settings { agent, ..Settings::default() }, START);
