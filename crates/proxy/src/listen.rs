@@ -204,7 +204,8 @@ pub fn bind_again(
 fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
     let address = match endpoint {
         Endpoint::Ip(address) | Endpoint::Datagram(address) => address,
-        Endpoint::Unix(path) => return path.exists(),
+        // Without its folder no other one can be made, and each reload would be refused.
+        Endpoint::Unix(path) => return path.exists() || !path.with_file_name(".").exists(),
         Endpoint::Abstract(_) | Endpoint::Descriptor(_) => return true,
     };
     let hears_both = address.is_ipv6() && address.ip().is_unspecified();
