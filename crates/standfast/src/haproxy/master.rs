@@ -422,6 +422,8 @@ impl Master {
             return Ok(());
         }
         log::info!("Loading success.");
+        // In the place of what a refused reload has left there.
+        crate::systemd::status("");
         crate::systemd::ready();
         if let Some(starting) = self.starting.take() {
             starting.ready().map_err(|error| error.to_string())?;
