@@ -235,6 +235,9 @@ pub struct Verdict {
     /// Why the current configuration stays, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
+    /// The new configuration is the current one all the same: `refused` names a role that has not applied it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
     /// Missing scripts, users and keys whose last good value stays in use.
     #[serde(default)]
     pub warnings: Vec<String>,

@@ -81,7 +81,8 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
             false => error,
         },
     )?;
-    let Verdict { difference, refused, warnings, generation } = answer.value(&[200, 422])?;
+    let Verdict { difference, refused, incomplete, warnings, generation } =
+        answer.value(&[200, 422])?;
     let warnings: String = warnings.iter().map(|text| format!("! {text}\n")).collect();
     let told = format!("{difference}{warnings}{}", waiting_for_the_proxy());
     match (refused, dry_run) {
@@ -92,6 +93,9 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
                 .map_or(String::new(), |it| plan::text(&it, false));
             Ok(format!("{told}{effects}the reload would be accepted\n"))
         }
+        (Some(reason), _) if incomplete => Err(Error::InVain(format!(
+            "{told}configuration {generation} is accepted, but {reason}"
+        ))),
         (Some(reason), _) => Err(Error::Refused(format!(
             "{told}refused, configuration {generation} stays: {reason}"
         ))),

@@ -45,6 +45,8 @@ pub(super) struct Orders {
     /// The text of the current configuration.
     running: Text,
     difference: String,
+    /// The text of this reload has become the current one.
+    is_accepted: bool,
     /// The error of this reload.
     pub(super) trouble: Option<String>,
     /// Values that stay in use in this reload.
@@ -70,6 +72,7 @@ impl Orders {
     pub(super) fn begin(&mut self) {
         self.served.append(&mut self.waiting);
         self.difference.clear();
+        self.is_accepted = false;
         self.trouble = None;
         self.warnings.clear();
     }
@@ -94,12 +97,14 @@ impl Orders {
     /// Sets the text of the current configuration.
     pub(super) fn runs(&mut self, read: &Read) {
         self.running = Text::of(read);
+        self.is_accepted = true;
     }
 
     /// The reload has ended: who waits for it, and the answer.
     pub(super) fn end(&mut self, generation: u64) -> (Vec<Asker>, Verdict) {
         let verdict = Verdict {
             difference: std::mem::take(&mut self.difference),
+            incomplete: self.is_accepted && self.trouble.is_some(),
             refused: self.trouble.take(),
             warnings: std::mem::take(&mut self.warnings),
             generation,
