@@ -103,7 +103,10 @@ pub(super) fn run(
     let overview = orders::overview();
     if let Err(error) = orders::start(&options.master_api, &overview) {
         log::error!("[haproxy.main()] {error}");
-        return 1;
+        // The worker of the program before would end with us.
+        if predecessor.is_none() {
+            return 1;
+        }
     }
     let begin = || {
         let events = EventLoop::new(Clock::Monotonic)?;
