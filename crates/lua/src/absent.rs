@@ -40,6 +40,11 @@ impl Scripts {
         Ok(())
     }
 
+    /// No.
+    pub fn have_used_system(&self) -> bool {
+        false
+    }
+
     /// None.
     pub fn functions(&self) -> &[Function] {
         &[]

@@ -211,6 +211,14 @@ impl Scripts {
         Some(state.run(thread, self.settings.session, false))
     }
 
+    /// Whether one has opened a file or run a command by itself: with fewer rights it would not load in the same way.
+    pub fn have_used_system(&self) -> bool {
+        self.states().any(|state| {
+            let _busy = lock(&state.busy);
+            state.inner.raw_get("has_used_system").unwrap_or(false)
+        })
+    }
+
     /// What scripts have registered.
     pub fn functions(&self) -> &[Function] {
         &self.functions

@@ -1,5 +1,5 @@
 -- Files that scripts read while the configuration is read: the proxy reads them, and has them again where
--- it may open none. Whatever else scripts do with files goes to the system.
+-- it may open none. Whatever else scripts do with files goes to the system, and is noted.
 local inner = ...
 -- As `setenv` and its like have left the environment.
 function os.getenv(name) return inner.call("environment", name) end
@@ -7,6 +7,25 @@ function os.getenv(name) return inner.call("environment", name) end
 local raw = {
     open = io.open, lines = io.lines, close = io.close, type = io.type, input = io.input,
 }
+
+local function noted(func)
+    return function(...)
+        inner.has_used_system = true
+        return func(...)
+    end
+end
+
+for _, name in ipairs { "execute", "remove", "rename", "tmpname" } do os[name] = noted(os[name]) end
+for _, name in ipairs { "popen", "output", "tmpfile" } do io[name] = noted(io[name]) end
+package.searchpath = noted(package.searchpath)
+
+-- What is not there is missed with any rights.
+local function open(path, mode)
+    local opened, why, code = raw.open(path, mode)
+    if not opened then return nil, why, code end
+    inner.has_used_system = true
+    return opened
+end
 
 local File, file = inner.class("File")
 
@@ -74,7 +93,7 @@ function File:setvbuf() return true end
 -- The whole text of a file, or nothing.
 function inner.read(path)
     local text = inner.call("file", path)
-    local opened = not text and raw.open(path)
+    local opened = not text and open(path)
     if opened then
         text = opened:read("a")
         opened:close()
@@ -87,7 +106,7 @@ function io.open(path, mode)
         local text = inner.call("file", path)
         if text then return file { text = text, at = 1 } end
     end
-    return raw.open(path, mode)
+    return open(path, mode)
 end
 
 local function is_ours(it) return type(it) == "table" and getmetatable(it) == getmetatable(file {}) end

@@ -42,7 +42,7 @@ pub(super) struct Proxies {
 struct Connection {
     peer: Peer,
     path: PathBuf,
-    /// The number of the socket's file: a master that becomes another version makes a new one.
+    /// The number of the socket's file: a master makes a new one for a worker that relieves another.
     inode: u64,
     stream: UnixStream,
     received: Vec<u8>,
@@ -102,9 +102,7 @@ impl Proxies {
         if self.config.parts.is_empty() {
             return;
         }
-        // An empty queue returns an error (EAGAIN).
-        let events = self.watch.as_ref().and_then(|watch| watch.read_events().ok());
-        let mut looks = events.is_some_and(|events| !events.is_empty());
+        let mut looks = false;
         for mut connection in std::mem::take(&mut self.connections) {
             match connection.receive(&mut self.trackers) {
                 Ok(()) => self.connections.push(connection),
@@ -120,7 +118,9 @@ impl Proxies {
                 }
             }
         }
-        if looks {
+        // Only now: the successor of a proxy that has said that it leaves is there. An empty queue is an error (EAGAIN).
+        let events = self.watch.as_ref().and_then(|watch| watch.read_events().ok());
+        if looks || events.is_some_and(|events| !events.is_empty()) {
             self.look(now);
         }
         self.settle(outbox, now);

@@ -23,6 +23,7 @@ use super::orders::{self, Present, Shared};
 use super::passing::Generation;
 use super::programs::{self, Programs};
 use super::record::Record;
+use super::relief::{self, Relief};
 use super::reload::{Upgrading, tell_of_failure};
 use super::serve::{REFUSED, SERVING};
 use super::start;
@@ -50,9 +51,12 @@ pub(super) struct Master {
     pub(super) events: EventLoop,
     signals: Signals,
     pub(super) worker: Option<Worker>,
-    /// Workers of the programs before this one: the first serves until ours does, the others end their
-    /// last requests.
+    /// Workers before this one: the first may serve until ours does, the others end their last
+    /// requests.
     pub(super) former: Vec<Worker>,
+    pub(super) relief: Option<Relief>,
+    /// A configuration has had `chroot`, `user` or `group`.
+    pub(super) is_confined: bool,
     /// When to start a worker, if none is running.
     start_at: u64,
     /// The signal that stops us, and when the worker is killed.
@@ -83,7 +87,7 @@ pub(super) struct Master {
     /// Files that the worker may have written: certificates by ACME.
     pub(super) vault: Vault,
     /// Where others watch the worker. It stays when a worker dies.
-    watched: Option<WatchSocket>,
+    pub(super) watched: Option<WatchSocket>,
     /// What the worker knew of its servers last: the next one goes on with that.
     pub(super) states: Option<OwnedFd>,
     /// The journal.
@@ -138,6 +142,8 @@ pub(super) fn run(
         history: History::start(&options, is_upgrade),
         directory,
         former,
+        relief: None,
+        is_confined: relief::confines(&config),
         generation: Generation::new(options.clone(), record, &listeners),
         start_at: events.now(),
         worker: None,
@@ -244,7 +250,11 @@ impl Master {
     }
 
     fn start_worker(&mut self, now: u64) -> io::Result<()> {
-        let worker = Worker::start(self.watched.as_ref(), self.states.as_ref(), now)?;
+        let watched = self.relief.as_ref().map_or(&self.watched, |it| &it.watched);
+        // They are up to a second old: a server that was enabled just before a reload would be in maintenance again.
+        let states =
+            self.states.as_ref().filter(|_| self.relief.is_none() || self.generation.is_renewal);
+        let worker = Worker::start(watched.as_ref(), states, now)?;
         worker.watch(&self.events)?;
         let (child, ours) = (&worker.child, &worker.channel);
         // If it has died already, its exit status says more than this error.
@@ -272,9 +282,24 @@ impl Master {
         if self.ending.is_some() {
             return None;
         }
+        if self.cancel_relief() {
+            if let Some(reason) = self.undone.take() {
+                orders::lock(&self.overview).reloads.1 += 1;
+                self.stays(reason);
+            }
+            return None;
+        }
         self.history.died(&programs::said(status));
         if !self.has_served {
-            return if self.return_to_former() { None } else { Some(1) };
+            self.is_behind = self.return_to_former();
+            if !self.is_behind {
+                return Some(1);
+            }
+            crate::systemd::status(
+                "the new program cannot serve: the worker of the old one goes on",
+            );
+            crate::systemd::ready();
+            return None;
         }
         if code == 0 {
             // The worker was stopped by somebody else.
@@ -286,7 +311,7 @@ impl Master {
         None
     }
 
-    /// Removes workers of the programs before that have ended their last requests.
+    /// Removes former workers that have ended their last requests.
     fn reap_former(&mut self) {
         for mut former in self.former.extract_if(.., |it| it.child.has_ended()) {
             let _ = self.events.deregister(&former.child);
@@ -297,8 +322,8 @@ impl Master {
         }
     }
 
-    /// Our first worker cannot serve: the one of the program before goes on, if there is one.
-    fn return_to_former(&mut self) -> bool {
+    /// A new worker cannot serve: the one before goes on, if there is one.
+    pub(super) fn return_to_former(&mut self) -> bool {
         if self.former.is_empty() {
             return false;
         }
@@ -309,9 +334,9 @@ impl Master {
             log::warn!("worker {}: {error}", former.child.id());
         }
         self.has_served = true;
-        (self.worker, self.is_behind) = (Some(former), true);
-        crate::systemd::status("the new program cannot serve: the worker of the old one goes on");
-        crate::systemd::ready();
+        let present = |channel| Present { pid: former.child.id(), since: Instant::now(), channel };
+        orders::lock(&self.overview).worker = former.channel.try_clone().ok().map(present);
+        self.worker = Some(former);
         true
     }
 
@@ -420,6 +445,7 @@ impl Master {
         } else if self.ending.is_none() {
             start::renew_pid(&self.options);
         }
+        self.complete_relief();
         if matches!(self.upgrading, Some(Upgrading::Decided { .. })) {
             // The reload ends when the next program's worker serves.
             return Ok(());

@@ -17,7 +17,7 @@
 //! | what it tells of its proxies when a signal comes | `notices` |
 //! | the socket by which `track_proxy` depends on it | `watched` |
 //! | the master and its worker | `master`, `child`, `worker` |
-//! | its reloads; another version takes over | `reload`, `upgrade` |
+//! | its reloads; another worker or version takes over | `reload`, `relief`, `upgrade` |
 //! | the journal | `history` |
 //! | files of certificates that authorities make | `keeper` |
 //! | sections `program`: what the master starts besides | `programs` |
@@ -35,6 +35,7 @@ mod orders;
 mod passing;
 mod programs;
 mod record;
+mod relief;
 mod reload;
 mod say;
 mod serve;

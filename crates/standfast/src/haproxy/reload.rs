@@ -183,6 +183,7 @@ impl Master {
         generation.is_renewal = is_renewal;
         self.vault.add(&read.config);
         let before = self.generation.record.text(&self.options.files);
+        self.begin_relief(&read.config);
         if let Some(worker) = &mut self.worker {
             generation
                 .send(&listeners, &self.listeners, &worker.channel)

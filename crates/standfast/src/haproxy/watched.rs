@@ -24,20 +24,38 @@ impl WatchSocket {
         listening.inspect_err(|error| log::debug!("track_proxy: {DIRECTORY}: {error}")).ok()
     }
 
+    /// One that nobody finds until it takes the place of another.
+    pub(super) fn hidden() -> Option<Self> {
+        Self::hidden_in(Path::new(DIRECTORY)).ok()
+    }
+
+    /// Gives its name to a hidden one, and becomes that.
+    pub(super) fn replace(&mut self, mut hidden: Self) -> io::Result<()> {
+        fs::rename(&hidden.path, &self.path)?;
+        std::mem::swap(&mut self.listener, &mut hidden.listener);
+        Ok(())
+    }
+
     fn listen_in(directory: &Path) -> io::Result<Self> {
+        // It appears under its name only when it listens.
+        let mut socket = Self::hidden_in(directory)?;
+        let path = directory.join(socket_name(std::process::id()));
+        fs::rename(&socket.path, &path)?;
+        socket.path = path;
+        Ok(socket)
+    }
+
+    fn hidden_in(directory: &Path) -> io::Result<Self> {
         if !directory.exists() {
             fs::create_dir_all(directory)?;
             // Other users have sockets to reach there, whatever our umask.
             fs::set_permissions(directory, Permissions::from_mode(0o755))?;
         }
         remove_old(directory)?;
-        let name = socket_name(std::process::id());
-        let (path, early) = (directory.join(&name), directory.join(format!(".{name}")));
-        let _ = fs::remove_file(&early);
-        // It appears under its name only when it listens.
-        let listener = UnixListener::bind(&early)?;
-        fs::set_permissions(&early, Permissions::from_mode(0o600))?;
-        fs::rename(&early, &path)?;
+        let path = directory.join(format!(".{}", socket_name(std::process::id())));
+        let _ = fs::remove_file(&path);
+        let listener = UnixListener::bind(&path)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o600))?;
         Ok(Self { listener, path })
     }
 }
