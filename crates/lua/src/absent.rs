@@ -45,6 +45,11 @@ impl Scripts {
         false
     }
 
+    /// No.
+    pub fn are_called(&self) -> bool {
+        false
+    }
+
     /// None.
     pub fn functions(&self) -> &[Function] {
         &[]

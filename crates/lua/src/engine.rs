@@ -69,6 +69,8 @@ pub struct Scripts {
     /// And the lines `filter` that it reads then.
     lines: Mutex<Vec<(String, Vec<String>)>>,
     functions: Vec<Function>,
+    /// Each of them that runs has a share.
+    calls: Arc<()>,
 }
 
 /// One interpreter. One thread at a time is in it.
@@ -116,6 +118,7 @@ pub struct Run {
     /// How many coroutines of its own it is in.
     nested: i32,
     may_wait: bool,
+    _call: Option<Arc<()>>,
 }
 
 impl Scripts {
@@ -258,7 +261,13 @@ impl Scripts {
             Kind::Fetch | Kind::Converter | Kind::Filter => (self.settings.session, false),
             Kind::Service | Kind::Command => (self.settings.service, true),
         };
-        Some(state.run(thread, limit, may_wait))
+        let call = may_wait.then(|| Arc::clone(&self.calls));
+        Some(Run { _call: call, ..state.run(thread, limit, may_wait) })
+    }
+
+    /// Whether an action, a service or a command is under way: it may be waiting for a task.
+    pub fn are_called(&self) -> bool {
+        Arc::strong_count(&self.calls) > 1
     }
 
     /// The interpreter that all threads have, or that of a thread.
@@ -406,7 +415,7 @@ impl State {
     ) -> Run {
         let thread = Kept { value: Value::Thread(thread), dropped: Arc::clone(&self.dropped) };
         let state = Arc::clone(self);
-        Run { state, thread, limit, left: limit, nested: 0, may_wait: wait }
+        Run { state, thread, limit, left: limit, nested: 0, may_wait: wait, _call: None }
     }
 
     /// Does something in the interpreter, where `host` answers.

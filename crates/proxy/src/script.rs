@@ -121,6 +121,12 @@ pub(crate) fn catch_up(txn: &mut Transaction) {
     }
 }
 
+/// Whether no reload lies between two configurations, but only orders of the runtime API.
+fn have_same_scripts(one: &World, other: &World) -> bool {
+    let scripts = |world: &World| world.config.global.scripts.as_ref().map(Arc::as_ptr);
+    scripts(one) == scripts(other)
+}
+
 /// A script failed: the log hears of it.
 fn complain(world: &World, text: &str) {
     log::error!("{text}");

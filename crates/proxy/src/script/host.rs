@@ -12,7 +12,7 @@ use sample::variables::{Name, Scope};
 use sample::{Compiler, Expression, Files, NoFiles, Value};
 
 use super::action::Said;
-use super::{Private, datum, table, value};
+use super::{Private, datum, have_same_scripts, table, value};
 use crate::rules::Received;
 use crate::state::{World, lock};
 use crate::stats;
@@ -100,7 +100,7 @@ impl Host for Stage<'_> {
         match name {
             "log" => self.log(&args),
             "task" => {
-                self.world.process.new_tasks.notify_one();
+                self.world.process.new_tasks.notify_waiters();
                 Ok(Vec::new())
             }
             "wake time" => {
@@ -245,6 +245,10 @@ impl Stage<'_> {
         let Some(proxy) = self.world.process.orders.0.get() else {
             return Err("the proxy does not run yet".to_owned());
         };
+        // A task from before a reload must not undo what the new ones have set.
+        if matches!(self.about, About::Nothing) && !have_same_scripts(self.world, &proxy.world()) {
+            return Ok(vec![Datum::Nil]);
+        }
         let answer = crate::api::say(&words, payload, &**proxy);
         let answer = answer.trim();
         Ok(vec![(!answer.is_empty()).then(|| answer.to_owned()).into()])

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use lua::{Datum, Driven, Scripts, Step};
 
-use super::complain;
 use super::host::{About, Stage};
 use super::wait::Waits;
+use super::{complain, have_same_scripts};
 use crate::state::World;
 
 /// Begins the tasks of a configuration.
@@ -25,21 +25,20 @@ pub(crate) fn begin(world: &Arc<World>) {
     }
 }
 
-/// Runs tasks until other scripts are in force.
+/// Runs tasks until other scripts are in force, and no request can be waiting for these.
 async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>) {
+    let process = Arc::clone(&world.process);
     loop {
+        let registered = process.new_tasks.notified();
         for run in scripts.tasks() {
             let world = Arc::clone(&world);
             tokio::task::spawn_local(run.drive(async |run| task(run, world).await));
         }
-        let process = Arc::clone(&world.process);
-        let _ = tokio::time::timeout(Duration::from_secs(1), process.new_tasks.notified()).await;
-        if let Some(now) = process.newer(&world) {
-            let same = now.config.global.scripts.as_ref();
-            if !same.is_some_and(|now| Arc::ptr_eq(now, scripts)) {
-                return;
-            }
-            world = now;
+        let _ = tokio::time::timeout(Duration::from_secs(1), registered).await;
+        match process.newer(&world) {
+            Some(now) if have_same_scripts(&world, &now) => world = now,
+            Some(_) if !scripts.are_called() => return,
+            _ => {}
         }
     }
 }
@@ -47,7 +46,8 @@ async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>) {
 async fn task(mut run: Driven<'_>, mut world: Arc<World>) {
     let (mut waits, mut own, mut answers) = (Waits::default(), None, Vec::new());
     loop {
-        if let Some(now) = world.process.newer(&world) {
+        if let Some(now) = world.process.newer(&world).filter(|now| have_same_scripts(&world, now))
+        {
             world = now;
         }
         let mut stage = Stage::new(&world, About::Nothing);
