@@ -15,6 +15,7 @@ function TCP:send(text) return await("send", text) end
 
 -- As in HAProxy these two do nothing once the response has begun.
 function HTTP:set_status(status, reason)
+    if not tonumber(status) then error("bad argument #1 to 'set_status' (number expected)", 2) end
     self.response.status, self.response.reason = status, reason
 end
 

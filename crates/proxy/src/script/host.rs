@@ -459,7 +459,14 @@ pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(
             let field = args.bytes(2)?;
             match &*args.text(1)? {
                 "add" => head.add(&field, &args.bytes(3)?),
-                "set" => head.set(&field, &args.bytes(3)?),
+                // Without a value the script fails and the message passes: not with what its sender has put there.
+                "set" => match args.bytes(3) {
+                    Ok(value) => head.set(&field, &value),
+                    Err(why) => {
+                        head.remove(&field);
+                        return Err(why);
+                    }
+                },
                 _ => drop(head.remove(&field)),
             }
             http::url::follow_host(head, &field);
