@@ -23,7 +23,7 @@ use crate::model::fcgi::Application;
 use crate::model::proxy::Capture;
 use crate::model::section::Cache;
 use crate::model::{Global, When};
-use crate::overlay::Overlay;
+use crate::overlay::{Moment, Overlay};
 use crate::rule::{Answer, SCOPES, list};
 use crate::saved::SavedAddresses;
 use crate::{Environment, NotActedOn, Options};
@@ -81,7 +81,7 @@ pub(crate) struct Context<'a> {
     /// `default-path`
     pub(crate) overlay: &'a Overlay<'a>,
     /// What it was at each of [`Global::lua_files`].
-    pub(crate) lua_folders: Vec<PathBuf>,
+    pub(crate) lua_moments: Vec<Moment>,
     pub(crate) ca_base: Option<PathBuf>,
     pub(crate) crt_base: Option<PathBuf>,
     pub(crate) key_base: Option<PathBuf>,
@@ -151,7 +151,7 @@ impl<'a> Context<'a> {
             state_files: BTreeMap::new(),
             saved: SavedAddresses::default(),
             overlay: environment,
-            lua_folders: Vec::new(),
+            lua_moments: Vec::new(),
             ca_base: None,
             crt_base: None,
             key_base: None,

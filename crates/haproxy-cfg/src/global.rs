@@ -439,7 +439,7 @@ fn script(
     shared: bool,
 ) -> Result<(), Fault> {
     let word = args.need("one argument: a file name")?;
-    context.lua_folders.push(context.overlay.base());
+    context.lua_moments.push(context.overlay.moment());
     it.lua_files.push((Path::new(&word.text).to_owned(), shared, word.place));
     Ok(())
 }

@@ -24,9 +24,9 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
         return;
     }
     let mut scripts = Scripts::new(global.lua.clone());
-    let (overlay, folders) = (context.overlay, std::mem::take(&mut context.lua_folders));
-    for ((path, shared, place), folder) in global.lua_files.iter().zip(folders) {
-        let loaded = overlay.within(folder, || {
+    let (overlay, moments) = (context.overlay, std::mem::take(&mut context.lua_moments));
+    for ((path, shared, place), moment) in global.lua_files.iter().zip(moments) {
+        let loaded = overlay.back_at(moment, || {
             let text = context.environment.read(path).map_err(|error| error.to_string())?;
             let mut host = Loading { context, config: None };
             scripts.load(*shared, &path.to_string_lossy(), &text, &mut host)

@@ -25,6 +25,13 @@ pub(crate) enum Origin {
     Folder(PathBuf),
 }
 
+/// What a line has seen, for a script that is loaded later than its line is read.
+pub(crate) struct Moment {
+    folder: PathBuf,
+    changes: BTreeMap<String, Option<String>>,
+    kept: Option<Vec<String>>,
+}
+
 pub(crate) struct Overlay<'a> {
     /// The environment without these changes.
     pub(crate) outer: &'a dyn Environment,
@@ -152,6 +159,22 @@ impl<'a> Overlay<'a> {
         let before = self.origin.replace(Origin::Folder(folder));
         let found = read();
         self.begin_at(before);
+        found
+    }
+
+    /// The variables and the folder of the line that is read.
+    pub(crate) fn moment(&self) -> Moment {
+        let (changes, kept) = (self.changes.borrow().clone(), self.kept.borrow().clone());
+        Moment { folder: self.base(), changes, kept }
+    }
+
+    /// Reads something with those of an earlier line.
+    pub(crate) fn back_at<T>(&self, moment: Moment, read: impl FnOnce() -> T) -> T {
+        let (changes, kept) =
+            (self.changes.replace(moment.changes), self.kept.replace(moment.kept));
+        let found = self.within(moment.folder, read);
+        self.changes.replace(changes);
+        self.kept.replace(kept);
         found
     }
 

@@ -89,7 +89,8 @@ for _, root in ipairs { "/usr/local/share/lua/5.3/", "/usr/local/lib/lua/5.3/", 
     paths[#paths + 1] = root .. "?.lua"
     paths[#paths + 1] = root .. "?/init.lua"
 end
-package.path = table.concat(paths, ";")
+local usual, given = table.concat(paths, ";"), os.getenv("LUA_PATH_5_3") or os.getenv("LUA_PATH")
+package.path = given and given:gsub(";;", ";" .. usual .. ";") or usual
 for _, added in ipairs(inner.paths) do
     local kind = added[2] == "true" and "cpath" or "path"
     package[kind] = added[1] .. ";" .. (package[kind] or "")
@@ -104,7 +105,7 @@ local function search(name)
         if text then return inner.load(text, path), path end
         tried[#tried + 1] = "\n\tno file '" .. path .. "'"
     end
-    return table.concat(tried)
+    return table.concat(tried) .. "\n\tmodules in C are not supported"
 end
 
 package.searchers = { package.searchers[1], search }
