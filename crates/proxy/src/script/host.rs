@@ -203,6 +203,8 @@ impl Stage<'_> {
     /// To the log of the proxy, or of the process, and to standard error.
     fn log(&self, args: &Args) -> Answer {
         let (level, text) = (args.int(0)?.clamp(0, 7), args.text(1)?);
+        // Scripts log what clients have sent: that must not begin a line of its own.
+        let text = text.replace(char::is_control, ".");
         lua::say(level, &text);
         let own = match &self.about {
             About::Rule(txn, _) if args.flag(2) => Some(&txn.front),
