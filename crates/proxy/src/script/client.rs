@@ -107,8 +107,13 @@ async fn exchange(method: &Datum, about: &Datum) -> io::Result<(Head, Vec<u8>)> 
     if !request.has(b"user-agent") {
         request.add(b"user-agent", b"HAProxy");
     }
+    if !request.has(b"accept") {
+        request.add(b"accept", b"*/*");
+    }
     let body = about.get("body").and_then(Datum::text);
+    // A script that passes a request on may copy its fields too.
     request.remove(b"content-length");
+    request.remove(b"transfer-encoding");
     if let Some(body) = &body {
         request.add(b"content-length", body.len().to_string().as_bytes());
     }
