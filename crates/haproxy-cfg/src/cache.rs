@@ -89,6 +89,7 @@ pub(crate) fn named(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<st
     let word: &Word = args.need("a cache name")?;
     match context.caches.iter().find(|it| *it.name == *word.text) {
         Some(cache) => Ok(Arc::clone(&cache.name)),
+        None if context.is_disabled => Ok(word.text.as_str().into()),
         None => {
             let mut fault = bad(
                 word,

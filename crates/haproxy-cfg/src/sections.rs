@@ -337,6 +337,7 @@ fn one(
             continue;
         }
         context.is_disabled = kind.is_some() && draft.proxy.disabled;
+        context.compiler.set_disabled(context.is_disabled);
         apply(PROXY, site, context, &mut draft, line);
     }
     acls::unused(section, context);

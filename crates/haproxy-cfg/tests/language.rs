@@ -572,6 +572,8 @@ fn what_a_disabled_proxy_names_may_be_gone() {
         "server s 198.51.100.1:443 ssl",
         "option external-check",
         "use-server gone if TRUE",
+        "http-request auth unless { http_auth(gone) }",
+        "http-request cache-use gone",
         "stick on src table gone",
         "monitor fail if { nbsrv(gone) 0 }",
     ] {

@@ -61,6 +61,7 @@ pub struct Compiler<'a> {
     pub(crate) users: Vec<Arc<UserList>>,
     pub(crate) keys: PublicKeys,
     pub(crate) proxy: Arc<str>,
+    pub(crate) is_disabled: bool,
     acls: BTreeMap<String, Arc<Acl>>,
     /// Those of [`PREDEFINED`] that the proxy has used.
     predefined: BTreeMap<&'static str, Arc<Acl>>,
@@ -120,6 +121,7 @@ impl<'a> Compiler<'a> {
             users,
             keys: PublicKeys::default(),
             proxy: "".into(),
+            is_disabled: false,
             acls,
             predefined: BTreeMap::new(),
             lists,
@@ -148,8 +150,14 @@ impl<'a> Compiler<'a> {
     /// the rule.
     pub fn begin(&mut self, proxy: &str) {
         self.proxy = proxy.into();
+        self.is_disabled = false;
         self.acls.clear();
         self.predefined.clear();
+    }
+
+    /// Whether the current proxy is disabled: a `userlist` that it names may be gone then.
+    pub fn set_disabled(&mut self, is_disabled: bool) {
+        self.is_disabled = is_disabled;
     }
 
     /// Exchanges the ACLs of the current proxy for others: its formats are compiled when all proxies are read.

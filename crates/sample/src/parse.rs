@@ -271,6 +271,7 @@ impl Compiler<'_> {
             }
             Kind::Users => match self.users.iter().find(|list| list.name == text) {
                 Some(list) => Arg::Users(Arc::clone(list)),
+                None if self.is_disabled => Arg::Users(Arc::default()),
                 None => {
                     let known = self.users.iter().map(|list| list.name.as_str());
                     let close = findings::meant::closest(text, known);
