@@ -257,6 +257,9 @@ impl Master {
         let worker = Worker::start(watched.as_ref(), states, now)?;
         worker.watch(&self.events)?;
         let (child, ours) = (&worker.child, &worker.channel);
+        // As with `-sf`: it is to learn the tables of `peers` from the one that serves, before its own counts hold.
+        let serving = self.former.first().filter(|_| self.relief.is_some() || !self.has_served);
+        self.generation.options.finish.extend(serving.map(|it| it.child.id()));
         // If it has died already, its exit status says more than this error.
         if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), ours) {
             log::warn!("worker {}: {error}", child.id());

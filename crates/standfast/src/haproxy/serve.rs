@@ -348,12 +348,7 @@ impl Server {
         let spare =
             (0..SPARE + sent.iter().count()).map(|_| self.signals.as_fd().try_clone_to_owned());
         spare.collect::<Result<Vec<_>, _>>().map_err(|_| super::passing::NO_ROOM)?;
-        let loaded = start::load(&generation.options, &generation.record, generation.record.size());
-        let Some(config) = loaded.config else {
-            // A script in Lua may do what only the master is allowed to.
-            let why = start::first_alert(&loaded.lines(std::process::id()));
-            return Err(format!("the worker cannot load what the master could: {why}"));
-        };
+        let config = start::load_again(&generation.options, &generation.record)?;
         if config.administers_network
             && !self.proxy.world().config.administers_network
             && !sys::caps::has(Capability::NetAdmin)

@@ -16,7 +16,7 @@ use sys::memory::LargeSteps;
 use sys::signals::{Signal, Signals};
 
 use super::keeper::{self, Clerk};
-use super::record::Recorder;
+use super::record::{Record, Recorder};
 use super::serve::Server;
 use super::upgrade::Predecessor;
 use super::virtual_ips::VirtualIps;
@@ -88,6 +88,18 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
     });
     usable.map(|config| Read { config, verdict, has_warnings }).inspect_err(|_| {
         log::error!("config : Fatal errors found in configuration.");
+    })
+}
+
+/// Reads in the worker what the master has read.
+///
+/// # Errors
+/// A script in Lua fails this time.
+pub(super) fn load_again(options: &Options, record: &Record) -> Result<Config, String> {
+    let mut loaded = load(options, record, record.size());
+    loaded.config.take().ok_or_else(|| {
+        let why = first_alert(&loaded.lines(std::process::id()));
+        format!("the worker cannot load what the master could: {why}")
     })
 }
 

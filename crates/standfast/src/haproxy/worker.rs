@@ -72,8 +72,7 @@ fn begin() -> Result<Server, String> {
     let listeners = generation.listeners(Listeners::default(), listeners).map_err(failed)?;
     let options = generation.options;
     say::start(options.quiet && !options.verbose, options.debug);
-    let config = start::load(&options, &generation.record, generation.record.size()).config;
-    let config = config.ok_or("the worker could not read the configuration again")?;
+    let config = start::load_again(&options, &generation.record)?;
     let silence = DevNull::prepare().map_err(failed)?;
     let clerk = Some(Clerk::new(files));
     let mut server = Server::start(&options, config, listeners, signals, clerk, states)?;
