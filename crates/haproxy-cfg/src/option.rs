@@ -92,8 +92,9 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     })
     .negatable(),
-    field_in("option tcp-smart-accept", FRONT, SWITCH, |it| &mut it.proxy.options.smart.0),
-    field_in("option tcp-smart-connect", BACK, SWITCH, |it| &mut it.proxy.options.smart.1),
+    field_in("option tcp-smart-accept", FRONT, SWITCH, |it| &mut it.proxy.options.smart_accept),
+    // It would save one packet, and can cost an answer 40 ms.
+    done(&["option tcp-smart-connect"], BACK).negatable(),
     // ---- headers ------------------------------------------------------------------------------
     key("option forwardfor", FORWARDED, ALL, |context, draft, args| {
         draft.proxy.options.forwarded_for = forwarded(context, args, "x-forwarded-for")?;

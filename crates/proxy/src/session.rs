@@ -191,7 +191,7 @@ pub(crate) async fn begin(
     let mut timer = Timer::default();
     timer.served.clone_from(&txn.served);
 
-    if let Some(socket) = stream.options().filter(|_| config.options.smart.0) {
+    if let Some(socket) = stream.options().filter(|_| config.options.smart_accept) {
         let _ = socket.set_tcp_quickack(false);
     }
 

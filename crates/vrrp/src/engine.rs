@@ -87,7 +87,7 @@ impl Engine {
             Input::Handover { router } if self.operable(router) => self.hand_over(router),
             Input::Reclaim { router } if self.operable(router) => self.reclaim(router),
             Input::Followed { router } if self.operable(router) => {
-                self.announce_for_follower(router)
+                self.announce_for_follower(router);
             }
             Input::Stop
             | Input::Release

@@ -434,8 +434,8 @@ pub struct Options {
     pub probes_client: TcpProbes,
     /// `srvtcpka-cnt`, `-idle`, `-intvl`
     pub probes_server: TcpProbes,
-    /// `option tcp-smart-accept` and `tcp-smart-connect`
-    pub smart: (bool, bool),
+    /// `option tcp-smart-accept`
+    pub smart_accept: bool,
     /// `option socket-stats`
     pub socket_stats: bool,
     /// `option contstats`
