@@ -35,12 +35,15 @@ const PROXY_ANSWER: Duration = Duration::from_millis(500);
 const MAX_PROXIES: usize = 8;
 /// How long a state is shown again.
 const FRESH: Duration = Duration::from_millis(50);
+/// The same for certificates: a thread that serves clients parses all of them for the answer.
+const CERTIFICATES_FRESH: Duration = Duration::from_secs(30);
 
 /// The supervisor, and what is known of the roles.
 pub(crate) struct Link {
     pub(crate) roles: link::Link,
     seen: Latest<Seen>,
     routers: Latest<Option<Snapshot>>,
+    certificates: Latest<Vec<ServedCertificate>>,
 }
 
 /// The last answer, and when it was complete.
@@ -63,7 +66,12 @@ impl Seen {
 
 impl Link {
     pub(crate) fn new(roles: link::Link) -> Self {
-        Self { roles, seen: Mutex::default(), routers: Mutex::default() }
+        Self {
+            roles,
+            seen: Mutex::default(),
+            routers: Mutex::default(),
+            certificates: Mutex::default(),
+        }
     }
 
     /// Asks the supervisor. The state is asked for again afterwards if this changes it.
@@ -126,7 +134,7 @@ impl Link {
     /// The state of everything, at most 50 ms old.
     pub(crate) async fn status(&self) -> Result<Rc<Seen>, Problem> {
         let look = async { Ok(Seen { status: self.look().await?, json: RefCell::default() }) };
-        fresh(&self.seen, look).await
+        fresh(&self.seen, FRESH, look).await
     }
 
     /// The same of the failover role alone, if it answers. No other role or proxy that hangs delays it.
@@ -137,7 +145,7 @@ impl Link {
                 _ => None,
             })
         };
-        fresh(&self.routers, look).await
+        fresh(&self.routers, FRESH, look).await
     }
 
     /// Something has changed.
@@ -188,13 +196,16 @@ impl Link {
     }
 
     /// The certificates that they show to clients.
-    pub(crate) async fn certificates(&self) -> Vec<ServedCertificate> {
-        let answers = self.ask_proxies(&ProxyRequest::Certificates).await.into_iter();
-        let served = answers.filter_map(|(reply, _)| match reply {
-            Some(ProxyReply::Certificates(served)) => Some(served),
-            _ => None,
-        });
-        served.flatten().collect()
+    pub(crate) async fn certificates(&self) -> Rc<Vec<ServedCertificate>> {
+        let look = async {
+            let answers = self.ask_proxies(&ProxyRequest::Certificates).await.into_iter();
+            let served = answers.filter_map(|(reply, _)| match reply {
+                Some(ProxyReply::Certificates(served)) => Some(served),
+                _ => None,
+            });
+            Ok(served.flatten().collect())
+        };
+        fresh(&self.certificates, CERTIFICATES_FRESH, look).await.unwrap_or_default()
     }
 
     /// Asks all proxies of this machine: the first reply of each, if it came in time, and the connection.
@@ -230,15 +241,16 @@ impl From<Error> for Problem {
     }
 }
 
-/// The last answer while it is [`FRESH`], or else a new one.
+/// The last answer while it is younger than `age`, or else a new one.
 async fn fresh<T>(
     latest: &Latest<T>,
+    age: Duration,
     look: impl Future<Output = Result<T, Problem>>,
 ) -> Result<Rc<T>, Problem> {
     // Others wait here for the state that the first one asks for.
     let mut latest = latest.lock().await;
     if let Some((at, last)) = &*latest
-        && at.elapsed() < FRESH
+        && at.elapsed() < age
     {
         return Ok(Rc::clone(last));
     }
