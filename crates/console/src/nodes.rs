@@ -150,16 +150,16 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
         });
         let is_known = row.cells.iter().all(|cell| cell.is_none_or(|it| it.state.is_some()));
         let problem = Problem { subject: row.router.name.clone(), since, ..Problem::default() };
-        // In FAULT a node hears no adverts: unless it asks the others, it cannot know what they have.
-        let is_asked = |node: &Node| node.silent.is_some() || !node.version.is_empty();
-        let is_alone = row.states().eq([State::Fault]) && !nodes.iter().skip(1).any(is_asked);
+        // In FAULT a node hears no adverts: unless the others answer, it cannot know what they have.
+        let has_answered = |node: &Node| !node.version.is_empty();
+        let is_alone = row.states().eq([State::Fault]) && !nodes.iter().skip(1).any(has_answered);
         if is_alone && is_known && !is_short {
             found.push(Problem {
                 what: format!(
                     "it is not known here whether another node has {}",
                     row.router.address
                 ),
-                why: "this node is in FAULT, and asks no other one".to_owned(),
+                why: "this node is in FAULT, and no other one is asked or answers".to_owned(),
                 remedy: "look on the other nodes".to_owned(),
                 command: "standfast status".to_owned(),
                 weight: Weight::Degraded,
@@ -235,6 +235,8 @@ mod tests {
         assert_eq!(found(&unknown), Vec::<String>::new());
         let alone = [node("lb1", Some(Fault), 10)];
         assert_eq!(found(&alone), ["it is not known here whether another node has 198.51.100.100"]);
+        let silent = Node { silent: Some("timed out".into()), ..Node::default() };
+        assert_eq!(found(&[alone[0].clone(), silent])[0], found(&alone)[0]);
     }
 
     #[test]
