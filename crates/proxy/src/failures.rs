@@ -1,6 +1,7 @@
 //! How sessions failed lately, for those who ask why users complain (`standfast explain`). Who does not fail
 //! does not come here.
 
+use std::io::ErrorKind;
 use std::sync::Mutex;
 
 use status::proxy;
@@ -45,9 +46,11 @@ impl Failures {
         }
     }
 
-    /// A client's handshake failed.
+    /// A client's handshake failed. One that has just left is none: health checks of TCP do so all day.
     pub(crate) fn handshake(&self, error: &std::io::Error) {
-        self.note(HANDSHAKE, crate::tls::complaint(error));
+        if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
+            self.note(HANDSHAKE, crate::tls::complaint(error));
+        }
     }
 
     /// A connection to the server was not made. Its session may succeed with another one.
@@ -101,6 +104,7 @@ mod tests {
         for letters in [b"sH", b"SC", b"sH", b"--", b"CD", b"PR", b"LR"] {
             failures.ended(*letters);
         }
+        failures.handshake(&ErrorKind::UnexpectedEof.into());
         failures.refused(&std::io::Error::other("its certificate has expired"));
         let told: Vec<_> =
             failures.now().into_iter().map(|it| (it.ended, it.count, it.reason)).collect();
