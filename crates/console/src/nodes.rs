@@ -59,7 +59,10 @@ pub(crate) fn here(status: &Status, past: &[Entry], now: Timestamp) -> Node {
         time: now,
         sources: instances().filter_map(|instance| instance.source).collect(),
         routers: instances().map(|instance| brief(instance, past)).collect(),
-        problems: problems::of(status, now),
+        problems: problems::of_lost_proxy(status, past)
+            .into_iter()
+            .chain(problems::of(status, now))
+            .collect(),
         ..Node::default()
     }
 }

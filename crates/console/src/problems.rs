@@ -1,7 +1,9 @@
 //! Everything that is wrong on a node, with the reason and what to do, worst first.
 
+use role::journal::STOPPED;
 use status::balancing::{Balancing, Health, Order, RealServer, VirtualServer};
 use status::daemon::{RoleState, Status};
+use status::journal::{self, Entry};
 use status::overview::{Problem, Weight};
 use status::proxy::{Backend, Failures, ProxyStatus, ServedCertificate, Server};
 use status::snapshot::{Announcement, Reach, Snapshot, State, Tracker};
@@ -57,6 +59,20 @@ pub fn of_certificates(served: &[ServedCertificate], now: Timestamp) -> Vec<Prob
         })
     };
     served.iter().filter_map(expired).collect()
+}
+
+/// A proxy that ran since the machine booted, and has gone without a stop. `past`: what the journals say.
+pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> {
+    let events = || past.iter().rev().filter_map(|entry| Some((entry, entry.event()?)));
+    let (present, _) = events().find(|(_, event)| event.time >= status.daemon.started)?;
+    let (_, last) =
+        events().find(|(it, _)| it.role == journal::PROXY && it.boot == present.boot)?;
+    (status.proxies.is_empty() && ![STOPPED, "stopping"].contains(&&*last.kind)).then(|| Problem {
+        why: "no proxy of Standfast runs, and the journal of the last one tells of no stop"
+            .to_owned(),
+        command: "systemctl status standfast-proxy haproxy".to_owned(),
+        ..problem(Weight::Outage, PROXY, "the proxy has gone")
+    })
 }
 
 fn problem(weight: Weight, subject: &str, what: impl Into<String>) -> Problem {
@@ -442,6 +458,35 @@ mod tests {
             let told = told(&Status { failover: Some(snapshot), ..Status::default() });
             assert_eq!(told.iter().any(|(_, what)| what.ends_with("is down")), !reverse);
         }
+    }
+
+    #[test]
+    fn a_proxy_is_missed_unless_it_was_stopped_or_the_machine_has_booted() {
+        let now = Timestamp::default();
+        let entry = |role: &str, boot: &str, kind: &str| Entry {
+            number: 1,
+            node: String::new(),
+            role: role.into(),
+            boot: boot.into(),
+            up: now,
+            address: None,
+            peer: None,
+            repeated: 0,
+            what: journal::What::Event(role::journal::event(
+                now,
+                status::Severity::Info,
+                kind,
+                String::new(),
+            )),
+        };
+        let is_missed = |proxies, boot, kind| {
+            let past = [entry(journal::PROXY, boot, kind), entry("failover", "this", "started")];
+            of_lost_proxy(&Status { proxies, ..Status::default() }, &past).is_some()
+        };
+        assert!(is_missed(vec![], "this", "started"));
+        assert!(!is_missed(vec![], "this", STOPPED));
+        assert!(!is_missed(vec![], "earlier", "started"));
+        assert!(!is_missed(vec![ProxyStatus::default()], "this", "started"));
     }
 
     #[test]
