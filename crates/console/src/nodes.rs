@@ -59,10 +59,7 @@ pub(crate) fn here(status: &Status, past: &[Entry], now: Timestamp) -> Node {
         time: now,
         sources: instances().filter_map(|instance| instance.source).collect(),
         routers: instances().map(|instance| brief(instance, past)).collect(),
-        problems: problems::of_lost_proxy(status, past)
-            .into_iter()
-            .chain(problems::of(status, now))
-            .collect(),
+        problems: problems::of(status, now),
         ..Node::default()
     }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use status::Timestamp;
 use status::daemon::Status;
-use status::overview::Nodes;
+use status::overview::{Node, Nodes};
 
 use crate::neighbours::{Neighbours, is_proven, proof};
 use crate::page::html::put;
@@ -52,8 +52,24 @@ fn now() -> Timestamp {
 /// This node for another one.
 pub(crate) async fn node(console: &Console, request: &Request) -> Result<Answer, Problem> {
     let seen = console.link.status().await?;
-    let past = console.recent.entries(&console.link).await;
-    Ok(proven(console, request, Answer::json(200, &nodes::here(&seen.status, &past, now()))))
+    Ok(proven(console, request, Answer::json(200, &here(console, &seen.status).await)))
+}
+
+/// This node, with the problems that its status does not show.
+async fn here(console: &Console, status: &Status) -> Node {
+    let mut past = console.recent.entries(&console.link).await;
+    if problems::of_lost_proxy(status, &past).is_some() {
+        // It may have been stopped since the journal was read.
+        console.recent.forget();
+        past = console.recent.entries(&console.link).await;
+    }
+    let mut here = nodes::here(status, &past, now());
+    here.problems.extend(problems::of_lost_proxy(status, &past));
+    if status.proxies.iter().any(|proxy| !proxy.silent) {
+        here.problems.extend(problems::of_certificates(&console.link.certificates().await, now()));
+    }
+    here.problems.sort_by_key(|problem| problem.weight);
+    here
 }
 
 /// An answer with proof that it comes from a node that has the token, if another node asks for it.
@@ -73,13 +89,7 @@ pub(crate) fn proven(console: &Console, request: &Request, mut answer: Answer) -
 /// All nodes of the group.
 pub(crate) async fn nodes(console: &Console, status: &Status) -> Nodes {
     let way = console.way.borrow().clone();
-    let past = console.recent.entries(&console.link).await;
-    let mut here = nodes::here(status, &past, now());
-    if status.proxies.iter().any(|proxy| !proxy.silent) {
-        here.problems.extend(problems::of_certificates(&console.link.certificates().await, now()));
-        here.problems.sort_by_key(|problem| problem.weight);
-    }
-    let mut nodes = vec![here];
+    let mut nodes = vec![here(console, status).await];
     nodes.extend(console.overview.neighbours.nodes(status, &way).await);
     nodes::name_apart(&mut nodes);
     Nodes { problems: nodes::together(&nodes, now()), nodes }
