@@ -239,6 +239,11 @@ impl Master {
                     self.programs.signal(Signal::Terminate.number());
                     return Ok(code);
                 }
+                // The one before goes on, and no answer will wake a reload that has waited.
+                if self.worker.is_some() && std::mem::take(&mut self.is_reload_due) {
+                    self.reload();
+                    self.renew_if_due();
+                }
             }
             let is_alone = self.programs.is_empty() && self.former.is_empty();
             if let (None, true, Some((signal, _))) = (&self.worker, is_alone, self.ending) {
