@@ -22,11 +22,16 @@ pub(super) fn confines(config: &Config) -> bool {
 }
 
 impl Master {
-    /// Makes room for a new worker, if the running one could not load this configuration as we did.
+    /// Whether the running worker could not load this configuration as we did.
+    pub(super) fn needs_relief(&self, config: &Config) -> bool {
+        let uses_system = config.global.scripts.as_ref().is_some_and(|it| it.have_used_system());
+        uses_system && (self.is_confined || confines(config))
+    }
+
+    /// Makes room for a new worker, if this configuration needs one.
     pub(super) fn begin_relief(&mut self, config: &Config) {
         self.is_confined |= confines(config);
-        let uses_system = config.global.scripts.as_ref().is_some_and(|it| it.have_used_system());
-        if !(self.is_confined && uses_system) {
+        if !self.needs_relief(config) {
             return;
         }
         let Some(worker) = self.worker.take() else { return };

@@ -18,6 +18,9 @@ use crate::successor::{self, Trial};
 /// Time for the worker to load its last configuration. One that hangs is replaced all the same.
 const LAST_LOAD: u64 = 10_000_000_000;
 
+/// A configuration, what was read for it, and its sockets.
+type Prepared = (start::Read, Record, Listeners);
+
 /// How far a reload is that brings another program.
 pub(super) enum Upgrading {
     /// The installed program is asked whether it could run.
@@ -77,16 +80,14 @@ impl Master {
             // It may have seen other files.
             return self.reload();
         }
+        self.keep_files();
         match answer {
             Ok(program) if was_asked && self.send_last_configuration() => {
                 let until = self.events.now() + LAST_LOAD;
                 self.upgrading = Some(Upgrading::Decided { program, until });
                 return;
             }
-            Ok(program) => {
-                self.keep_files();
-                stay(&self.become_program(&program));
-            }
+            Ok(program) => stay(&self.become_program(&program)),
             Err(reason) => stay(&reason),
         }
         self.order_renewal();
@@ -96,7 +97,16 @@ impl Master {
     /// reloads before it leaves them to the new one. `false`: it cannot, as with a keyword of the new program.
     fn send_last_configuration(&mut self) -> bool {
         let can_load = self.worker.is_some() && !self.is_loading() && !self.is_behind;
-        can_load && self.go_over(Recorder::default(), false).is_ok()
+        let Some(Ok(prepared)) = can_load.then(|| self.read_again(Recorder::default())) else {
+            return false;
+        };
+        if self.needs_relief(&prepared.0.config) {
+            // The next program's worker is the relief, and begins as the file says. One in between would have to hand
+            // on stick tables that it is still learning.
+            self.states = None;
+            return false;
+        }
+        self.go_over(prepared, false).is_ok()
     }
 
     fn is_loading(&self) -> bool {
@@ -145,7 +155,7 @@ impl Master {
     }
 
     fn renew(&mut self) -> Result<(), String> {
-        let read = self.go_over(Recorder::default(), false)?;
+        let read = self.go_over(self.read_again(Recorder::default())?, false)?;
         self.programs.retire(Signal::DumpData.number());
         self.start_programs(&read.config, true);
         Ok(())
@@ -161,24 +171,24 @@ impl Master {
         }
         log::info!("files have changed since the last reload: the new worker gets them");
         let recorder = Recorder::new(Renewed { record: &record, given: &given });
-        if let Err(error) = self.go_over(recorder, true) {
+        if let Err(error) = self.read_again(recorder).and_then(|it| self.go_over(it, true)) {
             log::error!("{error}; the worker has the files of the last reload");
         }
     }
 
-    /// Sends the worker the configuration of this world.
-    fn go_over(
-        &mut self,
-        recorder: Recorder<impl Environment>,
-        is_renewal: bool,
-    ) -> Result<start::Read, String> {
+    fn read_again(&self, recorder: Recorder<impl Environment>) -> Result<Prepared, String> {
         if let Some(folder) = &self.options.directory {
             // `-C`: a deployment may have put another one in its place.
             std::env::set_current_dir(self.directory.join(folder)).map_err(|error| {
                 format!("Could not change to directory {} : {error}", folder.display())
             })?;
         }
-        let (read, record, listeners) = prepare(&self.options, recorder, &self.listeners)?;
+        prepare(&self.options, recorder, &self.listeners)
+    }
+
+    /// Sends the worker a configuration.
+    fn go_over(&mut self, prepared: Prepared, is_renewal: bool) -> Result<start::Read, String> {
+        let (read, record, listeners) = prepared;
         let mut generation = Generation::new(self.options.clone(), record, &listeners);
         generation.is_renewal = is_renewal;
         self.vault.add(&read.config);
@@ -207,7 +217,7 @@ pub(super) fn prepare(
     options: &Options,
     recorder: Recorder<impl Environment>,
     held: &Listeners,
-) -> Result<(start::Read, Record, Listeners), String> {
+) -> Result<Prepared, String> {
     let read =
         start::read(options, &recorder).map_err(|error| format!("Loading failure! {error}"))?;
     // Such a file is more likely cut off than meant.
