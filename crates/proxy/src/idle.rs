@@ -25,9 +25,7 @@ pub struct Idle {
     closed: AtomicBool,
     /// How many times all of them ended at once.
     emptied: AtomicU32,
-    /// How many connections of HTTP/2 wait.
-    shared: AtomicU32,
-    /// How many of these besides the first of each thread.
+    /// How many connections of HTTP/2 wait besides the first of each thread.
     further: AtomicU32,
     need: Need,
     /// Made with the first connection that waits: most servers of a large file never have one.
@@ -77,9 +75,9 @@ impl SharedWaiting {
 
 impl Drop for SharedWaiting {
     fn drop(&mut self) {
-        let Some(idle) = &self.0 else { return };
-        idle.shared.fetch_sub(1, Ordering::Relaxed);
-        if idle.own_list().shared.fetch_sub(1, Ordering::Relaxed) > 1 {
+        if let Some(idle) = &self.0
+            && idle.own_list().shared.fetch_sub(1, Ordering::Relaxed) > 1
+        {
             idle.further.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -129,15 +127,14 @@ impl Idle {
         &self.lists.get_or_init(|| (0..LISTS).map(|_| List::default()).collect())[own()]
     }
 
-    /// A connection of HTTP/2 is free. `None`: nobody needs it any more. Each thread keeps one, since it cannot take
-    /// those of others, as far as `high` (`pool-max-conn`) allows.
+    /// A connection of HTTP/2 is free. `None`: nobody needs it any more. Each thread keeps one in any case, since it
+    /// cannot take those of others. `high` (`pool-max-conn`) limits the further ones.
     pub(crate) fn keep_shared(self: &Arc<Self>, low: u32, high: u32) -> Option<SharedWaiting> {
-        let one_more = |count| (count < high).then_some(count + 1);
-        self.shared.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).ok()?;
         let is_first = self.own_list().shared.fetch_add(1, Ordering::Relaxed) == 0;
         let waiting = SharedWaiting(Some(Arc::clone(self)));
         (is_first
-            || self.further.fetch_add(1, Ordering::Relaxed) < self.most(low).saturating_sub(1))
+            || self.further.fetch_add(1, Ordering::Relaxed)
+                < self.most(low).min(high).saturating_sub(1))
         .then_some(waiting)
     }
 
