@@ -397,10 +397,19 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
         unique_id: id.as_deref(),
         values: &values,
     };
+    Ok(written(&info, protocol))
+}
+
+/// The PROXY header of a connection that serves all clients, and so names none.
+pub(crate) fn header_without_client(protocol: &ProxyProtocol) -> Vec<u8> {
+    written(&ClientInfo::default(), protocol)
+}
+
+fn written(info: &ClientInfo<'_>, protocol: &ProxyProtocol) -> Vec<u8> {
     let mut header = Vec::new();
     match protocol.version {
-        1 => proxy_protocol::write_text(&info, &mut header),
-        _ => proxy_protocol::write_binary(&info, &mut header),
+        1 => proxy_protocol::write_text(info, &mut header),
+        _ => proxy_protocol::write_binary(info, &mut header),
     }
-    Ok(header)
+    header
 }

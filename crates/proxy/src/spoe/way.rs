@@ -14,7 +14,7 @@ use super::frame::{self, Agreed, Frame, Status};
 use super::line::Line;
 use super::{Code, EngineState, next};
 use crate::clock::{self, Millis};
-use crate::connect_spec::ConnectSpec;
+use crate::connect_spec::{ConnectSpec, header_without_client};
 use crate::link::{self, Held};
 use crate::slot::Slot;
 use crate::state::{ProxyState, World, lock};
@@ -130,6 +130,9 @@ impl Search<'_> {
             .await
             .ok()?;
         let mut spec = ConnectSpec::new(txn, back, Some(slot.server())).ok()?;
+        if let Some(protocol) = &slot.server().config.send_proxy {
+            spec.header = header_without_client(protocol);
+        }
         let largest = largest_frame(&txn.world, &engine.config);
         // Said at the beginning of each connection: so nobody gets one that belongs to another engine.
         spec.header.extend(frame::hello(largest, &engine.id, engine.config.pipelines));
