@@ -84,7 +84,7 @@ pub enum Action {
         /// The table; `None`: the proxy's own.
         table: Option<String>,
     },
-    /// `set-bandwidth-limit`: the filter, and bytes and milliseconds in place of its own.
+    /// `set-bandwidth-limit`: the filter (the very `Arc` of its name), and bytes and milliseconds in place of its own.
     LimitBandwidth(Name, Option<Expression>, Option<Expression>),
     /// `expect-proxy layer4`
     ExpectProxy,

@@ -13,7 +13,7 @@ use crate::diagnostics::{Consistency, Finding};
 use crate::keyword::similar;
 use crate::lexer::Word;
 use crate::model::Config;
-use crate::model::proxy::BandwidthLimit;
+use crate::model::proxy::{BandwidthLimit, Proxy};
 use crate::rule::{list, time};
 
 /// What follows the direction.
@@ -73,6 +73,18 @@ fn bytes(context: &mut Context<'_>, word: &Word) -> Result<Expression, Fault> {
     match size(&word.text) {
         Some(bytes) => context.expression(&word.with_text(format!("int({bytes})"))),
         None => context.expression(word),
+    }
+}
+
+/// Ties rules to the filters of their own proxy: a frontend and its backend may use the same name.
+pub(crate) fn tie(proxy: &mut Proxy) {
+    let of_http = proxy.request_rules.iter_mut().chain(&mut proxy.response_rules);
+    for rule in of_http.chain(&mut proxy.content_rules.0).chain(&mut proxy.answer_rules.0) {
+        if let Action::LimitBandwidth(name, ..) = &mut rule.action
+            && let Some(filter) = proxy.bandwidth.iter().find(|it| it.name == *name)
+        {
+            *name = Arc::clone(&filter.name);
+        }
     }
 }
 

@@ -65,6 +65,7 @@ pub(crate) fn all(drafts: Vec<Box<Draft>>, context: &mut Context<'_>, config: &m
     for draft in drafts {
         let (overlay, folder) = (context.overlay, draft.folder.clone());
         let mut proxy = overlay.within(folder, || one(*draft, &backends, context, config));
+        bandwidth::tie(&mut proxy);
         proxy.id_is_given = proxy.id > 0;
         if !proxy.id_is_given {
             while used.contains(&next) {

@@ -63,13 +63,13 @@ impl Brake {
     /// Applies a filter of this proxy, with another limit and another period if they are given.
     pub(crate) fn set(
         txn: &mut Transaction,
-        name: &str,
+        name: &Arc<str>,
         (limit, period): (Option<u64>, Option<u64>),
         received: Received<'_>,
     ) {
         let proxies = [txn.back.as_ref(), Some(&txn.front)];
         let mut filters = proxies.into_iter().flatten().flat_map(|it| &it.config.bandwidth);
-        let Some(filter) = filters.find(|filter| *filter.name == *name) else { return };
+        let Some(filter) = filters.find(|filter| Arc::ptr_eq(&filter.name, name)) else { return };
         let shared = filter.shared.as_ref().and_then(|(key, table)| {
             let table = txn.table(table)?;
             let Found::Value(value) = key.eval(&received.inputs(txn)) else { return None };
