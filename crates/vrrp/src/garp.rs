@@ -82,7 +82,10 @@ impl Engine {
     /// restarted with our new password, for instance. Clients may still have its hardware address.
     pub(crate) fn announce_after_rejected(&mut self, id: RouterId) {
         let router = &mut self.routers[id];
-        let rivals = router.rejected_now(self.now.mono).count();
+        let (down, now) = (router.down_time(), self.now.mono);
+        let all = router.peers.all_rejected().iter();
+        // Its interval may be much longer than ours.
+        let rivals = all.filter(|it| it.is_sending(down.max(it.gap * 3 / 2), now)).count();
         if rivals < std::mem::replace(&mut router.rejected_rivals, rivals) {
             self.announce_when_rival_is_gone(id);
         }

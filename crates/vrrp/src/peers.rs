@@ -76,6 +76,16 @@ pub struct RejectedSender {
     /// How many were rejected.
     #[serde(skip)]
     pub(crate) count: u64,
+    /// The time between the last two.
+    #[serde(skip)]
+    pub(crate) gap: Duration,
+}
+
+impl RejectedSender {
+    /// Whether it has sent several adverts, the last one at most `recent` ago.
+    pub(crate) fn is_sending(&self, recent: Duration, now: Time) -> bool {
+        self.count > 1 && now.since(self.last_heard) <= recent
+    }
 }
 
 /// A problem that is reported once per sender.
@@ -202,6 +212,7 @@ impl Peers {
             reason: reason.clone(),
             since: before.as_ref().map_or(now, |before| before.since),
             last_heard: now,
+            gap: before.as_ref().map_or(Duration::ZERO, |before| now.since(before.last_heard)),
             count: before.map_or(0, |before| before.count) + 1,
         });
     }

@@ -267,7 +267,7 @@ impl Router {
     pub(crate) fn rejected_now(&self, now: Time) -> impl Iterator<Item = &RejectedSender> {
         let recent = self.down_time();
         let all = self.peers.all_rejected().iter();
-        all.filter(move |rejected| rejected.count > 1 && now.since(rejected.last_heard) <= recent)
+        all.filter(move |rejected| rejected.is_sending(recent, now))
     }
 
     /// A second master that must yield to us and does not: its first advert may have crossed ours.

@@ -425,6 +425,18 @@ fn clients_return_when_a_master_with_the_old_password_stops() {
     clients_are_called_back(lan, 5000, |lan| lan.input(1, Input::Stop));
 }
 
+#[test]
+fn a_rejected_master_with_a_long_interval_is_not_silent_between_its_adverts() {
+    let mut lan = settled(pair(150, 100));
+    lan.nodes[1].config.routers[0].advert_interval = Duration::from_secs(5);
+    set_password(&mut lan, 1);
+    lan.run(ms(30_000));
+    lan.nodes[0].announced.clear();
+    lan.run(ms(30_000));
+    assert_eq!(lan.nodes[0].announced, []);
+    clients_are_called_back(lan, 9000, |lan| lan.input(1, Input::Release));
+}
+
 /// Keepalived 2.2.7 may send no adverts while it rejects ours.
 #[test]
 fn clients_return_when_a_silent_second_master_resigns() {
