@@ -65,11 +65,17 @@ pub fn of_certificates(served: &[ServedCertificate], now: Timestamp) -> Vec<Prob
 pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> {
     let events = || past.iter().rev().filter_map(|entry| Some((entry, entry.event()?)));
     let (present, _) = events().find(|(_, event)| event.time >= status.daemon.started)?;
-    let (_, last) =
-        events().find(|(it, _)| it.role == journal::PROXY && it.boot == present.boot)?;
-    (status.proxies.is_empty() && ![STOPPED, "stopping"].contains(&&*last.kind)).then(|| Problem {
-        why: "no proxy of Standfast runs, and the journal of the last one tells of no stop"
-            .to_owned(),
+    let of_proxy = events().filter(|(it, _)| it.role == journal::PROXY && it.boot == present.boot);
+    let mut kinds = of_proxy.map(|(_, event)| event.kind.as_str());
+    let was_stopped = match kinds.next()? {
+        // Without a master, the process that writes the journal ends when the one that serves has died.
+        STOPPED => kinds.next() != Some("died"),
+        last => last == "stopping",
+    };
+    (status.proxies.is_empty() && !was_stopped).then(|| Problem {
+        why:
+            "no proxy of Standfast runs, and the journal of the last one tells of no order to stop"
+                .to_owned(),
         command: "systemctl status standfast-proxy haproxy".to_owned(),
         ..problem(Weight::Outage, PROXY, "the proxy has gone")
     })
@@ -487,6 +493,8 @@ mod tests {
         assert!(!is_missed(vec![], "this", STOPPED));
         assert!(!is_missed(vec![], "earlier", "started"));
         assert!(!is_missed(vec![ProxyStatus::default()], "this", "started"));
+        let past = ["died", STOPPED].map(|kind| entry(journal::PROXY, "this", kind));
+        assert!(of_lost_proxy(&Status::default(), &past).is_some());
     }
 
     #[test]
