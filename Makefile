@@ -26,8 +26,13 @@ deps: ## Install what building and testing need (Debian, Ubuntu), if it is missi
 bare: ## Does README hold on a Debian 12 with nothing but Rust, git and make? (minutes)
 	@tools/bare
 
-build: ## Build the release binary: target/release/standfast
+build: ## Build the release binary: target/release/standfast; PGO=1 builds twice, for a faster proxy
+ifeq ($(PGO),1)
+	@tools/deps pgo
+	tools/pgo/build
+else
 	$(CARGO) build --release --locked -p standfast
+endif
 
 demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, web servers, a client, one minute
 	@tools/deps demo
