@@ -365,14 +365,12 @@ fn failing(subject: &str, failures: &[Failures], now: Timestamp, found: &mut Vec
     for it in failures.iter().filter(|it| it.last < NOW && it.count >= MANY) {
         let code = if it.ended.is_empty() { String::new() } else { format!(" ({}--)", it.ended) };
         let since = now.micros.saturating_sub(u64::from(it.first) * 1_000_000);
-        // Handshakes: any scanner makes some of them fail.
-        let weight = if it.ended.is_empty() { Weight::Degraded } else { Weight::Outage };
         found.push(Problem {
             why: format!("{} times{code}", it.count),
             remedy: it.next().to_owned(),
             command: format!("standfast explain {subject}"),
             since: Some(Timestamp::from_micros(since)),
-            ..problem(weight, subject, it.what())
+            ..problem(Weight::Outage, subject, it.what())
         });
     }
 }
