@@ -84,3 +84,24 @@ tests:
             exp_annotations:
               summary: "lb1: the balancer role does not run, or does not answer"
               action: "standfast status; journalctl -u standfast -u keepalived -n 50"
+
+  - name: a server is down, connections fail, and a frontend is full before the process is
+    interval: 5s
+    input_series:
+      - { series: 'haproxy_server_status{instance="lb1", proxy="db", server="a", state="DOWN"}', values: "1x60" }
+      - { series: 'haproxy_server_status{instance="lb1", proxy="db", server="b", state="DOWN"}', values: "0x60" }
+      - { series: 'haproxy_backend_connection_errors_total{instance="lb1", proxy="db"}', values: "0+1x60" }
+      - { series: 'haproxy_backend_sessions_total{instance="lb1", proxy="db"}', values: "0+2x60" }
+      - { series: 'haproxy_backend_connection_errors_total{instance="lb1", proxy="idle"}', values: "0x60" }
+      - { series: 'haproxy_backend_sessions_total{instance="lb1", proxy="idle"}', values: "0x60" }
+      - { series: 'haproxy_frontend_current_sessions{instance="lb1", proxy="db"}', values: "3000x60" }
+      - { series: 'haproxy_frontend_limit_sessions{instance="lb1", proxy="db"}', values: "3000x60" }
+      - { series: 'haproxy_process_current_connections{instance="lb1"}', values: "3000x60" }
+      - { series: 'haproxy_process_max_connections{instance="lb1"}', values: "4000x60" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="BackendServerDown"}', value: 1 }
+          - { labels: '{alertname="ManyFailedConnections"}', value: 1 }
+          - { labels: '{alertname="FrontendNearlyFull"}', value: 1 }

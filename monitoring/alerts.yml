@@ -103,6 +103,23 @@ groups:
           summary: "{{ $labels.proxy }} on {{ $labels.instance }} has no server left: clients get 503"
           action: "standfast status, or the statistics page"
 
+      - alert: BackendServerDown
+        expr: haproxy_server_status{state="DOWN"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server }} of {{ $labels.proxy }} fails the checks of {{ $labels.instance }}"
+          action: "standfast top, or the statistics page"
+
+      # Servers without `check` are never down, and mode tcp has no answers of 5xx.
+      - alert: ManyFailedConnections
+        expr: rate(haproxy_backend_connection_errors_total[5m]) / rate(haproxy_backend_sessions_total[5m]) > 0.05
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.proxy }} on {{ $labels.instance }}: one client in twenty gets no connection to a server"
+          action: "standfast top, or the statistics page"
+
       - alert: ManyServerErrors
         expr: >
           sum by (instance, proxy) (rate(haproxy_frontend_http_responses_total{code="5xx"}[5m]))
@@ -120,3 +137,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: four fifths of maxconn are in use; after that clients wait"
           action: "raise maxconn in the section global, and LimitNOFILE= of the service"
+
+      - alert: FrontendNearlyFull
+        expr: haproxy_frontend_current_sessions / haproxy_frontend_limit_sessions > 0.8
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.proxy }} on {{ $labels.instance }}: four fifths of its maxconn are in use; after that clients wait"
+          action: "raise maxconn of the frontend, or in the section defaults"
