@@ -254,7 +254,7 @@ impl Session {
             drop(link);
         }
         drop((slot, session));
-        self.responded(status, true);
+        self.responded();
         self.txn.record.active = self.since_request();
         self.txn.counted = (up.told(), down.told());
         self.conclude(up.data, counted + down.data);

@@ -304,7 +304,7 @@ impl Session {
         let mut out = Vec::with_capacity(512 + body.len());
         self.begin_answer(framing, &mut out);
         out.extend_from_slice(body);
-        self.responded(status, false);
+        self.responded();
         self.txn.record.active = self.since_request();
         self.mark();
         rest.keep_alive &= self.give(&out).await;
@@ -334,14 +334,17 @@ impl Session {
         }
     }
 
-    /// A response has begun; `served`: it is the server's own.
-    pub(crate) fn responded(&self, status: u16, served: bool) {
+    /// A response has begun. Proxies count the status that the log tells, the server the one that it sent: a page for
+    /// errors must not hide them.
+    pub(crate) fn responded(&self) {
         let txn = &self.txn;
         let back = txn.back.as_ref().map(|back| &back.back);
         let server = txn.server.as_ref().map(|server| &server.counters);
-        let answered = server.filter(|_| served);
-        for counters in [Some(&txn.front.front), back, answered].into_iter().flatten() {
-            counters.response(status);
+        for counters in [Some(&txn.front.front), back].into_iter().flatten() {
+            counters.response(txn.record.status);
+        }
+        if let Some(server) = server.filter(|_| txn.record.server_status != 0) {
+            server.response(txn.record.server_status);
         }
         for counters in [back, server].into_iter().flatten() {
             count(&counters.requests_total);
