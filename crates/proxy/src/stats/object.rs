@@ -399,6 +399,6 @@ pub(super) fn last_session(object: &Object<'_>) -> Value {
 pub(super) fn average(object: &Object<'_>, which: usize) -> Value {
     let counters = object.counters;
     let sum = counters.times.sums[which].load(Relaxed);
-    let all = if object.http() { &counters.requests_total } else { &counters.chosen };
+    let all = if object.http() { &counters.requests_total } else { &counters.sessions_total };
     some(u32::try_from(sum.div_ceil(all.load(Relaxed).clamp(1, 1024))).ok())
 }

@@ -159,3 +159,15 @@ fn forms_and_passwords_are_decoded() {
     assert_eq!(base64(b"YTpiYw==").as_deref(), Some(&b"a:bc"[..]));
     assert_eq!(base64(b"YT*i"), None);
 }
+
+#[test]
+fn averages_count_sessions_that_no_algorithm_has_placed() {
+    let world = world();
+    let all = all(&world);
+    let server = all.iter().find(|it| it.server.is_some() && !it.http()).unwrap();
+    for _ in 0..10 {
+        server.counters.begin();
+        server.counters.times.add([0, 20, -1, 20]);
+    }
+    assert_eq!(object::average(server, 1), Value::Number(20));
+}
