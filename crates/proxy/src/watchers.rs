@@ -295,6 +295,10 @@ fn status(world: &World) -> ProxyStatus {
         if object.kind == Kind::Server || object.proxy.config.mode != Mode::Http {
             errors += counters.connect_errors.load(Relaxed);
         }
+        // So is the 502 or 504 for an answer that did not come.
+        if object.kind == Kind::Server && object.proxy.config.mode == Mode::Http {
+            errors += counters.response_errors.load(Relaxed);
+        }
         let (name, state) = (object.proxy.config.name.to_string(), object.status.clone());
         let failures = counters.failures.now();
         match object.kind {
@@ -400,6 +404,18 @@ mod tests {
     use sample::Format;
 
     use super::*;
+
+    #[test]
+    fn an_answer_that_did_not_come_is_an_error_of_its_server() {
+        let text = "listen web\n mode http\n bind :80\n server a 127.0.0.1:9\n";
+        let path = std::path::PathBuf::from("haproxy.cfg");
+        let here = haproxy_cfg::Memory::new().with(&path, text);
+        let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
+        let world =
+            World::new(config.unwrap().into(), crate::state::Process::new().into(), None, 1);
+        world.proxies[0].servers[0].counters.response_errors.store(3, Relaxed);
+        assert_eq!(status(&world).backends[0].servers[0].errors, 3);
+    }
 
     #[test]
     fn a_server_is_asked_by_hand_what_its_check_asks() {
