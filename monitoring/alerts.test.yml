@@ -105,3 +105,18 @@ tests:
           - { labels: '{alertname="BackendServerDown"}', value: 1 }
           - { labels: '{alertname="ManyFailedConnections"}', value: 1 }
           - { labels: '{alertname="FrontendNearlyFull"}', value: 1 }
+
+  - name: one node withdraws its route, then the last one
+    interval: 1s
+    input_series:
+      - { series: 'standfast_announced{instance="lb1", announce_instance="web"}', values: "0x90" }
+      - { series: 'standfast_announced{instance="lb2", announce_instance="web"}', values: "1x40 0x50" }
+    alert_rule_test:
+      - { eval_time: 30s, alertname: VirtualIpNotAnnounced, exp_alerts: [] }
+      - eval_time: 70s
+        alertname: VirtualIpNotAnnounced
+        exp_alerts:
+          - exp_labels: { severity: critical, announce_instance: web }
+            exp_annotations:
+              summary: "web: no node announces the virtual IP to the routers"
+              action: "standfast status, on each node"

@@ -45,6 +45,14 @@ groups:
           summary: "{{ $labels.vrrp_instance }}: {{ $labels.instance }} could not take over (FAULT)"
           action: "standfast explain {{ $labels.vrrp_instance }}"
 
+      - alert: VirtualIpNotAnnounced
+        expr: sum by (cluster, announce_instance) (standfast_announced) == 0
+        for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.announce_instance }}: no node announces the virtual IP to the routers"
+          action: "standfast status, on each node"
+
       - alert: ReloadRefused
         expr: standfast_reload_refused == 1
         for: 1m

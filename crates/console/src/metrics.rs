@@ -63,7 +63,7 @@ pub(crate) fn text(status: &Status) -> String {
         let mut announced =
             text.gauge("announced", "1 if the routers are told to send clients to this node");
         for it in &snapshot.announcements {
-            let is_announced = it.state == Reach::Announced;
+            let is_announced = it.state == Reach::Announced && it.unheard.is_none();
             announced.add(&[("announce_instance", &it.name)], u8::from(is_announced));
         }
         let mut up = text.gauge("tracker_up", "1 if a tracked script, file or process is up");
@@ -360,6 +360,16 @@ mod tests {
             web.state = Health::Up;
             web.services.push(Service { set, ..Service::default() });
             assert_eq!(text(&status).contains(r#"virtual_server_up{virtual_server="v"} 1"#), set);
+        }
+    }
+
+    #[test]
+    fn nothing_is_announced_without_a_routing_daemon() {
+        for (unheard, value) in [(None, 1), (Some("bgpd does not run".to_owned()), 0)] {
+            let mut status = everything();
+            let web = &mut status.failover.as_mut().unwrap().announcements[0];
+            (web.state, web.unheard) = (Reach::Announced, unheard);
+            assert!(text(&status).contains(&format!(r#"{{announce_instance="w"}} {value}"#)));
         }
     }
 
