@@ -1,6 +1,6 @@
 //! Puts together what the page shows: this node, the others, traffic, and the files beside it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -31,6 +31,8 @@ const HTML: &str = "text/html; charset=utf-8";
 pub(crate) struct Overview {
     pub(crate) neighbours: Rc<Neighbours>,
     samples: RefCell<VecDeque<Sample>>,
+    /// The last look found that a proxy has gone.
+    misses_proxy: Cell<bool>,
 }
 
 impl Overview {
@@ -58,13 +60,15 @@ pub(crate) async fn node(console: &Console, request: &Request) -> Result<Answer,
 /// This node, with the problems that its status does not show.
 async fn here(console: &Console, status: &Status) -> Node {
     let mut past = console.recent.entries(&console.link).await;
-    if problems::of_lost_proxy(status, &past).is_some() {
+    if !console.overview.misses_proxy.get() && problems::of_lost_proxy(status, &past).is_some() {
         // It may have been stopped since the journal was read.
         console.recent.forget();
         past = console.recent.entries(&console.link).await;
     }
     let mut here = nodes::here(status, &past, now());
-    here.problems.extend(problems::of_lost_proxy(status, &past));
+    let lost = problems::of_lost_proxy(status, &past);
+    console.overview.misses_proxy.set(lost.is_some());
+    here.problems.extend(lost);
     if status.proxies.iter().any(|proxy| !proxy.silent) {
         here.problems.extend(problems::of_certificates(&console.link.certificates().await, now()));
     }
