@@ -1,9 +1,8 @@
 //! Everything that is wrong on a node, with the reason and what to do, worst first.
 
-use role::journal::STOPPED;
 use status::balancing::{Balancing, Health, Order, RealServer, VirtualServer};
 use status::daemon::{RoleState, Status};
-use status::journal::{self, Entry};
+use status::journal::{self, DIED, Entry, STOPPED, STOPPING};
 use status::overview::{Problem, Weight};
 use status::proxy::{Backend, Failures, ProxyStatus, ServedCertificate, Server};
 use status::snapshot::{Announcement, Reach, Snapshot, State, Tracker};
@@ -69,8 +68,8 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
     let mut kinds = of_proxy.map(|(_, event)| event.kind.as_str());
     let was_stopped = match kinds.next()? {
         // Without a master, the process that writes the journal ends when the one that serves has died.
-        STOPPED => kinds.next() != Some("died"),
-        last => last == "stopping",
+        STOPPED => kinds.next() != Some(DIED),
+        last => last == STOPPING,
     };
     (status.proxies.is_empty() && !was_stopped).then(|| Problem {
         why:
@@ -491,8 +490,17 @@ mod tests {
         assert!(!is_missed(vec![], "this", STOPPED));
         assert!(!is_missed(vec![], "earlier", "started"));
         assert!(!is_missed(vec![ProxyStatus::default()], "this", "started"));
-        let past = ["died", STOPPED].map(|kind| entry(journal::PROXY, "this", kind));
+        let past = [DIED, STOPPED].map(|kind| entry(journal::PROXY, "this", kind));
         assert!(of_lost_proxy(&Status::default(), &past).is_some());
+    }
+
+    #[test]
+    fn a_certificate_is_a_problem_from_its_end_on() {
+        let served = [-1, 100, 101]
+            .map(|until| ServedCertificate { path: format!("{until}.pem").into(), until });
+        let found = of_certificates(&served, Timestamp::from_micros(100_000_000));
+        let subjects: Vec<_> = found.iter().map(|it| it.subject.as_str()).collect();
+        assert_eq!(subjects, ["-1.pem", "100.pem"]);
     }
 
     #[test]

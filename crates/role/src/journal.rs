@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use notify::webhook::{Post, WebhookConfig, Webhooks};
 use status::control::Reason;
-use status::journal::{Entry, PROXY, What};
+use status::journal::{DIED, Entry, PROXY, STOPPED, STOPPING, What};
 use status::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
@@ -168,7 +168,7 @@ impl Frame {
         let file = self.launch.config_file.display().to_string();
         if let Some(death) = self.launch.death.clone() {
             let text = format!("the {role} role died: {}", death.how);
-            self.add_record(event(death.at, Severity::Error, "died", text));
+            self.add_record(event(death.at, Severity::Error, DIED, text));
         }
         let (kind, text) = if self.launch.release {
             ("cleaned-up", format!("what the {role} role left in the kernel is removed"))
@@ -198,7 +198,7 @@ impl Frame {
     /// A planned stop begins.
     pub(crate) fn tell_stop(&mut self) {
         let by = std::mem::take(&mut self.reason).by;
-        self.tell("stopping", format!("the {} role is told to stop", self.launch.role), by);
+        self.tell(STOPPING, format!("the {} role is told to stop", self.launch.role), by);
     }
 
     /// Logs and records an order of an operator. `subject`: the instance concerned, if it is one.
@@ -265,9 +265,6 @@ fn up_at(time: Timestamp) -> Timestamp {
     let (up, now) = (timestamp(sys::clock::since_boot()), timestamp(sys::clock::unix_now()));
     Timestamp::from_micros(up.micros.saturating_sub(now.micros.saturating_sub(time.micros)))
 }
-
-/// The kind of the last event of a planned end.
-pub const STOPPED: &str = "stopped";
 
 /// An event without a subject.
 pub fn event(time: Timestamp, severity: Severity, kind: &str, message: String) -> Record {

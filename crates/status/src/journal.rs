@@ -21,6 +21,12 @@ use crate::{Record, Timestamp};
 
 /// The role of proxies: each writes a journal, although it is no process of the supervisor's.
 pub const PROXY: &str = "proxy";
+/// The kind of event that says that a process is told to stop.
+pub const STOPPING: &str = "stopping";
+/// The kind of the last event of a planned end.
+pub const STOPPED: &str = "stopped";
+/// The kind of event that says that a process has ended without an order.
+pub const DIED: &str = "died";
 /// Where journals are, unless systemd sets `STATE_DIRECTORY`.
 pub const DIRECTORY: &str = "/var/lib/standfast";
 /// The ending of their names.

@@ -8,8 +8,8 @@
 use std::path::{Path, PathBuf};
 
 use haproxy_cfg::HaProxy;
-use role::journal::{Journal, Origin, STOPPED, event};
-use status::journal::{PROXY, directory, path};
+use role::journal::{Journal, Origin, event};
+use status::journal::{DIED, PROXY, STOPPED, STOPPING, directory, path};
 use status::{Record as Event, Severity, Timestamp};
 use sys::signals::Signal;
 
@@ -131,7 +131,7 @@ impl History {
     pub(super) fn died(&mut self, how: &str) {
         self.has_died = true;
         let text = format!("the process that serves died: {how}");
-        self.tell(Severity::Error, "died", text, None);
+        self.tell(Severity::Error, DIED, text, None);
     }
 
     /// We got a signal.
@@ -191,9 +191,6 @@ impl Drop for History {
         self.pause();
     }
 }
-
-/// The kind of event that says that the proxy is told to stop.
-const STOPPING: &str = "stopping";
 
 /// What the journal says of a signal that stops the proxy.
 pub(super) fn stop(signal: Signal) -> Option<Event> {
