@@ -69,6 +69,7 @@ struct Inner {
     seen: Mutex<HashMap<usize, u32>>,
     /// The clients of `log-forward`.
     forwarding: ends::Ends,
+    received: AtomicU64,
 }
 
 thread_local! {
@@ -188,6 +189,11 @@ impl Logger {
     /// Lines that could not be sent (`DroppedLogs`).
     pub(crate) fn dropped(&self) -> &AtomicU64 {
         &self.0.dropped
+    }
+
+    /// Lines that `log-forward` has received.
+    pub(crate) fn received(&self) -> &AtomicU64 {
+        &self.0.received
     }
 
     /// Names of rings (`show events`).

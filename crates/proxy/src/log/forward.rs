@@ -131,6 +131,7 @@ async fn greet(
 impl Logger {
     /// Sends a line of somebody else on: as it came, or in the format that a target wants.
     fn forward(&self, targets: &[Target], line: &[u8]) {
+        crate::state::count(self.received());
         let message = Message::read(line);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         for target in targets.iter().filter(|target| self.is_sampled(target)) {

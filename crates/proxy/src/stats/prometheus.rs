@@ -50,7 +50,7 @@ static METRICS: &[Metric] = &[
     metric("response_errors_total", COUNTER, B | S, "eresp", ""),
     metric("retry_warnings_total", COUNTER, B | S, "wretr", ""),
     metric("redispatch_warnings_total", COUNTER, B | S, "wredis", ""),
-    metric("status", GAUGE, F | B | S | L, "status", "Current status of the service, per state label value."),
+    metric("status", GAUGE, F | B | S | L, "status", "1 for the state that it is in, 0 for the others"),
     metric("weight", GAUGE, B | S, "weight", ""),
     metric("active_servers", GAUGE, B, "act", ""),
     metric("backup_servers", GAUGE, B, "bck", ""),
@@ -63,9 +63,9 @@ static METRICS: &[Metric] = &[
     metric("loadbalanced_total", COUNTER, B | S, "lbtot", ""),
     metric("limit_session_rate", GAUGE, F, "rate_lim", ""),
     metric("max_session_rate", GAUGE, F | B | S, "rate_max", ""),
-    metric("check_status", GAUGE, S, "check_status", "Status of last health check, per state label value."),
-    metric("check_code", GAUGE, S, "check_code", "layer5-7 code, if available of the last health check."),
-    metric("check_duration_seconds", GAUGE, S, "check_duration", "Total duration of the latest server health check, in seconds."),
+    metric("check_status", GAUGE, S, "check_status", "1 for the result of the last check, 0 for the others"),
+    metric("check_code", GAUGE, S, "check_code", ""),
+    metric("check_duration_seconds", GAUGE, S, "check_duration", "Seconds that the last check took"),
     metric("http_responses_total", COUNTER, F | B | S, "hrsp_1xx", ""),
     metric("http_requests_rate_max", GAUGE, F, "req_rate_max", ""),
     metric("http_requests_total", COUNTER, F | B, "req_tot", ""),
@@ -76,10 +76,10 @@ static METRICS: &[Metric] = &[
     metric("http_comp_bytes_bypassed_total", COUNTER, F | B, "comp_byp", ""),
     metric("http_comp_responses_total", COUNTER, F | B, "comp_rsp", ""),
     metric("last_session_seconds", GAUGE, B | S, "lastsess", ""),
-    metric("queue_time_average_seconds", GAUGE, B | S, "qtime", "Avg. queue time for last 1024 successful connections."),
-    metric("connect_time_average_seconds", GAUGE, B | S, "ctime", "Avg. connect time for last 1024 successful connections."),
-    metric("response_time_average_seconds", GAUGE, B | S, "rtime", "Avg. response time for last 1024 successful connections."),
-    metric("total_time_average_seconds", GAUGE, B | S, "ttime", "Avg. total time for last 1024 successful connections."),
+    metric("queue_time_average_seconds", GAUGE, B | S, "qtime", "Recent average wait in the queue, in seconds"),
+    metric("connect_time_average_seconds", GAUGE, B | S, "ctime", "Recent average time to connect, in seconds"),
+    metric("response_time_average_seconds", GAUGE, B | S, "rtime", "Recent average wait for a response, in seconds"),
+    metric("total_time_average_seconds", GAUGE, B | S, "ttime", "Recent average time for a whole request, in seconds"),
     metric("connections_rate_max", GAUGE, F, "conn_rate_max", ""),
     metric("connections_total", COUNTER, F, "conn_tot", ""),
     metric("intercepted_requests_total", COUNTER, F, "intercepted", ""),
@@ -92,10 +92,10 @@ static METRICS: &[Metric] = &[
     metric("http_cache_hits_total", COUNTER, F | B, "cache_hits", ""),
     metric("idle_connections_current", GAUGE, S, "srv_icur", ""),
     metric("idle_connections_limit", GAUGE, S, "src_ilim", ""),
-    metric("max_queue_time_seconds", GAUGE, B | S, "qtime_max", "Maximum observed time spent in the queue"),
-    metric("max_connect_time_seconds", GAUGE, B | S, "ctime_max", "Maximum observed time spent waiting for a connection to complete"),
-    metric("max_response_time_seconds", GAUGE, B | S, "rtime_max", "Maximum observed time spent waiting for a server response"),
-    metric("max_total_time_seconds", GAUGE, B | S, "ttime_max", "Maximum observed total request+response time (request+queue+connect+response+processing)"),
+    metric("max_queue_time_seconds", GAUGE, B | S, "qtime_max", "The longest wait in the queue, in seconds"),
+    metric("max_connect_time_seconds", GAUGE, B | S, "ctime_max", "The longest time to connect, in seconds"),
+    metric("max_response_time_seconds", GAUGE, B | S, "rtime_max", "The longest wait for a response, in seconds"),
+    metric("max_total_time_seconds", GAUGE, B | S, "ttime_max", "The longest time for a whole request, in seconds"),
     metric("internal_errors_total", COUNTER, F | B | S | L, "eint", ""),
     metric("unsafe_idle_connections_current", GAUGE, S, "idle_conn_cur", ""),
     metric("safe_idle_connections_current", GAUGE, S, "safe_conn_cur", ""),
@@ -224,8 +224,10 @@ fn tables(out: &mut String, world: &World) {
             );
         }
     };
-    each("haproxy_sticktable_size", "Stick table size.", &|table| table.settings().size);
-    let about = "Number of entries used in this stick table.";
+    each("haproxy_sticktable_size", "Entries that the table may hold", &|table| {
+        table.settings().size
+    });
+    let about = "Entries that the table holds now";
     each("haproxy_sticktable_used", about, &|table| table.len(now));
 }
 

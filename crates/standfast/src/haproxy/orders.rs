@@ -38,21 +38,21 @@ const LONGEST_PAYLOAD: usize = 64 << 20;
 
 const HELP: &str = "\
 The following commands are valid at this level:
-  @!<pid>                                 : send a command to the <pid> process
-  @<relative pid>                         : send a command to the <relative pid> process
+  @!<pid>                                 : talk to the worker with this process id
+  @<relative pid>                         : talk to the worker with this number
   @@<relative pid>                        : send all commands of the line to that process
-  @master                                 : send a command to the master process
+  @master                                 : talk to the master
   echo <text>                             : answer with this text
-  operator                                : lower the level of the current CLI session to operator
-  reload                                  : reload haproxy
+  operator                                : go on with the rights of level operator
+  reload                                  : read the configuration again
   set severity-output [none|number|string]: have the worker mark its answers with their level
-  show cli level                          : display the level of the current CLI session
-  show proc                               : show processes status
-  show version                            : show version of the current process
-  user                                    : lower the level of the current CLI session to user
+  show cli level                          : the rights of this connection
+  show proc                               : master, workers and programs
+  show version                            : the version that runs
+  user                                    : go on with the rights of level user
   help                                    : list all commands
-  prompt                                  : toggle interactive mode with prompt
-  quit                                    : disconnect
+  prompt                                  : keep the connection open and prompt, or stop that
+  quit                                    : close this connection
 ";
 
 /// The master's state for clients.

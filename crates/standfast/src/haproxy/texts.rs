@@ -7,27 +7,27 @@ use std::fmt::Write as _;
 pub(super) const USAGE: &str = "\
 Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile> ]
         [ -C <dir> ] [-- <cfgfile>*]
-        -v displays version ; -vv shows what it can do.
+        -v prints the version ; -vv shows what it can do.
         -d stays in the foreground and tells details ; -db only stays in the foreground.
-        -V enters verbose mode (disables quiet mode)
-        -D goes daemon ; -C changes to <dir> before loading files.
-        -W master-worker mode.
-        -Ws master-worker mode with systemd notify support.
-        -q quiet mode : don't display messages
-        -c check mode : only check config files and exit
-        -cc check condition : evaluate a condition and exit
-        -n sets the maximum total # of connections
+        -V says more, also despite -q
+        -D runs in the background ; -C reads the files from within <dir>.
+        -W runs a master-worker pair; SIGUSR2 reloads.
+        -Ws does the same, and tells systemd when it is ready.
+        -q says nothing
+        -c checks the files and starts nothing
+        -cc tells by the exit status whether a condition holds
+        -n limits the number of clients
         -m limits it to what fits into so many megabytes
-        -N sets the maximum # of connections of proxies without 'maxconn'
+        -N limits the clients of proxies without 'maxconn'
         -4 asks name servers for IPv4 only
         -dR is 'noreuseport' ; -dV is 'ssl-server-verify none'
-        -L set local peer name (default to hostname)
+        -L names this node among its peers, in place of the host's name
         -p writes the pid of the process to this file
-        -dr ignores server address resolution failures
-        -dW fails if any warning is emitted
-        -sf/-st [pid ]* finishes/terminates old pids.
-        -x <unix_socket> get listening sockets from a unix socket
-        -S <bind>[,<bind options>...] new master CLI
+        -dr starts although a server's name has no address
+        -dW takes warnings for errors
+        -sf/-st [pid ]* stops these processes: after their clients, or at once.
+        -x <unix_socket> takes over the listeners of the process behind it
+        -S <bind>[,<bind options>...] is where the master takes orders
         --keepalived-conf <file> virtual IPs that can be bound before they are here
                                  (default: /etc/keepalived/keepalived.conf)
         -de -dp -dS -dG -dL -dM -dD are accepted and change nothing.
