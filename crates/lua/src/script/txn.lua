@@ -219,7 +219,8 @@ function inner.begin.converter(func, ...) return func(...) end
 
 -- What an action may return.
 act = { CONTINUE = 0, STOP = 1, YIELD = 2, ERROR = 3, DONE = 4, DENY = 5, ABORT = 6, INVALID = 7 }
-function act:wake_time(milliseconds) return call("wake time", milliseconds) end
+-- HAProxy's manual writes it with a colon, HAProxy takes it with a dot only.
+function act.wake_time(first, second) return call("wake time", second or first) end
 
 -- Map and Regex -------------------------------------------------------------------------------------
 
