@@ -90,7 +90,12 @@ pub(crate) async fn run(
             1 | 4 => return Verdict::Pass,
             // The same rule once more.
             2 => {
+                // Others must get their turn: the script may be waiting for one of them.
+                tokio::task::yield_now().await;
                 timer.until(clock::now() + wakes.unwrap_or(AGAIN)).await;
+                if timer.cut().is_some() {
+                    return Verdict::Answer { body: None, denied: false };
+                }
                 continue;
             }
             3 => (if response { 502 } else { 500 }, false),
