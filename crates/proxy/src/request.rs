@@ -30,7 +30,7 @@ use crate::flow::{Gone, Halt, unless_gone};
 use crate::headers;
 use crate::phase::Phase;
 use crate::rules::{self, Received, Verdict};
-use crate::script::action::{self, Said};
+use crate::script::action::{self, Inspection, Said};
 use crate::script::service::Service;
 use crate::service;
 use crate::session::{ClientProtocol, End, Session};
@@ -431,7 +431,8 @@ impl Session {
             let mut verdict = rules::run(&config.request_rules, &mut at, &mut self.txn, received);
             if let Verdict::Script(action) = verdict {
                 let (txn, mut said) = (&mut self.txn, Said::default());
-                let running = action::run(action, txn, received, &mut self.timer, &mut said, None);
+                let none = Inspection::default();
+                let running = action::run(action, txn, received, &mut self.timer, &mut said, none);
                 verdict = Box::pin(running).await;
             }
             match verdict {

@@ -20,7 +20,7 @@ use crate::headers;
 use crate::log::level;
 use crate::request::Rest;
 use crate::rules::{self, Received, Verdict};
-use crate::script::action::{self, Said};
+use crate::script::action::{self, Inspection, Said};
 use crate::session::{End, Session};
 use crate::spoe::Arrived;
 use crate::state::{ProxyState, count};
@@ -161,7 +161,9 @@ impl Session {
             if let Verdict::Script(action) = verdict {
                 let received = Received { payload: Some(bytes), body: bytes };
                 let (txn, mut said) = (&mut self.txn, Said::default());
-                let running = action::run(action, txn, received, &mut self.timer, &mut said, None);
+                let inspection = Inspection { stream: None, deadline: delay.map(|_| deadline) };
+                let running =
+                    action::run(action, txn, received, &mut self.timer, &mut said, inspection);
                 verdict = Box::pin(running).await;
                 if let Some(edited) = said.edited {
                     coming.server.input.replace(&edited);

@@ -30,7 +30,7 @@ use crate::preface::{NoHeader, Preface};
 use crate::request::Rest;
 use crate::rules::{self, Received, Verdict, text};
 use crate::script::action;
-use crate::script::action::{Said, Source};
+use crate::script::action::{Inspection, Said};
 use crate::script::filter;
 use crate::script::service::{self, Service};
 use crate::spoe::Arrived;
@@ -456,11 +456,12 @@ impl Session {
             let mut verdict = rules::run(rules, &mut at, &mut self.txn, received);
             if let Verdict::Script(action) = verdict {
                 let (txn, mut said) = (&mut self.txn, Said::default());
-                let source = Source { stream: &mut self.client.stream, deadline };
                 // A datagram is whole, and the next one another matter.
-                let source = (!complete && proxy.config.mode != Mode::Udp).then_some(source);
+                let goes_on = !complete && proxy.config.mode != Mode::Udp;
+                let stream = goes_on.then_some(&mut self.client.stream);
+                let inspection = Inspection { stream, deadline: delay.map(|_| deadline) };
                 let running =
-                    action::run(action, txn, received, &mut self.timer, &mut said, source);
+                    action::run(action, txn, received, &mut self.timer, &mut said, inspection);
                 verdict = Box::pin(running).await;
                 if let Some(edited) = said.edited {
                     self.client.input.replace(&edited);

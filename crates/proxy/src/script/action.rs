@@ -1,5 +1,7 @@
 //! `http-request lua.name` and its like.
 
+use std::pin::pin;
+
 use haproxy_cfg::model::action::Action;
 use http::Version;
 use lua::{Datum, Driven, Kind, Step};
@@ -18,6 +20,8 @@ use crate::worker::here;
 
 /// How long a rule waits that wants to be run again, unless it says how long.
 const AGAIN: clock::Millis = 1000;
+/// Why an action is broken off at [`Inspection::deadline`].
+const TOO_LATE: &str = "it still waits at the end of 'inspect-delay'";
 
 /// What an action has done to the streams of its connection.
 #[derive(Debug, Default)]
@@ -28,33 +32,45 @@ pub(crate) struct Said {
     pub sent: [Vec<u8>; 2],
 }
 
-/// Where an action in mode tcp gets bytes that have not come yet.
-pub(crate) struct Source<'s> {
-    pub stream: &'s mut Stream,
-    /// They are waited for until then.
-    pub deadline: clock::Millis,
+/// What `tcp-request content` and `tcp-response content` give an action, and rules on messages do not.
+#[derive(Default)]
+pub(crate) struct Inspection<'s> {
+    /// Where bytes come from that are not there yet.
+    pub stream: Option<&'s mut Stream>,
+    /// The end of `inspect-delay`: the action waits for nothing beyond it.
+    pub deadline: Option<clock::Millis>,
 }
 
-impl Source<'_> {
+impl Inspection<'_> {
     /// Adds what comes next to the bytes under inspection. `false`: there is nothing more.
-    async fn more(
-        &mut self,
-        received: Received<'_>,
-        (timer, said): (&mut Timer, &mut Said),
-        most: usize,
-    ) -> bool {
+    async fn more(&mut self, txn: &Transaction, received: Received<'_>, said: &mut Said) -> bool {
         let known = said.edited.as_deref().unwrap_or(received.payload.unwrap_or_default().data);
-        if known.len() >= most {
-            return false;
-        }
+        let may_read = txn.trace.is_none() && known.len() < txn.world.config.global.tune.buffer;
+        let Some(stream) = self.stream.as_mut().filter(|_| may_read) else { return false };
         // Together they must fit into the buffer that they go back to.
         let mut all = Buffer::default();
         all.replace(known);
-        if !matches!(timer.within(self.deadline, all.fill(self.stream)).await, Ok(Ok(1..))) {
+        if !matches!(all.fill(stream).await, Ok(1..)) {
             return false;
         }
         said.edited = Some(all.bytes().to_vec());
         true
+    }
+
+    /// Adds all that comes while the action waits for something else.
+    async fn during<T>(
+        &mut self,
+        mut waiting: impl Future<Output = T> + Unpin,
+        (txn, received): (&Transaction, Received<'_>),
+        said: &mut Said,
+    ) -> T {
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut waiting => return done,
+                true = self.more(txn, received, said) => {}
+            }
+        }
     }
 }
 
@@ -65,7 +81,7 @@ pub(crate) async fn run(
     received: Received<'_>,
     timer: &mut Timer,
     said: &mut Said,
-    mut source: Option<Source<'_>>,
+    mut inspection: Inspection<'_>,
 ) -> Verdict<'static> {
     let Action::Script { name, arguments } = action else { return Verdict::Go };
     loop {
@@ -75,7 +91,7 @@ pub(crate) async fn run(
         let about = (&mut *txn, received);
         let results = (&mut wakes, &mut *said);
         let going = run.drive(async |run| {
-            go(run, (name, arguments), about, timer, results, source.as_mut()).await
+            go(run, (name, arguments), about, timer, results, &mut inspection).await
         });
         let code = match going.await {
             Ended::Code(code) => code,
@@ -90,9 +106,17 @@ pub(crate) async fn run(
             1 | 4 => return Verdict::Pass,
             // The same rule once more.
             2 => {
+                let deadline = inspection.deadline.unwrap_or(clock::NEVER);
+                if clock::now() >= deadline {
+                    failed(txn, name, TOO_LATE);
+                    return Verdict::Go;
+                }
                 // Others must get their turn: the script may be waiting for one of them.
                 tokio::task::yield_now().await;
-                timer.until(clock::now() + wakes.unwrap_or(AGAIN)).await;
+                let again = deadline.min(clock::now() + wakes.unwrap_or(AGAIN));
+                if timer.within(again, inspection.more(txn, received, said)).await == Ok(false) {
+                    timer.until(again).await;
+                }
                 if timer.cut().is_some() {
                     return Verdict::Answer { body: None, denied: false };
                 }
@@ -122,7 +146,7 @@ async fn go(
     (txn, received): (&mut Transaction, Received<'_>),
     timer: &mut Timer,
     (wakes, said): (&mut Option<clock::Millis>, &mut Said),
-    mut source: Option<&mut Source<'_>>,
+    inspection: &mut Inspection<'_>,
 ) -> Ended {
     let mut waits = Waits::default();
     let mut answers: Vec<Datum> = vec!["action".into(), name.into(), txn.record.http.into()];
@@ -143,9 +167,7 @@ async fn go(
                 return Ended::Code(values.last().and_then(Datum::int).unwrap_or(0));
             }
             Step::Failed(why) => {
-                // Its place stands before it.
-                let name = name.rsplit(' ').next().unwrap_or_default();
-                complain(&world, &format!("Lua function '{name}': {why}."));
+                failed(txn, name, &why);
                 return Ended::Code(0);
             }
             Step::Yield => {
@@ -157,27 +179,35 @@ async fn go(
                 "close" => return Ended::Reply(None),
                 "reply" => return Ended::Reply(values.pop()),
                 "more" => {
-                    let most = world.config.global.tune.buffer;
-                    let more = match source.as_mut().filter(|_| txn.trace.is_none()) {
-                        Some(source) => {
-                            source.more(received, (&mut *timer, &mut *said), most).await
-                        }
-                        None => false,
-                    };
-                    vec![more.into()]
+                    let deadline = inspection.deadline.unwrap_or_default();
+                    let more = timer.within(deadline, inspection.more(txn, received, said)).await;
+                    vec![(more == Ok(true)).into()]
                 }
                 // Who only tries a configuration neither waits nor asks others.
                 _ if txn.trace.is_some() => return Ended::Code(0),
                 _ => {
-                    let waiting = waits.answer(&what, &values);
-                    match timer.within(clock::NEVER, waiting).await {
+                    let deadline = inspection.deadline.unwrap_or(clock::NEVER);
+                    let waiting = pin!(waits.answer(&what, &values));
+                    let waiting = inspection.during(waiting, (txn, received), said);
+                    match timer.within(deadline, waiting).await {
                         Ok(answer) => answer,
-                        Err(_) => return Ended::Reply(None),
+                        Err(_) if timer.cut().is_some() => return Ended::Reply(None),
+                        Err(_) => {
+                            failed(txn, name, TOO_LATE);
+                            return Ended::Code(0);
+                        }
                     }
                 }
             },
         };
     }
+}
+
+/// Tells the log why an action has come to no result.
+fn failed(txn: &Transaction, name: &str, why: &str) {
+    // Its place stands before it.
+    let name = name.rsplit(' ').next().unwrap_or_default();
+    complain(&txn.world, &format!("Lua function '{name}': {why}."));
 }
 
 /// The answer that `txn:done` gives: its head stands in [`Transaction::response`].

@@ -143,7 +143,12 @@ impl Host for Stage<'_> {
             | "start line" => match &mut self.about {
                 About::Nothing => Err(format!("there is no connection for '{name}'")),
                 About::Look(inputs) => look(self.world, inputs, name, &args),
-                About::Rule(txn, received) => look(self.world, &received.inputs(txn), name, &args),
+                About::Rule(txn, received) => {
+                    let mut inputs = received.inputs(txn);
+                    inputs.payload.data =
+                        self.said.edited.as_deref().unwrap_or(inputs.payload.data);
+                    look(self.world, &inputs, name, &args)
+                }
             },
             _ => match &mut self.about {
                 About::Rule(txn, _) => change(txn, name, &args).map(|()| Vec::new()),
