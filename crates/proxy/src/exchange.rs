@@ -244,6 +244,9 @@ impl Session {
             Stream::Http2(stream) => !stream.renew(),
             _ => false,
         };
+        if let Some(service) = &mut self.txn.service {
+            service.has_answered = up.is_whole() && down.is_whole();
+        }
         // A service in Lua answers once.
         let whole = up.is_whole() && down.is_whole() && !single && self.txn.service.is_none();
         if whole && keep_server && parsed.keep_alive && !upgraded && link.side.input.is_empty() {

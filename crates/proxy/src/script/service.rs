@@ -33,13 +33,15 @@ pub(crate) struct Service {
     name: Arc<str>,
     /// The script, once it runs, and the variables that it leaves.
     runs: Option<(AbortHandle, Told)>,
+    /// Request and answer are whole: the script may go on without them, to store or to tell something.
+    pub(crate) has_answered: bool,
 }
 
 type Told = Rc<RefCell<Option<Variables>>>;
 
 impl Drop for Service {
     fn drop(&mut self) {
-        if let Some((task, _)) = &self.runs {
+        if let Some((task, _)) = self.runs.as_ref().filter(|_| !self.has_answered) {
             task.abort();
         }
     }
@@ -48,7 +50,7 @@ impl Drop for Service {
 impl Service {
     /// A rule asked for it.
     pub(crate) fn new(name: &Arc<str>) -> Box<Self> {
-        Box::new(Self { name: Arc::clone(name), runs: None })
+        Box::new(Self { name: Arc::clone(name), runs: None, has_answered: false })
     }
 
     /// Its name, without `lua.`.
