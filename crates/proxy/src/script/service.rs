@@ -70,6 +70,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     let mut own = Transaction::new(world, front, txn.client.clone(), txn.record.http);
     own.back.clone_from(&txn.back);
     own.request = txn.request.clone();
+    own.record.unique_id.clone_from(&txn.record.unique_id);
     own.variables = txn.variables.clone();
     let told = Told::default();
     let applet = Applet {
