@@ -13,6 +13,12 @@ impl Host for Echo {
             ("file", Some(b"./known.lua")) => Ok(vec!["return { word = 'found' }".into()]),
             ("file", _) => Ok(Vec::new()),
             ("log" | "task" | "environment", _) => Ok(args),
+            ("proxies", Some(_)) => Ok(vec![Datum::Nil]),
+            ("proxies", None) => {
+                let parts = ["servers", "listeners"].map(|it| (it.into(), Datum::list([])));
+                let proxy = [&parts[..], &[("name".into(), "web".into())]].concat();
+                Ok(vec![Datum::list([Datum::Table(proxy)]), Datum::Int(1)])
+            }
             ("is full", _) => Ok(vec![false.into()]),
             _ => Err(format!("no {name} here")),
         }
@@ -266,5 +272,21 @@ fn a_filter_lives_as_long_as_its_stream() {
             let told = tell(vec!["http_payload".into(), true.into(), text.into(), false.into()]);
             assert_eq!(told[4..], [sent.into(), left.into()]);
         }
+    }
+}
+
+#[test]
+fn nobody_sees_the_list_of_proxies_while_another_script_makes_it() {
+    let text = "core.register_action('finds', { 'http-req' }, function() return core.proxies.web.name end)";
+    for steps in 1.. {
+        let mut scripts = Scripts::new(Settings { forced_yield: 1, ..Settings::default() });
+        scripts.load(true, "test.lua", text.as_bytes(), &mut Echo).unwrap();
+        let mut first = scripts.begin(Kind::Action, "http-req finds", 0).unwrap();
+        let mut answers = vec!["action".into(), "http-req finds".into(), true.into()];
+        let mut step = || first.go(&mut Echo, &mut None, std::mem::take(&mut answers));
+        if !(0..steps).all(|_| step() == Step::Yield) {
+            return;
+        }
+        assert_eq!(run(&scripts, "finds").0, Step::Done(vec!["web".into()]));
     }
 }

@@ -18,7 +18,8 @@ local known
 local function proxies()
     local list, generation = call("proxies", known and known.generation)
     if not list then return known end
-    known = { generation = generation, proxies = {}, backends = {}, frontends = {} }
+    -- Other scripts may get their turn before it is complete.
+    local new = { generation = generation, proxies = {}, backends = {}, frontends = {} }
     for _, one in ipairs(list) do
         for name, it in pairs(one.servers) do
             one.servers[name] = server(it)
@@ -28,11 +29,12 @@ local function proxies()
         end
         one.stktable = one.has_table and stick_table { name = one.name } or nil
         proxy(one)
-        known.proxies[one.name] = one
-        if one.is_backend then known.backends[one.name] = one end
-        if one.is_frontend then known.frontends[one.name] = one end
+        new.proxies[one.name] = one
+        if one.is_backend then new.backends[one.name] = one end
+        if one.is_frontend then new.frontends[one.name] = one end
     end
-    return known
+    known = new
+    return new
 end
 
 setmetatable(core, { __index = function(_, name)
