@@ -290,3 +290,13 @@ fn nobody_sees_the_list_of_proxies_while_another_script_makes_it() {
         assert_eq!(run(&scripts, "finds").0, Step::Done(vec!["web".into()]));
     }
 }
+
+#[test]
+fn a_short_script_keeps_its_turn_through_the_work_of_our_classes() {
+    let text = "core.register_action('splits', { 'http-req' }, function()
+            return #core.tokenize(('name=value;'):rep(400), ';', true)
+        end)";
+    let mut scripts = Scripts::new(Settings::default());
+    scripts.load(true, "test.lua", text.as_bytes(), &mut Echo).unwrap();
+    assert_eq!(run(&scripts, "splits"), (Step::Done(vec![Datum::Int(400)]), 0));
+}

@@ -1,6 +1,6 @@
 //! How long a script computes: others have their turn in between, and one without end is ended.
 
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,9 @@ use mlua::{HookTriggers, Lua, VmState};
 
 /// What others wait for takes no longer, also where a script may compute without limit.
 const LONGEST: Duration = Duration::from_secs(4);
+/// So many instructions of our classes count as one of a script. In HAProxy they are C, and do not count at all; here
+/// a loop must end its turn also if each look finds it in one of them.
+const WEIGHT: u32 = 16;
 
 /// What is known of the script that is in an interpreter now.
 #[derive(Debug, Default)]
@@ -17,8 +20,9 @@ pub(super) struct Watch {
     expired: AtomicBool,
     /// It may stop for others.
     may_yield: AtomicBool,
-    /// It was looked at in this turn. The count of instructions goes on over a wait: the first look may come at once.
-    seen: AtomicBool,
+    /// The looks at it in this turn, by their [`WEIGHT`]. The count of instructions goes on over a wait: the first
+    /// look may come at once.
+    seen: AtomicU32,
     /// In how many coroutines of its own it is: who stops there stops for the script, not for us.
     nested: AtomicI32,
 }
@@ -28,13 +32,15 @@ impl Watch {
     pub(super) fn look_at(self: &Arc<Self>, lua: &Lua, every: u32) -> mlua::Result<()> {
         let watch = Arc::clone(self);
         let triggers = HookTriggers::new().every_nth_instruction(every.max(1));
-        lua.set_global_hook(triggers, move |_, _| {
+        lua.set_global_hook(triggers, move |_, frame| {
             let until = *watch.until.lock().unwrap_or_else(PoisonError::into_inner);
             if until.is_some_and(|until| Instant::now() >= until) {
                 watch.expired.store(true, Ordering::Relaxed);
                 return Err(mlua::Error::runtime("execution timeout"));
             }
-            let yields = watch.seen.swap(true, Ordering::Relaxed)
+            let is_ours = frame.source().source.is_some_and(|it| it.starts_with("=(HAProxy "));
+            let weight = if is_ours { 1 } else { WEIGHT };
+            let yields = watch.seen.fetch_add(weight, Ordering::Relaxed) >= 2 * WEIGHT - weight
                 && watch.may_yield.load(Ordering::Relaxed)
                 && watch.nested.load(Ordering::Relaxed) == 0;
             Ok(if yields { VmState::Yield } else { VmState::Continue })
@@ -43,7 +49,7 @@ impl Watch {
 
     /// A script enters the interpreter.
     pub(super) fn begin_turn(&self) {
-        self.seen.store(false, Ordering::Relaxed);
+        self.seen.store(0, Ordering::Relaxed);
     }
 
     /// A script begins or goes on.
