@@ -57,16 +57,21 @@ fn now() -> i64 {
     i64::try_from(sys::clock::unix_now().as_secs()).unwrap_or(i64::MAX)
 }
 
-/// The certificate of this file on all `bind` and `server` lines that leave it to an authority.
+/// The certificate of this file on all `bind` and `server` lines, also on those that only name it or its folder.
 pub(crate) fn in_use<'a>(
     config: &'a Config,
     file: &'a Path,
 ) -> impl Iterator<Item = &'a Certificate> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
-    let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);
+    let binds = binds.chain(config.peers.iter().flat_map(|section| &section.binds));
+    let binds = binds.chain(config.forwards.iter().flat_map(|section| &section.binds));
     let of_binds = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
-    let of_servers = servers.filter_map(|server| server.tls.as_ref()?.certificate.as_ref());
-    let is_it = move |it: &&Certificate| it.managed.as_ref().is_some_and(|own| own.file == file);
+    let servers =
+        config.proxies.iter().flat_map(|proxy| &proxy.servers).map(|it| it.tls.as_deref());
+    let peers = config.peers.iter().flat_map(|section| &section.peers).map(|it| it.tls.as_deref());
+    let of_servers = servers.chain(peers).filter_map(|tls| tls?.certificate.as_ref());
+    let is_it =
+        move |it: &&Certificate| it.managed.as_ref().map_or(&it.path, |own| &own.file) == file;
     of_binds.chain(of_servers).filter(is_it)
 }
 

@@ -151,6 +151,10 @@ pub(super) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
         all.insert(path.to_owned(), Arc::clone(pem));
     };
     config.peers.iter().for_each(|section| of_peers(section, kind, &mut found));
+    let forwards = config.forwards.iter().flat_map(|section| &section.binds);
+    forwards
+        .filter_map(|bind| bind.tls.as_deref())
+        .for_each(|tls| of_server(tls, kind, &mut found));
     config.proxies.iter().for_each(|proxy| of_proxy(proxy, kind, &mut found));
     all
 }
@@ -242,6 +246,11 @@ fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usiz
         of_peers(section, kind, &mut |found, _| count += usize::from(found == path));
         section.binds.iter_mut().filter_map(|bind| bind.tls.as_deref_mut()).for_each(listening);
         section.peers.iter_mut().filter_map(|peer| peer.tls.as_deref_mut()).for_each(calling);
+    }
+    let forwards = config.forwards.iter_mut().flat_map(|section| &mut section.binds);
+    for tls in forwards.filter_map(|bind| bind.tls.as_deref_mut()) {
+        of_server(tls, kind, &mut |found, _| count += usize::from(found == path));
+        listening(tls);
     }
     count
 }
@@ -425,14 +434,14 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
 pub(crate) fn install(proxy: &dyn super::Running, file: &Path, pem: &str) -> Result<(), String> {
     let pem = Arc::from(pem.as_bytes());
     proxy.amend(&mut |config| {
-        // A `crt-store` may have several names for it.
-        let names: BTreeSet<_> =
-            crate::acme::in_use(config, file).map(|it| it.path.clone()).collect();
+        // Lines may have several names for it: by a `crt-store`, or with a slash more.
+        let name = |it: &Certificate| it.path.to_string_lossy().into_owned();
+        let names: BTreeSet<_> = crate::acme::in_use(config, file).map(name).collect();
         for name in &names {
-            replace(config, Kind::Certificate, &name.to_string_lossy(), &pem);
+            replace(config, Kind::Certificate, name, &pem);
         }
         // What the authority said of the old one does not fit the new one.
-        super::ocsp::replace(config, None, |it| names.contains(&it.path));
+        super::ocsp::replace(config, None, |it| names.contains(&name(it)));
     })
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn serve(
     listener: Listener,
     running: Arc<dyn Running>,
     section: Arc<LogForward>,
-    bind: Bind,
+    mut bind: Bind,
     alive: mpsc::Sender<()>,
 ) -> io::Result<()> {
     let process = Arc::clone(&running.world().process);
@@ -51,8 +51,9 @@ pub(crate) async fn serve(
     let socket = std::net::TcpListener::from(socket);
     socket.set_nonblocking(true)?;
     let socket = TcpListener::from_std(socket)?;
-    let tls = bind.tls.as_deref().map(Acceptor::new).transpose().map_err(io::Error::other)?;
-    let (tls, proxied) = (tls.map(Arc::new), bind.accept_proxy);
+    let acceptor =
+        |bind: &Bind| bind.tls.as_deref().map(|tls| Acceptor::new(tls).map(Arc::new)).transpose();
+    let (mut tls, proxied) = (acceptor(&bind).map_err(io::Error::other)?, bind.accept_proxy);
     let room = Arc::new(Semaphore::new(section.connections as usize));
     loop {
         let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return Ok(()) };
@@ -60,6 +61,14 @@ pub(crate) async fn serve(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
+        // An order or ACME may have brought another certificate.
+        let world = running.world();
+        let mut lines = world.config.forwards.iter().flat_map(|it| &it.binds);
+        if let Some(line) = lines.find(|it| it.endpoints == bind.endpoints && it.tls != bind.tls)
+            && let Ok(renewed) = acceptor(line)
+        {
+            (bind, tls) = (line.clone(), renewed);
+        }
         let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
         let held = (permit, alive.clone(), process.logger.0.forwarding.enter(from));
         tokio::task::spawn_local(async move {
