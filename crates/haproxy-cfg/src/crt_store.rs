@@ -117,10 +117,14 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     Ok(())
 }
 
-/// The certificates of a store that a line names, by a name there or by their file.
-pub(crate) fn find(context: &Context<'_>, name: &str, file: &Path) -> Option<Vec<Certificate>> {
+/// The certificates of a store that a line names, by a name there or by their file, and that file.
+pub(crate) fn find(
+    context: &Context<'_>,
+    name: &str,
+    file: &Path,
+) -> Option<(Vec<Certificate>, PathBuf)> {
     let named = |it: &&Stored| it.names.iter().any(|own| own == name);
     let found = context.stored.iter().find(named);
     let found = found.or_else(|| context.stored.iter().find(|it| it.file == file))?;
-    Some(found.certificates.clone())
+    Some((found.certificates.clone(), found.file.clone()))
 }

@@ -310,7 +310,11 @@ fn all_certificates(
     wish: &AcmeOptions,
 ) -> Result<Vec<Certificate>, Fault> {
     let path = based(context.crt_base.as_ref(), &word.text);
-    if let Some(stored) = crt_store::find(context, &word.text, &path) {
+    if let Some((mut stored, file)) = crt_store::find(context, &word.text, &path) {
+        if let [Certificate { managed: None, path: name, .. }] = &stored[..] {
+            stored =
+                acme::leave(context, word, (name.clone(), &file), wish, |_| Ok(stored.clone()))?;
+        }
         let here = |it| Certificate { names: names.to_vec(), place: word.place, ..it };
         return Ok(stored.into_iter().map(here).collect());
     }
@@ -320,6 +324,11 @@ fn all_certificates(
         found.iter_mut().for_each(|it| it.names = names.to_vec());
         return Ok(found);
     };
+    if wish.authority.is_some() {
+        let message = format!("'acme' has no effect for the folder '{}'", path.display());
+        let finding = Finding::warning(Usage::Arguments, message).at(word.place, "");
+        context.findings.push(finding.help("name a file: it need not exist yet"));
+    }
     let mut list = Vec::new();
     for entry in entries {
         let ending = entry.extension().unwrap_or_default().to_string_lossy();
