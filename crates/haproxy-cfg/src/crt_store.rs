@@ -128,3 +128,19 @@ pub(crate) fn find(
     let found = found.or_else(|| context.stored.iter().find(|it| it.file == file))?;
     Some((found.certificates.clone(), found.file.clone()))
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::{Memory, Options};
+
+    #[test]
+    fn a_line_has_the_response_that_the_store_names() {
+        let text =
+            "crt-store\n load crt /a.pem ocsp /a.der\nfrontend f\n bind :443 ssl crt /a.pem\n";
+        let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
+        let here = Memory::new().with("/cfg", text).with("/a.pem", pem).with("/a.der", "good");
+        let config = crate::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let tls = config.proxies[0].binds[0].tls.as_ref().unwrap();
+        assert_eq!(tls.certificates[0].response.as_deref(), Some(&b"good"[..]));
+    }
+}

@@ -276,7 +276,8 @@ pub(crate) fn certificates(
     if !context.extras.responses {
         return Ok(found);
     }
-    for certificate in &mut found {
+    // A `crt-store` may have named another file.
+    for certificate in found.iter_mut().filter(|it| it.response.is_none()) {
         let beside = context.extras.beside(&certificate.path, "ocsp");
         let response = context.environment.read(&beside).ok().filter(|der| !der.is_empty());
         let flaw = response.as_ref().and_then(|der| unfit(context, &certificate.pem, der));

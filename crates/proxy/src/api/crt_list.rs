@@ -10,6 +10,7 @@ use haproxy_cfg::model::{Config, Proxy};
 use haproxy_cfg::{HaproxyLevel, Options};
 
 use super::command::{Answer, Call};
+use super::ocsp;
 use super::pem_files::{Kind, bases, library, used};
 use crate::state::lock;
 
@@ -123,7 +124,9 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     };
     let options = read.listed.as_ref().map_or("", |listed| &listed.options).to_owned();
     let listed = Listed { list: list.into(), line: last + 1, options };
-    let new = Certificate { listed: Some(Arc::new(listed)), ..read.clone() };
+    let kept = shelves.of(Kind::Certificate).responses.get(&shown).cloned().flatten();
+    let response = ocsp::of_file(config, &shown).or(kept);
+    let new = Certificate { listed: Some(Arc::new(listed)), response, ..read.clone() };
     let mut add = |config: &mut Config| change(config, list, |all| all.push(new.clone()));
     if let Err(error) = call.proxy.amend(&mut add) {
         return fails(error);
@@ -211,7 +214,9 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
     }
     if let Some(pem) = pem.filter(|_| !left) {
         let mut shelves = lock(&call.world.process.pem_files);
-        shelves.of(Kind::Certificate).unused.insert(path.to_owned(), pem);
+        let shelf = shelves.of(Kind::Certificate);
+        shelf.unused.insert(path.to_owned(), pem);
+        shelf.responses.insert(path.to_owned(), ocsp::of_file(config, path));
     }
     Ok(format!("Entry '{path}' deleted in crtlist '{list}'!\n"))
 }

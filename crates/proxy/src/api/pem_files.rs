@@ -36,6 +36,8 @@ pub(super) struct Shelf {
     /// Files that clients have brought, and those of lines that clients have removed: they stay when
     /// nobody uses them any more.
     pub(super) unused: BTreeMap<String, Arc<[u8]>>,
+    /// The OCSP responses of such certificates.
+    pub(super) responses: BTreeMap<String, Option<Arc<[u8]>>>,
     /// What is to replace files (`set`), until `commit` or `abort`. Whoever began one and died holds up nobody who
     /// replaces another file.
     pub(super) drafts: BTreeMap<String, Draft>,
@@ -422,6 +424,7 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
     }
     if let Some(unused) = shelf.unused.get_mut(&name) {
         *unused = Arc::clone(pem);
+        shelf.responses.insert(name.clone(), response.clone());
     }
     shelf.drafts.remove(&name);
     Ok(format!("Committing {name}{}\nSuccess!\n", ".".repeat(count)))
@@ -475,6 +478,7 @@ pub(super) fn delete(call: &mut Call<'_>, kind: Kind) -> Answer {
         let what = format!("{plain} '{name}' in use, can't be deleted!");
         return Err(format!("Can't remove the {plain}: {what}\n\n"));
     }
+    shelves.of(kind).responses.remove(name);
     match shelves.of(kind).unused.remove(name) {
         Some(_) if kind == Kind::Certificate => Ok(format!("Certificate '{name}' deleted!\n")),
         Some(_) => Ok(format!("{plain} '{name}' deleted!\n")),
