@@ -59,13 +59,18 @@ end
 
 -- What happens to a stream --------------------------------------------------------------------------
 
--- Calls a function that must not wait: says whether it ended, and what it returned or what was wrong.
+-- Calls a function that must not wait: says how it ended, and what it returned, answers or what was wrong.
 local function at_once(func, ...)
     local thread = create(func)
     inner.nest(1)
-    local ok, value = inner.resume(thread, ...)
+    local ok, value, what, result = inner.resume(thread, ...)
     inner.nest(-1)
-    if status(thread) == "suspended" then return "waits" end
+    if status(thread) == "suspended" then
+        -- `core.done` and `txn:done`
+        if what == "done" then return "ends", result end
+        if what == "reply" or what == "close" then return "refuses", result end
+        return "waits"
+    end
     if not ok then return "fails", tostring(value) end
     return "ends", value
 end
@@ -82,7 +87,7 @@ function inner.filter(number, is_http)
     if type(self) ~= "table" then return end
     local channels = { [false] = txn.req, [true] = txn.res }
     local messages = { [false] = message { channel = txn.req }, [true] = message { channel = txn.res } }
-    local value, sent, left
+    local value, sent, left, refusal
     while true do
         local event, response, text, ended = await("event", how, value, own[false], own[true], sent, left)
         local channel = channels[response]
@@ -90,9 +95,16 @@ function inner.filter(number, is_http)
         channel.window, wanted = window, own
         how, value, sent, left = "ends", nil, nil, nil
         local func = self[event]
-        if func then
+        if refusal and event ~= "end_analyze" then
+            how, value = "refuses", refusal.reply
+        elseif func then
             local about = event:find("http", 1, true) == 1 and messages[response] or channel
             how, value = at_once(func, self, txn, about)
+        end
+        if how == "ends" and value == filter.ERROR then how, value = "refuses", nil end
+        -- Nothing goes on at this moment: the head or the data that come next are refused.
+        if how == "refuses" and event == "start_analyze" then
+            refusal, own[false], own[true] = { reply = value }, true, true
         end
         if text then
             left = window.text

@@ -211,7 +211,7 @@ fn failed(txn: &Transaction, name: &str, why: &str) {
 }
 
 /// The answer that `txn:done` gives: its head stands in [`Transaction::response`].
-fn reply(txn: &mut Transaction, reply: &Datum) -> Option<Body> {
+pub(super) fn reply(txn: &mut Transaction, reply: &Datum) -> Option<Body> {
     if !txn.record.http {
         return None;
     }

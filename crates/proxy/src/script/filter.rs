@@ -11,7 +11,7 @@ use http::h1::{Body, Framing, write_chunk_size};
 use lua::{Datum, Run, Step};
 
 use super::host::{About, Stage};
-use super::{complain, keep, kept};
+use super::{action, complain, keep, kept};
 use crate::cache::Copying;
 use crate::clock::{self, Millis};
 use crate::compress::{BodyCompressor, after_last_chunk};
@@ -50,7 +50,10 @@ struct Filter {
 struct Told {
     /// What it returned.
     value: Option<i64>,
+    /// The message must not go on.
     failed: bool,
+    /// What `txn:done` answers in its place.
+    reply: Option<Datum>,
     /// When it wants to be called again.
     wakes: Option<Millis>,
     /// What goes on now, and what is left; `None`: everything goes on as it is.
@@ -95,6 +98,10 @@ impl Filter {
                 told.value = value.int();
                 match how.text().as_deref() {
                     Some(b"fails") => value.text(),
+                    Some(b"refuses") => {
+                        let reply = Some(value).filter(|it| *it != Datum::Nil);
+                        return Told { failed: true, reply, ..told };
+                    }
                     Some(b"waits") => {
                         let name = &self.name;
                         complain(&world, &format!("Lua filter '{name}': a filter cannot wait."));
@@ -173,9 +180,12 @@ impl Session {
                     let filter = &mut filters.borrow_mut().all[at];
                     filter.tell(&mut self.txn, "http_headers", response, None, bodiless)
                 };
-                if told.failed || told.value == Some(-1) {
+                if told.failed {
                     self.letters(if response { b"PH" } else { b"PR" });
-                    return Err(self.error(if response { 502 } else { 400 }));
+                    return Err(match told.reply {
+                        Some(reply) => End::Answer(action::reply(&mut self.txn, &reply)),
+                        None => self.error(if response { 502 } else { 400 }),
+                    });
                 }
                 if told.value != Some(0) {
                     break;
@@ -373,8 +383,11 @@ impl Sieve {
                     break;
                 }
             }
-            if ended && self.event == "http_payload" {
-                filter.tell(txn, "http_end", self.response, None, true);
+            if ended
+                && self.event == "http_payload"
+                && filter.tell(txn, "http_end", self.response, None, true).failed
+            {
+                return None;
             }
         }
         Some(data)
