@@ -87,6 +87,7 @@ function inner.filter(number, is_http)
     if type(self) ~= "table" then return end
     local channels = { [false] = txn.req, [true] = txn.res }
     local messages = { [false] = message { channel = txn.req }, [true] = message { channel = txn.res } }
+    if is_http then txn.http_req, txn.http_res = messages[false], messages[true] end
     local value, sent, left, refusal
     while true do
         local event, response, text, ended = await("event", how, value, own[false], own[true], sent, left)
