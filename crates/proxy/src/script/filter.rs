@@ -32,6 +32,8 @@ pub(crate) struct Filters {
     all: Vec<Filter>,
     /// What they see of the stream while data go through.
     txn: Option<Box<Transaction>>,
+    /// Its variables are newer than those of the stream.
+    is_lent: bool,
     /// The response has begun.
     responds: bool,
 }
@@ -140,7 +142,12 @@ impl Session {
         let Some(scripts) = self.txn.world.config.global.scripts.clone() else { return };
         let txn = &mut self.txn;
         let shared = txn.filters.take().unwrap_or_else(|| {
-            Rc::new(RefCell::new(Filters { all: Vec::new(), txn: None, responds: false }))
+            Rc::new(RefCell::new(Filters {
+                all: Vec::new(),
+                txn: None,
+                is_lent: false,
+                responds: false,
+            }))
         });
         for line in &proxy.config.script_filters {
             let Some(run) = scripts.filter(line, here()) else { continue };
@@ -213,11 +220,14 @@ impl Filters {
         own.response.clone_from(&txn.response);
         own.variables.replace(txn.variables.borrow().clone());
         own.private.replace(txn.private.take());
+        self.is_lent = true;
     }
 
     /// What filters have set meanwhile counts for the stream.
     fn give_back(&mut self, txn: &mut Transaction) {
-        if let Some(own) = &self.txn {
+        if let Some(own) = &self.txn
+            && std::mem::take(&mut self.is_lent)
+        {
             txn.variables.replace(own.variables.borrow().clone());
             if let Some(private) = own.private.take() {
                 txn.private.replace(Some(private));
