@@ -65,7 +65,7 @@ impl Answers {
     }
 
     /// Whether a process is one of those that it asks for.
-    pub(crate) fn counts(&self, pid: u32) -> bool {
+    fn counts(&self, pid: u32) -> bool {
         self.matching.contains(&pid)
     }
 

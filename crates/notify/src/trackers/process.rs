@@ -119,7 +119,7 @@ impl ProcessTracker {
     }
 
     /// Whether a process is counted.
-    pub(crate) fn counts(&self, pid: u32) -> bool {
+    fn counts(&self, pid: u32) -> bool {
         self.matching.contains(&pid)
     }
 

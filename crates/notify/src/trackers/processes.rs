@@ -209,13 +209,7 @@ impl Processes {
     /// harm.
     fn apply(&mut self, event: ProcessEvent) {
         let pid = match event {
-            // A fork of a process that is not counted is not counted either.
-            ProcessEvent::Forked { parent, .. }
-                if !self.trackers.iter().any(|tracker| tracker.counts(parent))
-                    && !self.answers.iter().any(|answers| answers.counts(parent)) =>
-            {
-                return;
-            }
+            // Also if the parent is not counted: that of a daemon may have ended before we could look at it.
             ProcessEvent::Forked { child: pid, .. }
             | ProcessEvent::Executed { pid }
             | ProcessEvent::Renamed { pid } => pid,
@@ -259,6 +253,8 @@ impl Processes {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use keepalived_conf::model::TrackProcess;
+
     use super::super::lines::Line;
     use super::*;
 
@@ -286,5 +282,18 @@ mod tests {
             processes.handle_timeout(next, &mut outbox);
         }
         assert!(processes.unread.is_empty() && processes.scanned.is_none());
+    }
+
+    #[test]
+    fn a_daemon_counts_whose_parent_has_ended_before_its_events_are_read() {
+        let (parent, child) = (u32::MAX, std::process::id());
+        let mut processes = Processes::default();
+        let process = scan::one(child, &mut processes.lines).unwrap().comm;
+        let config = TrackProcess { process, ..TrackProcess::new("p".into()) };
+        processes.trackers.push(ProcessTracker::new(config, None));
+        processes.apply(ProcessEvent::Executed { pid: parent });
+        processes.apply(ProcessEvent::Forked { parent, child });
+        processes.apply(ProcessEvent::Ended { pid: parent });
+        assert!(processes.trackers[0].pids().eq([child]));
     }
 }
