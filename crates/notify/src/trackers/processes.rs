@@ -142,6 +142,8 @@ impl Processes {
             match events.next_event() {
                 Ok(Some(ProcessEvent::Lost)) => {
                     self.scan(now, outbox);
+                    // Until its queue is empty the kernel drops further events, and does not say so again.
+                    self.next_scan = Some(now + POLL_INTERVAL);
                     return;
                 }
                 Ok(Some(event)) => self.apply(event),
@@ -295,5 +297,18 @@ mod tests {
         processes.apply(ProcessEvent::Forked { parent, child });
         processes.apply(ProcessEvent::Ended { pid: parent });
         assert!(processes.trackers[0].pids().eq([child]));
+    }
+
+    #[test]
+    fn the_scan_after_lost_events_is_repeated() {
+        let Ok(events) = ProcEvents::open(Some((8192, false))) else {
+            return eprintln!("NOT TESTED: the kernel gives no process events here");
+        };
+        // Threads are told too.
+        (0..100).for_each(|_| std::thread::spawn(|| ()).join().unwrap());
+        let mut processes = Processes { events: Some(events), ..Processes::default() };
+        let now = Instant::now();
+        processes.serve(&mut Outbox::new(std::sync::mpsc::channel().0, Box::new(|| ())), now);
+        assert_eq!(processes.next_scan, Some(now + POLL_INTERVAL));
     }
 }
