@@ -191,35 +191,31 @@ impl Proxies {
             let is_proxy = entry.file_name().to_str().is_some_and(is_socket_name);
             let Ok(inode) = entry.metadata().map(|found| found.ino()) else { continue };
             let is_known = |it: &Connection| it.path == path && it.inode == inode;
-            if is_proxy && !self.connections.iter().any(is_known) {
-                self.connect(&path, inode, now);
+            // Refused: a proxy that has ended left it behind. All else may pass: one that hangs has no room for
+            // more clients, or the machine lacks descriptors.
+            if is_proxy
+                && !self.connections.iter().any(is_known)
+                && let Err(error) = self.connect(&path, inode, now)
+                && error.kind() != io::ErrorKind::ConnectionRefused
+            {
+                self.next_look = Some(now + RETRY);
             }
         }
         Ok(())
     }
 
-    fn connect(&mut self, path: &Path, inode: u64, now: Instant) {
-        let stream = match sys::channel::connect(path) {
-            Ok(stream) => UnixStream::from(stream),
-            Err(error) => {
-                // Refused: a proxy that has ended left it behind. One that hangs has no room for more
-                // clients at some time, and may go on later.
-                if error.kind() == io::ErrorKind::WouldBlock {
-                    self.next_look = Some(now + RETRY);
-                }
-                return;
-            }
-        };
+    fn connect(&mut self, path: &Path, inode: u64, now: Instant) -> io::Result<()> {
+        let stream = UnixStream::from(sys::channel::connect(path)?);
         self.next_peer += 1;
         let peer = self.next_peer;
         let path = path.to_owned();
         let mut connection =
             Connection { peer, path, inode, stream, received: Vec::new(), has_spoken: false };
         let watch = ProxyRequest::Watch { parts: self.config.parts.clone() };
-        if connection.ask(&watch).is_ok() {
-            self.connections.push(connection);
-            self.trackers.connected(peer, now);
-        }
+        connection.ask(&watch)?;
+        self.connections.push(connection);
+        self.trackers.connected(peer, now);
+        Ok(())
     }
 }
 
@@ -297,5 +293,19 @@ mod tests {
         let report = reports.recv_timeout(Duration::from_secs(10)).expect("it waits");
         assert!(matches!(report, Report::Tracker(it) if it.state == TrackerState::Down));
         assert!(looks.join().unwrap(), "it is not looked for again");
+    }
+
+    #[test]
+    fn a_connection_that_fails_is_tried_again_unless_it_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut proxies, now) = (Proxies::default(), Instant::now());
+        proxies.config.directory = folder.path().to_owned();
+        fs::write(folder.path().join(socket_name(7)), "").unwrap();
+        proxies.look(now);
+        assert_eq!(proxies.deadline(), None);
+        let circle = folder.path().join(socket_name(8));
+        std::os::unix::fs::symlink(&circle, &circle).unwrap();
+        proxies.look(now);
+        assert_eq!(proxies.deadline(), Some(now + RETRY));
     }
 }
