@@ -55,6 +55,11 @@ impl FileTracker {
         self.value
     }
 
+    /// Whether the last reading has failed.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        matches!(self.content, Some(FileContent::Unreadable(_)))
+    }
+
     /// Sets the value of an earlier definition, which stays while the file is invalid.
     pub(crate) fn carry_over(&mut self, value: Option<i64>) {
         self.value = value;

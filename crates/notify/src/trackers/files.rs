@@ -193,8 +193,6 @@ impl Slots {
         for (slot, _) in self.slots.iter_mut().zip(fresh).filter(|(_, fresh)| *fresh) {
             slot.read(Reading::Confirmed, outbox, now);
         }
-        let look = self.slots.iter().any(|slot| slot.silent || self.watch.is_none());
-        self.next_look = look.then(|| now + POLL_INTERVAL);
     }
 
     fn handle_timeout(&mut self, now: Instant, outbox: &mut Outbox) {
@@ -203,13 +201,15 @@ impl Slots {
                 slot.read(Reading::Confirmed, outbox, now);
             }
         }
-        if self.next_look.is_none_or(|at| at > now) {
-            return;
+        let blind = self.watch.as_ref().is_none_or(FileWatch::has_gaps);
+        let is_polled = |slot: &FileSlot| blind || slot.silent || slot.tracker.is_unreadable();
+        if self.next_look.take_if(|at| *at <= now).is_some() {
+            for slot in self.slots.iter_mut().filter(|slot| is_polled(slot)) {
+                slot.read(Reading::Fresh, outbox, now);
+            }
         }
-        self.next_look = Some(now + POLL_INTERVAL);
-        let blind = self.watch.is_none();
-        for slot in self.slots.iter_mut().filter(|slot| slot.silent || blind) {
-            slot.read(Reading::Fresh, outbox, now);
+        if self.slots.iter().any(is_polled) {
+            self.next_look.get_or_insert(now + POLL_INTERVAL);
         }
     }
 
@@ -239,5 +239,31 @@ impl FileSlot {
             ReadResult::News(report) => outbox.put(Report::Tracker(report)),
             ReadResult::Doubtful => self.doubtful = Some(now + SETTLE),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_polled_if_they_cannot_be_read_or_watched() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("f");
+        std::fs::create_dir(&path).unwrap();
+        let config = TrackFile { path: path.clone(), ..TrackFile::new("f".into()) };
+        let (mut files, now) = (Slots::default(), Instant::now());
+        let mut outbox = Outbox::new(channel().0, Box::new(|| ()));
+        files.configure(&[config], Occasion::Start, &KnownTrackers::new(), &mut outbox, now);
+        files.handle_timeout(now, &mut outbox);
+        std::fs::remove_dir(&path).unwrap();
+        std::fs::write(&path, "7").unwrap();
+        files.handle_timeout(now + POLL_INTERVAL, &mut outbox);
+        assert_eq!((files.slots[0].tracker.value(), files.deadline()), (Some(7), None));
+
+        let refused = folder.path().join("x".repeat(300)).join("f");
+        files.watch.as_mut().unwrap().watch(std::iter::once(&*refused));
+        files.handle_timeout(now + POLL_INTERVAL, &mut outbox);
+        assert_eq!(files.deadline(), Some(now + POLL_INTERVAL * 2));
     }
 }

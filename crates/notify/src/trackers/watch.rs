@@ -32,6 +32,8 @@ pub struct FileWatch {
     inotify: Inotify,
     directories: BTreeMap<PathBuf, WatchDescriptor>,
     files: BTreeMap<PathBuf, BTreeSet<Step>>,
+    /// The kernel has refused a watch since the files were set.
+    has_gaps: bool,
 }
 
 impl FileWatch {
@@ -41,15 +43,21 @@ impl FileWatch {
     /// The system provides no inotify instance (`fs.inotify.max_user_instances`).
     pub fn new() -> io::Result<Self> {
         let inotify = Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?;
-        Ok(Self { inotify, directories: BTreeMap::new(), files: BTreeMap::new() })
+        Ok(Self { inotify, directories: BTreeMap::new(), files: BTreeMap::new(), has_gaps: false })
     }
 
     /// Replaces the set of watched files.
     pub fn watch<'a>(&mut self, files: impl Iterator<Item = &'a Path>) {
+        self.has_gaps = false;
         self.files = files.map(|file| (file.to_owned(), BTreeSet::new())).collect();
         let all: Vec<PathBuf> = self.files.keys().cloned().collect();
         all.iter().for_each(|file| self.follow(file));
         self.forget_unused();
+    }
+
+    /// Whether changes may go unreported.
+    pub(super) fn has_gaps(&self) -> bool {
+        self.has_gaps
     }
 
     /// The watched files that may have changed since the last call.
@@ -133,6 +141,7 @@ impl FileWatch {
             Ok(watch) => self.directories.insert(directory.to_owned(), watch) != Some(watch),
             Err(nix::Error::ENOENT | nix::Error::ENOTDIR) => false,
             Err(error) => {
+                self.has_gaps = true;
                 log::warn!(
                     "cannot watch directory {}: {error}{}",
                     directory.display(),
