@@ -7,7 +7,7 @@ mod wanted;
 use std::collections::{BTreeSet, HashSet};
 
 use keepalived_conf::model::Model;
-use netlink::{AddMode, Kernel as _, Link, LinkKind, Netlink, Request};
+use netlink::{AddMode, Kernel as _, Link, LinkFlags, LinkKind, Netlink, Request};
 use wire::Family;
 
 pub(crate) use self::wanted::wanted;
@@ -129,7 +129,9 @@ impl Devices {
                 return Err("there is another interface of this name".to_owned());
             }
             let is_it = device.is(there, &parent) && there.master == vrf;
-            if is_it && !has_lost_ipv6(there, &parent) {
+            // One that is off may be half made. If we have completed it, somebody wants it to be off.
+            let is_complete = there.flags.contains(LinkFlags::UP) || self.made(device.name);
+            if is_it && is_complete && !has_lost_ipv6(there, &parent) {
                 self.created.insert(device.name.to_owned());
                 return Ok(false);
             }
@@ -141,12 +143,13 @@ impl Devices {
         if let Some(old) = self.created.iter().find(blocks).cloned() {
             self.delete(kernel, &old)?;
         }
+        self.created.remove(device.name);
         let text = |error: netlink::KernelError| error.to_string();
         let answer = kernel.kernel().apply(&[device.request(&parent)]).pop();
         answer.unwrap_or(Ok(())).map_err(text)?;
+        kernel.read_links(&[device.name]).map_err(text)?;
         self.created.insert(device.name.to_owned());
         self.settings(device, kernel);
-        kernel.read_links(&[device.name]).map_err(text)?;
         let Some(ifindex) = kernel.index_of(device.name) else { return Ok(true) };
         let mut requests = vec![Request::WithoutLinkLocal { ifindex }];
         requests.extend(vrf.map(|master| Request::SetMaster { ifindex, master }));

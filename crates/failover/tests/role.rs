@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 35] = [
+    let tests: [(&str, fn()); 36] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -74,6 +74,7 @@ fn main() -> ExitCode {
         ("no_accept_holds_for_a_master_alone", kernel::no_accept_holds_for_a_master_alone),
         ("adverts_are_heard_after_a_small_mtu", kernel::adverts_are_heard_after_a_small_mtu),
         ("a_half_applied_reload_leaves_nothing", kernel::a_half_applied_reload_leaves_nothing),
+        ("a_half_made_vmac_is_made_anew", kernel::a_half_made_vmac_is_made_anew),
         ("a_new_mac_is_announced", kernel::a_new_mac_is_announced),
         ("routes_of_scripts_come_back", kernel::routes_of_scripts_come_back),
         ("scripts_find_all_addresses", kernel::scripts_find_all_addresses),

@@ -142,6 +142,14 @@ pub(crate) fn await_announcement(address: &str, mac: &str) {
     }
 }
 
+/// A process has died before it could switch it on.
+pub(crate) fn a_half_made_vmac_is_made_anew() {
+    ip("link add link near vrrp.51 address 00:00:5e:00:01:33 type macvlan mode private");
+    let text = instance("A", 51, "198.51.100.100/24").replace("version 3", "version 3\n use_vmac");
+    Node::start(&text).await_address("198.51.100.100", true);
+    assert_eq!(sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_ignore").unwrap(), "1");
+}
+
 /// Firewalls choose their rules by it.
 pub(crate) fn a_virtual_mac_is_in_the_group_below() {
     ip("link set near group 7");
