@@ -592,6 +592,15 @@ fn a_process_that_a_notification_ends_is_missed_only_at_the_next_look() {
 }
 
 #[test]
+fn pidof_is_asked_itself_for_a_process_that_we_do_not_find() {
+    use keepalived_conf::model::liveness::{LivenessCheck, Program};
+    let mut finds = ScriptTrackerConfig::new("finds", ScriptCommand::new("/bin/true"));
+    finds.liveness = Some(LivenessCheck { process: unique("sf-kernel"), program: Program::Pidof });
+    let harness = Harness::start(with_scripts(vec![finds]));
+    assert_eq!(harness.tracker().state, TrackerState::Up);
+}
+
+#[test]
 fn who_only_asks_for_a_process_is_answered_without_a_run() {
     ask_for_processes("sf");
 }

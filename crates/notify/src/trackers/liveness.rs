@@ -79,6 +79,12 @@ impl Answers {
         std::mem::take(&mut self.lost)
     }
 
+    /// Whether [`Self::run`] can stand for the command. Each make of `pidof` finds more than we do: threads of the
+    /// kernel such as `nfsd`, or processes by the file that they run.
+    pub(crate) fn is_certain(&self) -> bool {
+        self.check.program != Program::Pidof || !self.matching.is_empty()
+    }
+
     /// What the command would answer. `may_signal`: whether a user (`None`: ours) may signal a process.
     pub(crate) fn run(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Run {
         let process = &self.check.process;

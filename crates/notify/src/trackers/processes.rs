@@ -120,7 +120,8 @@ impl Processes {
         if self.events.is_none() && self.scanned != Some(now) {
             self.scan(now, outbox);
         }
-        Some(self.answers[place].run(scan::may_signal))
+        let answers = &self.answers[place];
+        answers.is_certain().then(|| answers.run(scan::may_signal))
     }
 
     /// The scripts that ask for a process that has ended since the last call.
