@@ -91,6 +91,7 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
     while subject.renew() {
         let checks = Arc::clone(&subject.server.checks);
         if lock(&subject.server.health).is_checked() {
+            checks.attempts.fetch_add(1, Ordering::Relaxed);
             let mut first_at = subject.server.address();
             let verdict = loop {
                 let lost = clock::lost();
@@ -107,9 +108,12 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
                     break verdict;
                 }
             };
-            if !subject.renew() {
+            let goes_on =
+                if checks.outlasts_reloads() { subject.follow_reloads() } else { subject.renew() };
+            if !goes_on {
                 return;
             }
+            checks.attempts.store(0, Ordering::Relaxed);
             checked(&subject, verdict);
         }
         let percent = subject.world.config.global.spread_checks;

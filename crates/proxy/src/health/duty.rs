@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use balance::health::{Event, Health, Settings};
@@ -18,7 +19,7 @@ use super::external::ChildReaper;
 use super::names::{self, Group};
 use super::subject::Subject;
 use super::{follow_agent, follow_server, schedule, warm_up};
-use crate::state::{World, lock};
+use crate::state::{ServerState, World, lock};
 use crate::transaction::time;
 
 /// Servers that are down are checked within this time after a reload, which may have corrected their check.
@@ -40,15 +41,29 @@ enum About {
 /// By what settings.
 #[derive(Clone, Debug)]
 enum By {
-    Server(Arc<Server>),
+    Check(Arc<ServerState>),
+    Agent(Arc<Server>),
     Resolvers(Box<Resolvers>),
     Nothing,
 }
 
 impl By {
+    fn of(about: &About, server: &Arc<ServerState>) -> Self {
+        match about {
+            About::Agent(..) => Self::Agent(Arc::clone(&server.config)),
+            _ => Self::Check(Arc::clone(server)),
+        }
+    }
+
+    /// Whether a task that was begun by these settings can go on by the `other` ones.
     fn is(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Server(one), Self::Server(other)) => Arc::ptr_eq(one, other),
+            (Self::Check(one), Self::Check(other)) => {
+                let is_busy = one.checks.checking.load(Ordering::Relaxed);
+                Arc::ptr_eq(&one.config, &other.config)
+                    || one.is(other) && is_busy && one.checks.outlasts_reloads()
+            }
+            (Self::Agent(one), Self::Agent(other)) => Arc::ptr_eq(one, other),
             (Self::Resolvers(one), Self::Resolvers(other)) => one == other,
             (Self::Nothing, Self::Nothing) => true,
             _ => false,
@@ -91,8 +106,8 @@ impl Duties {
                 stays
             });
             let is_new = task.is_none();
-            if let Some(task) = task {
-                kept.insert(about.clone(), task);
+            if let Some((_, task)) = task {
+                kept.insert(about.clone(), (by, task));
             }
             is_new
         };
@@ -101,7 +116,6 @@ impl Duties {
             for server in &proxy.servers {
                 let config = &server.config;
                 let names = || (Arc::clone(&proxy.config.name), Arc::clone(&config.name));
-                let by = || By::Server(Arc::clone(config));
                 for (wanted, about) in [
                     (config.check.agent.is_some(), About::Agent as fn(_, _) -> _),
                     (config.check.enabled, About::Check),
@@ -109,7 +123,7 @@ impl Duties {
                     if wanted {
                         let (backend, name) = names();
                         let about = about(backend, name);
-                        if keep(&about, by()) {
+                        if keep(&about, By::of(&about, server)) {
                             begun.push((about, Subject::new(world, proxy, server)));
                         }
                     }
@@ -153,17 +167,19 @@ impl Duties {
         let times = waits.into_iter().zip(schedule::first(&intervals, Some(SOON))).zip(intervals);
         for ((about, subject), ((wait, soon), interval)) in begun.into_iter().zip(times) {
             let checks = &subject.server.checks;
-            let (known, longest) = match about {
-                About::Agent(..) => (*lock(&checks.next_question), interval),
+            let (next, soon, longest) = match about {
+                About::Agent(..) => (&checks.next_question, None, interval),
                 _ => {
                     let health = lock(&subject.server.health);
                     let soon = health.has_chance().then(|| now + soon);
-                    (soon.or(*lock(&checks.next_check)), health.interval())
+                    (&checks.next_check, soon, health.interval())
                 }
             };
             // The interval may be shorter than it was.
-            let first = known.map_or(now + wait, |known| known.min(now + longest));
-            let by = By::Server(Arc::clone(&subject.server.config));
+            let first = soon.or(*lock(next)).map_or(now + wait, |known| known.min(now + longest));
+            // The next reload must not put it off.
+            lock(next).get_or_insert(first);
+            let by = By::of(&about, &subject.server);
             let reaper = Rc::clone(&self.reaper);
             let agent = subject.server.config.check.agent.clone();
             let is_agent = matches!(about, About::Agent(..));

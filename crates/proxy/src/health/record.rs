@@ -29,10 +29,20 @@ pub struct Record {
     pub outages: Outages,
     /// The next check is to come early: there were errors in traffic.
     pub(super) soon: Notify,
+    /// Checks that were begun since the last one came to its end.
+    pub(super) attempts: AtomicU32,
     /// When the next check is due, so that a reload changes nothing of it.
     pub(super) next_check: Mutex<Option<Instant>>,
     /// Likewise, the next question to the agent.
     pub(super) next_question: Mutex<Option<Instant>>,
+}
+
+impl Record {
+    /// A reload breaks off the check that is under way, since it may have corrected that check. The third attempt
+    /// outlasts reloads: they may follow each other faster than a server answers, or than its time runs out.
+    pub(super) fn outlasts_reloads(&self) -> bool {
+        self.attempts.load(Ordering::Relaxed) >= 3
+    }
 }
 
 /// How often and how long a server or a backend was down.

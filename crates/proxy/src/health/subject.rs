@@ -42,10 +42,20 @@ impl Subject {
     /// Goes over to the configuration in force. `false`: the server is gone or has other settings, so
     /// that another task checks it.
     pub(super) fn renew(&mut self) -> bool {
+        self.go_over(|old, new| Arc::ptr_eq(&old.config, &new.config))
+    }
+
+    /// The same, for a task that goes on with the server's new settings.
+    pub(super) fn follow_reloads(&mut self) -> bool {
+        self.client.take();
+        self.go_over(|old, new| new.is(old) && new.config.check.enabled)
+    }
+
+    fn go_over(&mut self, is_same: fn(&ServerState, &ServerState) -> bool) -> bool {
         let Some(world) = self.world.process.newer(&self.world) else { return true };
         let place = world.backends.get(&self.proxy.config.name);
         let proxy = place.and_then(|place| world.proxies.get(*place)).cloned();
-        let same = |it: &&Arc<ServerState>| Arc::ptr_eq(&it.config, &self.server.config);
+        let same = |it: &&Arc<ServerState>| is_same(&self.server, it);
         let server = proxy.as_ref().and_then(|proxy| proxy.servers.iter().find(same)).cloned();
         let (Some(proxy), Some(server)) = (proxy, server) else { return false };
         (self.world, self.proxy, self.server) = (world, proxy, server);
