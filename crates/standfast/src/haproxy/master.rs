@@ -75,10 +75,9 @@ pub(super) struct Master {
     pub(super) overview: Shared,
     /// The programs that run beside the worker.
     pub(super) programs: Programs,
-    /// The installed program, until it takes over; and whether another reload was ordered meanwhile.
+    /// The installed program, until it takes over.
     pub(super) upgrading: Option<Upgrading>,
-    pub(super) reload_again: bool,
-    /// The files are to be read as soon as the worker can take another configuration.
+    /// A reload begins as soon as the one before has ended.
     pub(super) is_reload_due: bool,
     /// The exit status of a failed program: everything stops.
     failed: Option<u8>,
@@ -161,7 +160,6 @@ pub(super) fn run(
         overview,
         programs,
         upgrading: None,
-        reload_again: false,
         is_reload_due: false,
         failed: None,
         outlives_programs: false,
@@ -207,8 +205,6 @@ impl Master {
                 self.obey(received.signal);
             }
             self.hear_worker()?;
-            self.go_on_with_reload();
-            self.renew_if_due();
             if ready.contains(&FILES) {
                 self.keep_files();
             }
@@ -239,12 +235,8 @@ impl Master {
                     self.programs.signal(Signal::Terminate.number());
                     return Ok(code);
                 }
-                // The one before goes on, and no answer will wake a reload that has waited.
-                if self.worker.is_some() && std::mem::take(&mut self.is_reload_due) {
-                    self.reload();
-                    self.renew_if_due();
-                }
             }
+            self.go_on_with_reload();
             let is_alone = self.programs.is_empty() && self.former.is_empty();
             if let (None, true, Some((signal, _))) = (&self.worker, is_alone, self.ending) {
                 let code = self.failed.unwrap_or_else(|| exit_code(signal));

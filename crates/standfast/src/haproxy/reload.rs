@@ -40,17 +40,28 @@ impl Upgrading {
 }
 
 impl Master {
-    /// Reads the files again. If they are invalid nothing changes.
+    /// Has the files read again. If they are invalid nothing changes.
     pub(super) fn reload(&mut self) {
         if self.ending.is_some() {
             return;
         }
-        if self.upgrading.is_some() {
-            self.reload_again = true;
-            return;
-        }
         log::info!("Reloading HAProxy");
         crate::systemd::reloading();
+        if let Some(worker) = self.worker.as_ref().filter(|it| it.is_loading) {
+            let pid = worker.child.id();
+            log::info!("the reload waits until worker {pid} has loaded its last configuration");
+        }
+        self.is_reload_due = true;
+    }
+
+    /// One reload at a time: the worker's answer does not say which one it means, and the next program takes the
+    /// latest worker for the one that serves. Reloads that are ordered meanwhile become one.
+    pub(super) fn go_on_with_reload(&mut self) {
+        self.go_on_with_upgrade();
+        let is_busy = self.is_loading() || self.upgrading.is_some() || self.ending.is_some();
+        if is_busy || !std::mem::take(&mut self.is_reload_due) {
+            return;
+        }
         // A worker of the program before may not understand us, and has other sockets.
         if self.is_behind || sys::process::is_outdated() || successor::has_old_libraries() {
             match Trial::begin(PROCESS_NAME, &self.directory, &[], &self.events, TRIED) {
@@ -58,11 +69,11 @@ impl Master {
                 Err(reason) => stay(&reason),
             }
         }
-        self.order_renewal();
+        self.reload_files();
     }
 
     /// Becomes the installed program, once that has said that it could run.
-    pub(super) fn go_on_with_reload(&mut self) {
+    fn go_on_with_upgrade(&mut self) {
         let is_loading = self.is_loading();
         let answer = match &mut self.upgrading {
             Some(Upgrading::Asked(trial)) => trial.answer(&self.events),
@@ -73,12 +84,9 @@ impl Master {
         };
         let Some(answer) = answer else { return };
         let was_asked = matches!(self.upgrading.take(), Some(Upgrading::Asked(_)));
-        if self.ending.is_some() {
+        // It may have seen other files than the next reload means.
+        if self.ending.is_some() || self.is_reload_due {
             return;
-        }
-        if std::mem::take(&mut self.reload_again) {
-            // It may have seen other files.
-            return self.reload();
         }
         self.keep_files();
         match answer {
@@ -90,7 +98,10 @@ impl Master {
             Ok(program) => stay(&self.become_program(&program)),
             Err(reason) => stay(&reason),
         }
-        self.order_renewal();
+        match self.is_loading() {
+            true => self.is_reload_due = true,
+            false => self.reload_files(),
+        }
     }
 
     /// Only a worker that has both configurations knows which states of servers outlast the change: so the old one
@@ -110,23 +121,11 @@ impl Master {
     }
 
     fn is_loading(&self) -> bool {
-        self.worker.as_ref().is_some_and(|it| it.is_loading)
+        self.relief.is_some() || self.worker.as_ref().is_some_and(|it| it.is_loading)
     }
 
-    fn order_renewal(&mut self) {
-        if let Some(worker) = self.worker.as_ref().filter(|it| it.is_loading) {
-            let pid = worker.child.id();
-            log::info!("the reload waits until worker {pid} has loaded its last configuration");
-        }
-        self.is_reload_due = true;
-    }
-
-    /// The worker gets one configuration at a time: its answer does not say which one it means. Reloads that are
-    /// ordered meanwhile become one.
-    pub(super) fn renew_if_due(&mut self) {
-        if self.is_loading() || self.ending.is_some() || !std::mem::take(&mut self.is_reload_due) {
-            return;
-        }
+    /// A reload by this program.
+    fn reload_files(&mut self) {
         // Who orders one from now on may have changed a file that is read already.
         let waiting = std::mem::take(&mut orders::lock(&self.overview).waiting);
         let renewed = self.renew();
