@@ -254,6 +254,10 @@ impl Master {
         let worker = Worker::start(watched.as_ref(), states, now)?;
         worker.watch(&self.events)?;
         let (child, ours) = (&worker.child, &worker.channel);
+        if self.has_served {
+            // These have handed their tables to an earlier worker.
+            self.generation.options.finish.clear();
+        }
         // As with `-sf`: it is to learn the tables of `peers` from the one that serves, before its own counts hold.
         let serving = self.former.first().filter(|_| self.relief.is_some() || !self.has_served);
         self.generation.options.finish.extend(serving.map(|it| it.child.id()));
