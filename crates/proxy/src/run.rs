@@ -183,6 +183,11 @@ impl Proxy {
         Ok(())
     }
 
+    /// Whether a thread that serves clients stands still for so long from now on.
+    pub fn hangs(&self, patience: Duration) -> bool {
+        worker::any_hangs(&self.0.workers, patience)
+    }
+
     /// How long until [`Self::retire`] is due. `None`: nothing is left of earlier configurations.
     pub fn next_retirement(&self) -> Option<Duration> {
         lock(&self.0.retired).patience()

@@ -7,6 +7,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use haproxy_cfg::model::Config;
@@ -47,6 +48,8 @@ pub(crate) enum Order {
     Part,
     /// Drop this when what has happened until now is dealt with.
     CatchUp(crate::api::Token),
+    /// Drop this, as a sign of life.
+    Respond(Sender<()>),
 }
 
 /// A socket that listens, and what belongs to its line.
@@ -93,6 +96,16 @@ pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
         work(received)
     })?;
     Ok(worker)
+}
+
+/// Whether one of these threads takes no order within this time.
+pub(crate) fn any_hangs(workers: &[Worker], patience: Duration) -> bool {
+    let (token, dropped) = channel();
+    for worker in workers {
+        let _ = worker.orders.send(Order::Respond(token.clone()));
+    }
+    drop(token);
+    dropped.recv_timeout(patience) == Err(RecvTimeoutError::Timeout)
 }
 
 /// What takes clients of a socket.
@@ -159,6 +172,7 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                     work.world = Some(world);
                 }
                 Some(Order::Part) => work.part(),
+                Some(Order::Respond(token)) => drop(token),
                 Some(Order::CatchUp(token)) => {
                     tokio::task::spawn_local(async move {
                         // The thread looks at its sockets before it comes back here.

@@ -27,6 +27,8 @@ pub(super) struct Worker {
     pub(super) since: u64,
     /// It has not yet said what came of the last configuration.
     pub(super) is_loading: bool,
+    /// Since when we wait for that. `None`: without a limit.
+    pub(super) awaited: Option<u64>,
 }
 
 impl Worker {
@@ -57,7 +59,7 @@ impl Worker {
         }
         let child = command.spawn().map_err(io::Error::other)?;
         log::info!("New worker ({}) forked", child.id());
-        Ok(Self { child, channel: ours, files, since: now, is_loading: true })
+        Ok(Self { child, channel: ours, files, since: now, is_loading: true, awaited: Some(now) })
     }
 
     /// Of its process and channels.

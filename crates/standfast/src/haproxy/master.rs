@@ -25,7 +25,7 @@ use super::programs::{self, Programs};
 use super::record::Record;
 use super::relief::{self, Relief};
 use super::reload::{Upgrading, tell_of_failure};
-use super::serve::{REFUSED, SERVING};
+use super::serve::{HANGING, REFUSED, SERVING};
 use super::start;
 use super::upgrade::Predecessor;
 use super::watched::WatchSocket;
@@ -34,7 +34,7 @@ use crate::cli::haproxy::Options;
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
 pub(super) const TRIED: Token = Token(6);
-const SIGKILL: i32 = 9;
+pub(super) const SIGKILL: i32 = 9;
 /// A worker that ran for less than this is restarted after this time, others at once.
 const PAUSE: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
@@ -79,6 +79,8 @@ pub(super) struct Master {
     pub(super) upgrading: Option<Upgrading>,
     /// A reload begins as soon as the one before has ended.
     pub(super) is_reload_due: bool,
+    /// How long we took to read the files at the last reload.
+    pub(super) reading: u64,
     /// The exit status of a failed program: everything stops.
     failed: Option<u8>,
     /// `no-exit-on-failure`: nothing stops for a program.
@@ -161,6 +163,7 @@ pub(super) fn run(
         programs,
         upgrading: None,
         is_reload_due: false,
+        reading: 0,
         failed: None,
         outlives_programs: false,
         vault: Vault::new(&config),
@@ -199,7 +202,7 @@ impl Master {
                 _ => kill_at,
             };
             let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
-            let deadline = deadline.into_iter().chain(upgrade).min();
+            let deadline = deadline.into_iter().chain(upgrade).chain(self.silence_timeout()).min();
             let woken = self.events.wait(deadline, &mut ready).map_err(failed)?;
             while let Ok(Some(received)) = self.signals.read() {
                 self.obey(received.signal);
@@ -236,6 +239,7 @@ impl Master {
                     return Ok(code);
                 }
             }
+            self.end_silence();
             self.go_on_with_reload();
             let is_alone = self.programs.is_empty() && self.former.is_empty();
             if let (None, true, Some((signal, _))) = (&self.worker, is_alone, self.ending) {
@@ -419,6 +423,10 @@ impl Master {
                     tell_of_failure();
                     orders::confirm(&self.overview, Err("the log says why"));
                 }
+                Ok(Incoming::Message { bytes, .. }) if bytes == HANGING => {
+                    worker.is_loading = false;
+                    self.relieve_hanging("has a thread that stands still");
+                }
                 Ok(Incoming::Message { .. }) => {}
                 // The pidfd reports its end; until then there are no messages.
                 Ok(Incoming::Closed) => {
@@ -450,7 +458,7 @@ impl Master {
             start::renew_pid(&self.options);
         }
         self.complete_relief();
-        if matches!(self.upgrading, Some(Upgrading::Decided { .. })) {
+        if matches!(self.upgrading, Some(Upgrading::Decided(_))) {
             // The reload ends when the next program's worker serves.
             return Ok(());
         }

@@ -1,11 +1,18 @@
 //! A reload by a new worker, as each one is in HAProxy: for scripts that open files or run commands while they are
-//! loaded, which the running worker cannot do as `user` in its `chroot`. That one serves until the new one does.
+//! loaded, which the running worker cannot do as `user` in its `chroot`, and for a worker that hangs. The old one serves
+//! until the new one does.
 
 use haproxy_cfg::model::Config;
+use sys::channel::Incoming;
 use sys::signals::Signal;
 
-use super::master::Master;
+use super::child::Worker;
+use super::master::{Master, SIGKILL};
 use super::watched::WatchSocket;
+
+/// Time for a worker to answer a reload, beside [`READINGS`] times as long as we took to read the files.
+const PATIENCE: u64 = 10_000_000_000;
+const READINGS: u64 = 4;
 
 /// A new worker has not begun to serve yet.
 pub(super) struct Relief {
@@ -31,11 +38,59 @@ impl Master {
     /// Makes room for a new worker, if this configuration needs one.
     pub(super) fn begin_relief(&mut self, config: &Config) {
         self.is_confined |= confines(config);
-        if !self.needs_relief(config) {
-            return;
+        if self.needs_relief(config) && self.worker.is_some() {
+            log::info!(
+                "a Lua script opens files or runs commands at load: a new worker takes over"
+            );
+            self.set_worker_aside();
         }
-        let Some(worker) = self.worker.take() else { return };
-        log::info!("a Lua script opens files or runs commands at load: a new worker takes over");
+    }
+
+    /// The worker cannot take the configuration that it was sent: a new one gets it.
+    pub(super) fn relieve_hanging(&mut self, symptom: &str) {
+        let Some(worker) = self.worker.as_ref().filter(|_| self.ending.is_none()) else { return };
+        log::error!("worker {} {symptom}: a new one takes over", worker.child.id());
+        self.set_worker_aside();
+    }
+
+    /// When [`Self::end_silence`] is due.
+    pub(super) fn silence_timeout(&self) -> Option<u64> {
+        self.awaited_worker().into_iter().chain(&self.former).filter_map(|it| self.limit(it)).min()
+    }
+
+    /// Deals with workers that have not answered a reload in time.
+    pub(super) fn end_silence(&mut self) {
+        let now = self.events.now();
+        let is_late = |it: &Worker| self.limit(it).is_some_and(|limit| limit <= now);
+        if let Some(place) = self.former.iter().position(is_late) {
+            let former = &mut self.former[place];
+            former.awaited = None;
+            // It hears no signal either, and its other threads may go on accepting clients.
+            if matches!(former.channel.receive(), Ok(Incoming::Empty)) {
+                kill(former);
+            }
+        } else if self.awaited_worker().is_some_and(is_late) {
+            match (&self.relief, &mut self.worker) {
+                (Some(_), Some(new)) => kill(new),
+                _ => self.relieve_hanging("does not answer"),
+            }
+        }
+    }
+
+    /// The worker, during a reload. A new one may take its time unless the next reload waits for it.
+    fn awaited_worker(&self) -> Option<&Worker> {
+        let is_urgent = self.relief.is_none() || self.is_reload_due;
+        self.worker.as_ref().filter(|_| self.before.is_some() && self.ending.is_none() && is_urgent)
+    }
+
+    fn limit(&self, worker: &Worker) -> Option<u64> {
+        let since = worker.awaited.filter(|_| worker.is_loading)?;
+        Some(since + PATIENCE + READINGS * self.reading)
+    }
+
+    fn set_worker_aside(&mut self) {
+        let Some(mut worker) = self.worker.take() else { return };
+        worker.awaited = None;
         let _ = self.events.deregister(&worker.channel);
         let _ = self.events.deregister(&worker.files);
         self.relief = Some(Relief { pid: worker.child.id(), watched: WatchSocket::hidden() });
@@ -51,15 +106,29 @@ impl Master {
             log::error!("nobody can track this proxy: {error}");
         }
         // A stop has told it already.
-        let old = self.former.first().filter(|it| it.child.id() == pid && self.ending.is_none());
+        let old =
+            self.former.first_mut().filter(|it| it.child.id() == pid && self.ending.is_none());
         if let Some(old) = old {
             let _ = old.child.signal(Signal::DumpData.number());
+            old.awaited = Some(self.events.now());
         }
     }
 
     /// The new worker has ended before it served. `true`: the old one goes on.
     pub(super) fn cancel_relief(&mut self) -> bool {
         let Some(Relief { pid, .. }) = self.relief.take() else { return false };
-        self.former.first().is_some_and(|it| it.child.id() == pid) && self.return_to_former()
+        match self.former.first_mut().filter(|it| it.child.id() == pid) {
+            // It may yet apply the configuration that we have given up.
+            Some(old) if old.is_loading => kill(old),
+            Some(_) => return self.return_to_former(),
+            None => {}
+        }
+        false
     }
+}
+
+fn kill(worker: &mut Worker) {
+    log::error!("worker {} hangs and is killed", worker.child.id());
+    worker.awaited = None;
+    let _ = worker.child.signal(SIGKILL);
 }

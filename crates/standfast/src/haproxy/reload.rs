@@ -1,6 +1,7 @@
 //! The master's reloads: it reads the files again and sends the worker what is new, or becomes the
 //! installed program, if that or a library is another one.
 
+use std::io;
 use std::path::PathBuf;
 
 use haproxy_cfg::Environment;
@@ -15,9 +16,6 @@ use super::{PROCESS_NAME, orders, start};
 use crate::cli::haproxy::Options;
 use crate::successor::{self, Trial};
 
-/// Time for the worker to load its last configuration. One that hangs is replaced all the same.
-const LAST_LOAD: u64 = 10_000_000_000;
-
 /// A configuration, what was read for it, and its sockets.
 type Prepared = (start::Read, Record, Listeners);
 
@@ -25,8 +23,8 @@ type Prepared = (start::Read, Record, Listeners);
 pub(super) enum Upgrading {
     /// The installed program is asked whether it could run.
     Asked(Trial),
-    /// It takes over when the worker has loaded the files, or at this time.
-    Decided { program: PathBuf, until: u64 },
+    /// It takes over when the worker has loaded the files.
+    Decided(PathBuf),
 }
 
 impl Upgrading {
@@ -34,7 +32,7 @@ impl Upgrading {
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         match self {
             Self::Asked(trial) => trial.poll_timeout(),
-            Self::Decided { until, .. } => Some(*until),
+            Self::Decided(_) => None,
         }
     }
 }
@@ -77,9 +75,7 @@ impl Master {
         let is_loading = self.is_loading();
         let answer = match &mut self.upgrading {
             Some(Upgrading::Asked(trial)) => trial.answer(&self.events),
-            Some(Upgrading::Decided { program, until }) => {
-                (!is_loading || *until <= self.events.now()).then(|| Ok(program.clone()))
-            }
+            Some(Upgrading::Decided(program)) => (!is_loading).then(|| Ok(program.clone())),
             None => None,
         };
         let Some(answer) = answer else { return };
@@ -91,9 +87,7 @@ impl Master {
         self.keep_files();
         match answer {
             Ok(program) if was_asked && self.send_last_configuration() => {
-                let until = self.events.now() + LAST_LOAD;
-                self.upgrading = Some(Upgrading::Decided { program, until });
-                return;
+                return self.upgrading = Some(Upgrading::Decided(program));
             }
             Ok(program) => stay(&self.become_program(&program)),
             Err(reason) => stay(&reason),
@@ -154,7 +148,8 @@ impl Master {
     }
 
     fn renew(&mut self) -> Result<(), String> {
-        let read = self.go_over(self.read_again(Recorder::default())?, false)?;
+        let prepared = self.read_again(Recorder::default())?;
+        let read = self.go_over(prepared, false)?;
         self.programs.retire(Signal::DumpData.number());
         self.start_programs(&read.config, true);
         Ok(())
@@ -175,14 +170,17 @@ impl Master {
         }
     }
 
-    fn read_again(&self, recorder: Recorder<impl Environment>) -> Result<Prepared, String> {
+    fn read_again(&mut self, recorder: Recorder<impl Environment>) -> Result<Prepared, String> {
         if let Some(folder) = &self.options.directory {
             // `-C`: a deployment may have put another one in its place.
             std::env::set_current_dir(self.directory.join(folder)).map_err(|error| {
                 format!("Could not change to directory {} : {error}", folder.display())
             })?;
         }
-        prepare(&self.options, recorder, &self.listeners)
+        let began = self.events.now();
+        let prepared = prepare(&self.options, recorder, &self.listeners);
+        self.reading = self.events.now() - began;
+        prepared
     }
 
     /// Sends the worker a configuration.
@@ -194,10 +192,14 @@ impl Master {
         let before = self.generation.record.text(&self.options.files);
         self.begin_relief(&read.config);
         if let Some(worker) = &mut self.worker {
-            generation
-                .send(&listeners, &self.listeners, &worker.channel)
-                .map_err(|error| format!("the worker does not respond: {error}"))?;
-            worker.is_loading = true;
+            let now = self.events.now();
+            // One whose channel stays full hangs, and is replaced like any that does not answer.
+            if let Err(error) = generation.send(&listeners, &self.listeners, &worker.channel)
+                && error.kind() != io::ErrorKind::TimedOut
+            {
+                return Err(format!("the worker does not respond: {error}"));
+            }
+            (worker.is_loading, worker.awaited) = (true, Some(now));
         }
         let last = std::mem::replace(&mut self.generation, generation);
         let held = std::mem::replace(&mut self.listeners, listeners);

@@ -33,6 +33,9 @@ const SPARE: usize = 16;
 pub(super) const SERVING: &[u8] = b"serving";
 /// The worker's message when it cannot, and keeps the previous one.
 pub(super) const REFUSED: &[u8] = b"refused";
+/// The worker's message when it has not tried, because a thread stands still for [`STANDSTILL`].
+pub(super) const HANGING: &[u8] = b"hanging";
+const STANDSTILL: Duration = Duration::from_secs(3);
 
 /// A running proxy and its sources of orders.
 pub(super) struct Server {
@@ -321,6 +324,9 @@ impl Server {
 
     /// Applies another configuration, which the master has checked, and reports the result.
     fn reload(&mut self, generation: &Generation, sent: Listeners) {
+        if self.proxy.hangs(STANDSTILL) {
+            return self.tell_master(HANGING);
+        }
         let refusal = self.renew(generation, sent).err();
         self.report(refusal);
     }
@@ -334,10 +340,14 @@ impl Server {
         self.proxy.remember_refusal(refusal);
         // The next worker must not get those of the configuration before.
         self.proxy.tell_states();
+        self.tell_master(said);
+        sys::memory::give_back();
+    }
+
+    fn tell_master(&self, said: &[u8]) {
         if let Some((master, _)) = &self.master {
             let _ = master.send(said, &[]);
         }
-        sys::memory::give_back();
     }
 
     fn renew(&mut self, generation: &Generation, sent: Listeners) -> Result<(), String> {

@@ -108,7 +108,14 @@ impl Predecessor {
         let worker = |&(pid, process, channel, files)| {
             let child = Child::inherited(pid, sys::inherited::take(process)?);
             let (channel, files) = (inherited(channel)?, inherited(files)?);
-            io::Result::Ok(Worker { child, channel, files, since: 0, is_loading: false })
+            io::Result::Ok(Worker {
+                child,
+                channel,
+                files,
+                since: 0,
+                is_loading: false,
+                awaited: None,
+            })
         };
         let complain = |error: &io::Error| log::error!("a worker before: {error}");
         self.workers.iter().filter_map(|it| worker(it).inspect_err(complain).ok()).collect()
