@@ -496,7 +496,8 @@ pub(crate) fn first_address(server: &Server) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, first_port(server)))
 }
 
-fn first_port(server: &Server) -> u16 {
+/// The port in the file; 0: none.
+pub(crate) fn first_port(server: &Server) -> u16 {
     match server.address.port {
         Port::Fixed(port) => port,
         Port::Offset(_) => 0,

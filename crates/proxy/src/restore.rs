@@ -13,9 +13,11 @@ use haproxy_cfg::model::server::{Host, Server};
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::transaction::time;
 
-/// The columns behind those of HAProxy, which only masters see: [`configured`], and `Health::own_bits`.
+/// The columns behind those of HAProxy, which only masters see: [`configured`], `Health::own_bits`, and the port in the
+/// file, which a server without an address has too.
 const CONFIGURED: usize = 25;
 const OWN: usize = 26;
+const PORT: usize = 27;
 
 /// The address in the file.
 pub(crate) fn configured(server: &Server) -> String {
@@ -44,11 +46,17 @@ pub fn restore(world: &World, states: Option<&str>) {
 fn is_of_another(server: &Server, fields: &[&str]) -> bool {
     let Some(&before) = fields.get(CONFIGURED) else { return false };
     let now = configured(server);
-    let has_same_name = matches!(&server.address.host, Host::Name(name, _) if *name == fields[17]);
+    let has_same_name = matches!(&server.address.host, Host::Name(name, _) if *name == fields[17])
+        && !has_other_port(server, fields);
     let was_at = fields[4].parse::<IpAddr>().ok().zip(fields[18].parse::<u16>().ok());
-    before != now
+    (before != now || has_other_port(server, fields))
         && !has_same_name
         && was_at.is_none_or(|at| SocketAddr::from(at).to_string() != now)
+}
+
+/// Whether the file has changed a server's port since a master's line was made.
+fn has_other_port(server: &Server, fields: &[&str]) -> bool {
+    number(fields, PORT).is_some_and(|port| port != u32::from(crate::build::first_port(server)))
 }
 
 /// The same at a reload, for servers that are new. Of those that were `running` ([`crate::api::states`] before the reload)
@@ -151,6 +159,7 @@ fn put_back(server: &ServerState, fields: &[&str]) {
     let ip = match fields.get(CONFIGURED) {
         // The file has another one since.
         Some(before) if **before != *configured(&server.config) => return,
+        Some(_) if has_other_port(&server.config, fields) => return,
         Some(_) => saved.or(address.map(|at| at.ip())),
         None => address.map(|at| at.ip()).or(match server.config.address.host {
             Host::Name(_, ip) => ip,

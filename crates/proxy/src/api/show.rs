@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::command::{Answer, Call};
 use super::talk::write;
-use crate::build::is_service;
+use crate::build::{first_port, is_service};
 use crate::listen::address;
 use crate::log::Logger;
 use crate::restore::configured;
@@ -245,7 +245,7 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
 
 /// What a process knows of its servers, for the next one: see [`crate::restore`].
 pub(crate) fn states(world: &World) -> String {
-    let mut out = format!("1\n{STATE_HEADER} configured own\n");
+    let mut out = format!("1\n{STATE_HEADER} configured own configured_port\n");
     for proxy in &world.proxies {
         let pool = PoolView::of(proxy);
         for (server, seat) in proxy.servers.iter().zip(&pool.servers) {
@@ -253,8 +253,9 @@ pub(crate) fn states(world: &World) -> String {
             state_line(&mut out, proxy, server, seat.user_weight, Time::default());
             out.pop();
             let own = lock(&server.health).own_bits();
+            let port = first_port(&server.config);
             // Writing to a string cannot fail.
-            let _ = writeln!(out, " {} {own}", configured(&server.config));
+            let _ = writeln!(out, " {} {own} {port}", configured(&server.config));
         }
     }
     out
