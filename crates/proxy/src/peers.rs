@@ -27,6 +27,7 @@ use haproxy_cfg::model::{Config, Proxy};
 use peers::Shared;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::background::Background;
 use crate::listen::Listeners;
@@ -34,8 +35,8 @@ use crate::state::World;
 use plan::Plan;
 use section::Section;
 
-/// How long the next process on this machine has to take our tables.
-const HANDOVER: Duration = Duration::from_secs(5);
+/// How long tables may take from one process on this machine to the next: they can have millions of entries.
+const HANDOVER: Duration = Duration::from_secs(60);
 
 /// The thread of all `peers` sections. They end when this is dropped.
 #[derive(Debug)]
@@ -145,10 +146,12 @@ impl Work {
     async fn hand_over(&mut self, world: &Arc<World>) {
         let mut tasks = JoinSet::new();
         for (section, mut at_work) in std::mem::take(&mut self.sections) {
-            at_work.shutdown().await;
-            section.stop_listening();
             tasks.spawn_local(async move {
-                if tokio::time::timeout(HANDOVER, section.find_successor()).await.is_err() {
+                // A lesson that is cut short would be handed on as it is.
+                let _ = timeout(HANDOVER, section.hear_predecessor_out()).await;
+                at_work.shutdown().await;
+                section.stop_listening();
+                if !matches!(timeout(HANDOVER, section.find_successor()).await, Ok(Ok(()))) {
                     let name = &section.plan.name;
                     log::warn!("peers '{name}': the next process did not take the tables");
                 }

@@ -11,7 +11,8 @@ use ::peers::{Greeting, Learning, Position, Shared, Status};
 use sys::readiness::Readiness;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::error::Elapsed;
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::TableNotifier;
 use super::board::{self, Board};
@@ -219,7 +220,9 @@ impl Section {
         let place = self.plan.peers.iter().position(|peer| *peer.name == *greeting.from);
         let place = place.ok_or(Status::Unknown)?;
         let own = *greeting.from == *self.plan.own;
-        if own && greeting.process == std::process::id() {
+        // After reloads in quick succession several processes bring their tables: one after the other.
+        let is_busy = self.members[place].session.get().is_some();
+        if own && (is_busy || greeting.process == std::process::id()) {
             return Err(Status::Later);
         }
         // Both called at the same moment: the connection of the first by name stays.
@@ -372,14 +375,29 @@ impl Section {
         }
     }
 
+    fn own_place(&self) -> Option<usize> {
+        self.plan.peers.iter().position(|it| it.name == self.plan.own)
+    }
+
+    /// Waits while the process before us tells what it knows.
+    pub(super) async fn hear_predecessor_out(&self) {
+        let Some(member) = self.own_place().map(|place| &self.members[place]) else { return };
+        while member.session.get().is_some() {
+            member.change.notified().await;
+        }
+    }
+
     /// Calls the process that has taken our place, and tells it everything.
-    pub(super) async fn find_successor(&self) {
-        let Some(affinity) = &self.plan.affinity else { return };
-        let Some(place) = self.plan.peers.iter().position(|it| it.name == self.plan.own) else {
-            return;
+    ///
+    /// # Errors
+    /// There is one, and it does not let us in.
+    pub(super) async fn find_successor(&self) -> Result<(), Elapsed> {
+        let Some((affinity, place)) = self.plan.affinity.as_ref().zip(self.own_place()) else {
+            return Ok(());
         };
+        let until = tokio::time::Instant::now() + PATIENCE;
         loop {
-            match self.reach(place, affinity, &self.plan.own).await {
+            match timeout_at(until, self.reach(place, affinity, &self.plan.own)).await? {
                 Ok((stream, early)) => {
                     let talk = link::Talk {
                         section: self,
@@ -389,17 +407,17 @@ impl Section {
                         positions: Vec::new(),
                     };
                     if matches!(talk.go_on(stream, early, |_| {}).await, Ended::Done) {
-                        return;
+                        return Ok(());
                     }
                 }
                 // Nobody takes our place.
-                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(()),
                 // Nor can anybody be reached by a file that is gone, or outside of the `chroot`.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                 // As long as our own sockets are not closed everywhere, they may get the call.
                 Err(_) => {}
             }
-            sleep(Duration::from_millis(50)).await;
+            timeout_at(until, sleep(Duration::from_millis(50))).await?;
         }
     }
 }
