@@ -159,7 +159,11 @@ impl Talk<'_> {
                     Ok(Some(0)) | Err(_) => return Ended::Closed,
                     Ok(Some(_)) => {
                         heard = true;
-                        if let Err(fault) = session.handle(input.bytes(), time()) {
+                        // During a long lesson there is always input, and the timer never has its turn.
+                        let now = time();
+                        let handled = session.handle(input.bytes(), now);
+                        let beat = |()| session.handle_timeout(now, &mut out);
+                        if let Err(fault) = handled.and_then(beat) {
                             return Ended::Fault(fault);
                         }
                         input.clear();
