@@ -232,10 +232,11 @@ fn state(
         (lasts(server) || goes_on(before, server) && !(is_reload && is_elsewhere(before, server)))
             .then_some((place, before))
     };
+    let dealt = old.map(|old| dealt_names(&old.servers)).unwrap_or_default();
     let servers: Vec<_> = proxy
         .servers
         .iter()
-        .map(|it| server_state(it, known(it).map(|(_, old)| old), lasts(it)))
+        .map(|it| server_state(it, known(it).map(|(_, old)| old), lasts(it), &dealt))
         .collect();
     let settings = pool_settings(proxy, fullconn);
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
@@ -404,6 +405,7 @@ fn server_state(
     server: &Arc<Server>,
     old: Option<&Arc<ServerState>>,
     lasts: bool,
+    dealt: &HashSet<&str>,
 ) -> Arc<ServerState> {
     if let Some(same) = old.filter(|old| Arc::ptr_eq(&old.config, server)) {
         return Arc::clone(same);
@@ -411,7 +413,7 @@ fn server_state(
     let same_host = old.filter(|old| server.renamed || has_same_name(&old.config, server));
     let port = same_host.map_or_else(|| first_port(server), |old| old.port());
     let first = || first_address(server).map(|at| SocketAddr::new(at.ip(), port));
-    let address = match old.filter(|old| is_there(old, server)) {
+    let address = match old.filter(|old| is_there(old, server, dealt)) {
         Some(old) if old.config.resolvers == server.resolvers => old.address(),
         // That name servers do not know it says nothing when others are asked from now on.
         Some(old) => first().or_else(|| old.address()),
@@ -460,16 +462,30 @@ fn server_state(
 
 /// Whether its line leads where the server is already: its port stays, which SRV records or an operator may have set. The
 /// address of a name can be another one than at the last reload, since a file tells it.
-fn is_there(old: &ServerState, server: &Server) -> bool {
+fn is_there(old: &ServerState, server: &Server, dealt: &HashSet<&str>) -> bool {
     match &server.address.host {
         _ if old.config.address == server.address => true,
         Host::Name(name, ip) if has_same_name(&old.config, server) => {
             // That nobody knew the name while the file was read says nothing against its `resolvers`.
             let is_at = |ip| old.address().is_some_and(|at| at.ip() == ip);
-            is_service(name) || ip.map_or(server.resolvers.is_some(), is_at)
+            let is_dealt = server.resolvers.is_some() && dealt.contains(name.as_str());
+            is_service(name) || is_dealt || ip.map_or(server.resolvers.is_some(), is_at)
         }
         _ => false,
     }
+}
+
+/// Names whose addresses `resolvers` have dealt out among several of these servers. The one address that is found while
+/// the file is read cannot be that of all: states and cookies would belong to other machines after the next answer.
+fn dealt_names(servers: &[Arc<ServerState>]) -> HashSet<&str> {
+    let mut firsts = HashMap::new();
+    let followed = servers.iter().filter(|it| it.config.resolvers.is_some());
+    let dealt = followed.filter_map(|it| {
+        let Host::Name(name, _) = &it.config.address.host else { return None };
+        let ip = it.address().map(|at| at.ip());
+        (*firsts.entry(name).or_insert(ip) != ip).then_some(name.as_str())
+    });
+    dealt.collect()
 }
 
 /// Whether both lines have the same name of a host and the same port, whatever address was found for it.

@@ -158,3 +158,17 @@ fn a_new_pool_hears_what_the_old_one_is_told() {
     crate::health::tell(&before, old, &old.servers[0], maintain, None);
     assert_eq!(lock(&new.pool).usable(), (1, 0));
 }
+
+/// The C library finds any of a name's addresses first.
+#[test]
+fn servers_that_share_a_name_keep_their_machines() {
+    let text = "resolvers r\n nameserver n 192.0.2.9:53\nbackend x\n \
+                server-template s 3 x.example:80 resolvers r init-addr";
+    let before = world(&format!("{text} 192.0.2.1\n"), None);
+    let places = ["192.0.2.1:80", "192.0.2.2:80", "-"].map(|it| it.parse().ok());
+    for (server, at) in before.servers().zip(places) {
+        *server.address.write().unwrap() = at;
+    }
+    let after = world(&format!("{text} 192.0.2.2\n"), Some(&before));
+    assert_eq!(after.servers().map(|it| it.address()).collect::<Vec<_>>(), places);
+}
