@@ -69,12 +69,16 @@ impl World {
         let reloaded = before.filter(|_| is_reload);
         let demoted = reloaded.map(|before| demoted::find(before, &config)).unwrap_or_default();
         let marks = reloaded.is_some_and(|before| afresh::ends_marks(&before.config, &config));
+        let resolvers = before.iter().flat_map(|before| &before.config.resolvers);
+        let resolvers: Vec<_> =
+            resolvers.filter(|it| config.resolvers.contains(it)).map(|it| &it.name).collect();
         let proxies: Vec<_> = config
             .proxies
             .iter()
             .zip(fullconns)
             .map(|(proxy, fullconn)| {
-                let mut heritage = Heritage::of(proxy, before);
+                let mut heritage =
+                    Heritage { resolvers: &resolvers, ..Heritage::of(proxy, before) };
                 if !afresh::shares_table(&config, proxy) {
                     heritage.forgotten = Forgotten { demoted: demoted.get(&*proxy.name), marks };
                 }
@@ -147,6 +151,8 @@ struct Heritage<'a> {
     back: Option<&'a Arc<ProxyState>>,
     table: Option<&'a Arc<Table>>,
     forgotten: Forgotten<'a>,
+    /// The `resolvers` sections that are as they were.
+    resolvers: &'a [&'a String],
 }
 
 impl<'a> Heritage<'a> {
@@ -157,7 +163,7 @@ impl<'a> Heritage<'a> {
             front: proxy.kind.is_frontend().then(|| old(&before.frontends)).flatten(),
             back: proxy.kind.is_backend().then(|| old(&before.backends)).flatten(),
             table: before.tables.get(&proxy.name),
-            forgotten: Forgotten::default(),
+            ..Self::default()
         }
     }
 
@@ -215,7 +221,7 @@ fn state(
     if let Some(same) = heritage.unchanged(proxy) {
         return Arc::clone(same);
     }
-    let Heritage { front, back: old, table, forgotten } = *heritage;
+    let Heritage { front, back: old, table, forgotten, resolvers } = *heritage;
     let places: HashMap<&str, usize> = old
         .iter()
         .flat_map(|old| old.servers.iter().enumerate())
@@ -236,7 +242,7 @@ fn state(
     let servers: Vec<_> = proxy
         .servers
         .iter()
-        .map(|it| server_state(it, known(it).map(|(_, old)| old), lasts(it), &dealt))
+        .map(|it| server_state(it, known(it).map(|(_, old)| old), lasts(it), &dealt, resolvers))
         .collect();
     let settings = pool_settings(proxy, fullconn);
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
@@ -406,6 +412,7 @@ fn server_state(
     old: Option<&Arc<ServerState>>,
     lasts: bool,
     dealt: &HashSet<&str>,
+    same_resolvers: &[&String],
 ) -> Arc<ServerState> {
     if let Some(same) = old.filter(|old| Arc::ptr_eq(&old.config, server)) {
         return Arc::clone(same);
@@ -413,8 +420,13 @@ fn server_state(
     let same_host = old.filter(|old| server.renamed || has_same_name(&old.config, server));
     let port = same_host.map_or_else(|| first_port(server), |old| old.port());
     let first = || first_address(server).map(|at| SocketAddr::new(at.ip(), port));
+    // Who changes the section during an outage, as by a longer `hold`, counts on `init-addr`.
+    let is_asked_anew = server.resolvers.as_ref().is_some_and(|it| !same_resolvers.contains(&it))
+        && !matches!(&server.address.host, Host::Name(name, _) if dealt.contains(name.as_str()));
     let address = match old.filter(|old| is_there(old, server, dealt)) {
-        Some(old) if old.config.resolvers == server.resolvers => old.address(),
+        Some(old) if old.config.resolvers == server.resolvers => {
+            old.address().or_else(|| first().filter(|_| is_asked_anew))
+        }
         // That name servers do not know it says nothing when others are asked from now on.
         Some(old) => first().or_else(|| old.address()),
         None => first(),

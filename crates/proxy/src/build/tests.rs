@@ -172,3 +172,13 @@ fn servers_that_share_a_name_keep_their_machines() {
     let after = world(&format!("{text} 192.0.2.2\n"), Some(&before));
     assert_eq!(after.servers().map(|it| it.address()).collect::<Vec<_>>(), places);
 }
+
+#[test]
+fn a_server_that_dns_has_lost_is_back_when_its_section_changes() {
+    let text = "backend x\n server s x.example:80 resolvers r init-addr 192.0.2.5\n\
+                resolvers r\n nameserver n 192.0.2.9:53\n";
+    let before = world(text, None);
+    *before.proxies[0].servers[0].address.write().unwrap() = None;
+    let after = world(&format!("{text} hold timeout 1d\n"), Some(&before));
+    assert_eq!(after.proxies[0].servers[0].address(), "192.0.2.5:80".parse().ok());
+}
