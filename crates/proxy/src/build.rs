@@ -551,7 +551,8 @@ fn member(server: &ServerState, now: Option<(&Arc<ServerState>, Member)>) -> Mem
     // What an agent set goes with it.
     let asked = |old: &Server| old.check.agent.is_some() && config.check.agent.is_none();
     if let Some((old, now)) = now.filter(|(old, _)| !asked(&old.config)) {
-        if old.config.weight == config.weight {
+        let has_lost_records = is_weighed_by_records(&old.config) && !is_weighed_by_records(config);
+        if old.config.weight == config.weight && !has_lost_records {
             member.weight = now.weight;
         }
         if (old.config.maxconn, old.config.minconn) == (config.maxconn, config.minconn) {
@@ -559,6 +560,11 @@ fn member(server: &ServerState, now: Option<(&Arc<ServerState>, Member)>) -> Mem
         }
     }
     member
+}
+
+fn is_weighed_by_records(server: &Server) -> bool {
+    !server.ignores_weight
+        && matches!(&server.address.host, Host::Name(name, _) if is_service(name))
 }
 
 fn pool_settings(proxy: &Proxy, fullconn: u32) -> select::Settings {

@@ -182,3 +182,14 @@ fn a_server_that_dns_has_lost_is_back_when_its_section_changes() {
     let after = world(&format!("{text} hold timeout 1d\n"), Some(&before));
     assert_eq!(after.proxies[0].servers[0].address(), "192.0.2.5:80".parse().ok());
 }
+
+#[test]
+fn the_weight_of_an_srv_record_ends_when_it_is_to_be_ignored() {
+    let text = "resolvers r\n nameserver n 192.0.2.9:53\nbackend x\n server s _http._tcp.example resolvers r";
+    let before = world(&format!("{text}\n"), None);
+    lock(&before.proxies[0].pool).set_weight(0, 0);
+    for (more, weight) in [("", 0), ("resolve-opts ignore-weight", 1)] {
+        let after = world(&format!("{text} {more}\n"), Some(&before));
+        assert_eq!(lock(&after.proxies[0].pool).weight(0), weight);
+    }
+}
