@@ -116,6 +116,14 @@ fn multi_line_definitions() {
 }
 
 #[test]
+fn a_comment_may_follow_the_backslash_of_a_definition() {
+    assert_eq!(shape("$M= \\ ! why\na \\ # why\nb\nx\n$M"), "x; a; b");
+    for end in ["\n\n", "\r\n\r\n", "\n# off\n"] {
+        assert_eq!(shape(&format!("$M=a \\{end}x\n$M")), "x; a", "{end:?}");
+    }
+}
+
+#[test]
 fn recursion_and_explosion_are_bounded() {
     assert_eq!(said("$A=$B\n$B=$A\nx $A"), ["recursive-definition $A"]);
     assert_eq!(said("$A=x \\\n$A\n$A"), ["recursive-definition $A"]);

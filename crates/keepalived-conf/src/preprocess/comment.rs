@@ -13,8 +13,7 @@ pub(super) struct Stripped {
     pub(super) open_quote: Option<usize>,
     /// Where a comment starts directly behind a word.
     pub(super) glued: Option<usize>,
-    /// The last character is a backslash, in the comment too: within a definition the next line
-    /// belongs to it.
+    /// The text or its comment ends with a backslash: within a definition the next line belongs to it.
     pub(super) continued: bool,
 }
 
@@ -52,7 +51,7 @@ pub(super) fn strip(line: &str) -> Stripped {
         i += 1;
     }
     let text = trim(line, 0..end);
-    let continued = line.trim_ascii_end().ends_with('\\');
+    let continued = line[text.clone()].ends_with('\\') || line.trim_ascii_end().ends_with('\\');
     Stripped { text, escapes, open_quote, glued, continued }
 }
 

@@ -283,17 +283,13 @@ impl Preprocessor<'_> {
         }
     }
 
-    /// Whether the line of the file that was read last ends with a backslash.
+    /// Whether the line of the file that was read last is continued by a backslash.
     pub(super) fn continues(&self) -> bool {
         let Some(Frame::File { text, at, .. }) = self.frames.last() else { return false };
-        let end = at.saturating_sub(1).min(text.len());
         // A last line without a newline has nothing to go on with.
-        end < text.len() && text[..end].trim_end_matches(is_space_but_newline).ends_with('\\')
+        let line = text.get(..*at).and_then(|read| read.lines().next_back());
+        line.is_some_and(|line| line.contains('\\') && comment::strip(line).continued)
     }
-}
-
-fn is_space_but_newline(c: char) -> bool {
-    c != '\n' && is_space(c)
 }
 
 /// The greatest character boundary that is not above `at`.
