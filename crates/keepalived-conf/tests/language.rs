@@ -195,6 +195,13 @@ fn sequences_and_lists() {
 }
 
 #[test]
+fn a_comma_or_a_parenthesis_ends_a_name() {
+    assert_eq!(shape("$A=2\n$B=3\n~SEQ(i, $A, $B) x$i"), "x2; x3");
+    assert_eq!(shape("$A=2\nx $A,$A"), "x 2,2");
+    assert_eq!(shape("$A=a 1\n~LST(v, $A, b) $v"), "a 1; b");
+}
+
+#[test]
 fn conditions() {
     let input = "@host a\n@other b\n@^other c\n@^host d\nx @host e\n@host $P=1\n@other $P=2\np $P";
     assert_eq!(shape(input), "a; c; x @host e; p 1");

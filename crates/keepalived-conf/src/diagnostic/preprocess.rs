@@ -18,7 +18,7 @@ findings::family! {
         UndefinedName = "SF0207" "undefined-definition":
             "A $NAME or ${NAME} is used that no line above defines. It stays in the text as it is; with braces, Keepalived then takes the braces for a block. Definitions count from the line where they stand downwards. In a script's command the shell may be meant: then put the command in double quotes, or in a script file.";
         NotExpanded = "SF0208" "not-expanded":
-            "A definition exists, but $NAME without braces is only expanded when white space or the end of the line follows. Before any other character write ${NAME}.";
+            "A definition exists, but $NAME without braces is only expanded when white space, a comma, a closing parenthesis or the end of the line follows. Before any other character write ${NAME}.";
         Recursion = "SF0209" "recursive-definition":
             "A definition leads back to itself. It is left unexpanded at that point.";
         MultiLine = "SF0210" "multi-line-use":

@@ -48,7 +48,7 @@ pub(super) struct Reference {
     /// What stands between name and brace.
     pub(super) arguments: Range<usize>,
     pub(super) braces: bool,
-    /// In braces, or followed by white space or the end: such references are expanded.
+    /// In braces, or followed by white space, `,`, `)` or the end: such references are expanded.
     pub(super) complete: bool,
 }
 
@@ -63,7 +63,7 @@ pub(super) fn reference(text: &str, at: usize) -> Option<Reference> {
     let name = start..start + length;
     let rest = &text[name.end..];
     if !braces {
-        let complete = rest.is_empty() || rest.starts_with(is_space);
+        let complete = rest.chars().next().is_none_or(|c| is_space(c) || matches!(c, ',' | ')'));
         return Some(Reference {
             range: at..name.end,
             arguments: name.end..name.end,

@@ -18,8 +18,9 @@ impl Preprocessor<'_> {
             self.bad_repeat(line, repeat::Wrong::NoClose, whole);
             return;
         };
-        if line.text()[..end].contains("${") {
-            // `~SEQ(i,${COUNT})`: the numbers may be definitions.
+        // The numbers may be definitions. A `$NAME` in a list is expanded where its value is used.
+        let reference = if line.text().starts_with("~LST") { "${" } else { "$" };
+        if line.text()[..end].contains(reference) {
             let mut specification = Line::default();
             specification.push_part(line, 0..end);
             if matches!(self.expand_from(&mut specification, word), Expanded::Stopped) {
