@@ -102,6 +102,14 @@ fn definitions_expand_before_white_space_or_in_braces() {
 }
 
 #[test]
+fn a_name_may_be_made_of_other_names() {
+    assert_eq!(shape("$P_host=150\npriority ${P_${_INSTANCE}}"), "priority 150");
+    assert_eq!(shape("$A1=a\n$A2=b\n~SEQ(i,2) ${A${i}} $A$i"), "a a; b b");
+    assert_eq!(shape("$N=${M}\n$M=A\n$A=1\n$B1=b\nx ${B${${N}}}"), "x b");
+    assert_eq!(said("$N=1\n$A1=${A${N}}\nx $A1").len(), 1);
+}
+
+#[test]
 fn multi_line_definitions() {
     let block = "$I=vrrp_instance I${n} { \\\n  interface e$n \\\n # comment \\\n}\n";
     assert_eq!(

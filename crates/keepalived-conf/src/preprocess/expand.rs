@@ -1,5 +1,6 @@
 //! Replaces `$NAME`, `${NAME}` and the predefined names in a line.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use findings::source::{Expander, TrailId};
@@ -42,7 +43,7 @@ impl Preprocessor<'_> {
                         if !self.spend(line.text().len()) {
                             return Expanded::Stopped;
                         }
-                        at += value.len();
+                        at = outer_reference(line, from..at).unwrap_or(at + value.len());
                     }
                     None => at = reference.range.end,
                 }
@@ -55,7 +56,7 @@ impl Preprocessor<'_> {
                 Body::Number(value) => {
                     let origin = line.span(reference.range.clone(), &self.sources);
                     line.replace_computed(reference.range.clone(), &value, origin);
-                    at += value.len();
+                    at = outer_reference(line, from..at).unwrap_or(at + value.len());
                 }
                 Body::Lines(lines) => {
                     let name: Arc<str> = Arc::from(name);
@@ -97,6 +98,7 @@ impl Preprocessor<'_> {
                     if from == 0 && head.trim_start_matches(is_space).is_empty() {
                         return Expanded::HeadChanged;
                     }
+                    at = outer_reference(line, from..at).unwrap_or(at);
                 }
             }
         }
@@ -157,4 +159,12 @@ impl Preprocessor<'_> {
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
     }
+}
+
+/// Where a reference starts whose name reaches to the end of `before`, and goes on with what has just been
+/// put there: `${ADDRESS_${i}}`.
+fn outer_reference(line: &Line, before: Range<usize>) -> Option<usize> {
+    let (front, name) = line.text()[before.clone()].rsplit_once('$')?;
+    let name = name.strip_prefix('{').unwrap_or(name);
+    (define::name_length(name) == name.len()).then_some(before.start + front.len())
 }
