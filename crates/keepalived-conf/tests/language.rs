@@ -235,6 +235,17 @@ fn includes() {
 }
 
 #[test]
+fn the_pattern_of_an_include_may_have_definitions() {
+    let files = MemoryFiles::new()
+        .with("/e/main", "include ${_INSTANCE}.conf\n$D=${_PWD}/sub\ninclude ${D}/*.conf")
+        .with("/e/host.conf", "a")
+        .with("/e/sub/1.conf", "b");
+    let loaded = load(&files, Path::new("/e/main"), &options());
+    assert_eq!(flat(&loaded.tree.items), "a; b");
+    assert!(loaded.diagnostics.is_empty());
+}
+
+#[test]
 fn checked_includes_fail() {
     use keepalived_conf::diagnostic::Class;
     let class = |main: &str, all_checks: bool| {

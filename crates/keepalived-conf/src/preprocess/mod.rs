@@ -237,7 +237,9 @@ impl<'a> Preprocessor<'a> {
                 }
                 Some(b'i') => {
                     if let Some((checks, at)) = include::recognise(text) {
-                        self.include(line, checks, at);
+                        if !matches!(self.expand_from(line, at), Expanded::Stopped) {
+                            self.include(line, checks, at);
+                        }
                         return false;
                     }
                     if text.starts_with("include_check") {
