@@ -267,6 +267,34 @@ fn checked_includes_fail() {
 }
 
 #[test]
+fn checked_includes_insist_on_what_they_do_in_keepalived() {
+    use keepalived_conf::diagnostic::Class;
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    std::fs::create_dir(path("empty")).unwrap();
+    std::fs::write(path("strict"), "include_check\n").unwrap();
+    for (main, fails) in [
+        ("includem empty/*", false),
+        ("include_check match\ninclude empty/*", false),
+        ("includea {strict,empty/*}", false),
+        ("include strict\ninclude empty/*", false),
+        ("include_check\ninclude_check read\ninclude empty/*", false),
+        ("include_check\ninclude_check +read\ninclude empty/*", true),
+        ("includem none/*", true),
+        ("includem empty", true),
+        ("includew none", true),
+    ] {
+        std::fs::write(path("main"), main).unwrap();
+        let loaded = load(&keepalived_conf::files::PlainFiles, &path("main"), &options());
+        assert_eq!(
+            loaded.diagnostics.iter().any(|d| d.class == Class::Unreadable),
+            fails,
+            "{main}"
+        );
+    }
+}
+
+#[test]
 fn include_loops_end() {
     let files = MemoryFiles::new()
         .with("/e/main", "include a\nlast")

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use findings::files::FileSystem;
+use findings::files::{FileSystem, ReadError};
 
 use super::comment::is_space;
 
@@ -11,16 +11,17 @@ use super::comment::is_space;
 pub(super) struct Checks {
     /// Every file can be read.
     pub(super) read: bool,
-    /// At least one file is there.
+    /// At least one file is there, or the directory of a wildcard.
     pub(super) any: bool,
-    /// Every wildcard matches something.
+    /// At least one file is there, also with a wildcard.
     pub(super) wildcard: bool,
-    /// Every alternative in braces matches something.
+    /// Every alternative in braces has its file, or the directory of its wildcard.
     pub(super) brace: bool,
 }
 
 impl Checks {
     pub(super) const ALL: Self = Self { read: true, any: true, wildcard: true, brace: true };
+    pub(super) const READ: Self = Self { read: true, any: false, wildcard: false, brace: false };
 
     pub(super) fn and(self, other: Self) -> Self {
         Self {
@@ -51,14 +52,13 @@ impl Checks {
 /// An include line: the checks that its keyword asks for, and where its pattern starts.
 pub(super) fn recognise(text: &str) -> Option<(Checks, usize)> {
     let rest = text.strip_prefix("include")?;
-    let none = Checks::default();
     let (checks, length) = match rest.bytes().next()? {
-        b'r' => (Checks { read: true, ..none }, 1),
-        b'm' => (Checks { any: true, ..none }, 1),
-        b'w' => (Checks { wildcard: true, ..none }, 1),
-        b'b' => (Checks { brace: true, ..none }, 1),
+        b'r' => (Checks::READ, 1),
+        b'm' => (Checks { any: true, ..Checks::READ }, 1),
+        b'w' => (Checks { any: true, wildcard: true, ..Checks::READ }, 1),
+        b'b' => (Checks { brace: true, ..Checks::READ }, 1),
         b'a' => (Checks::ALL, 1),
-        _ => (none, 0),
+        _ => (Checks::default(), 0),
     };
     let rest = &rest[length..];
     let pattern = rest.trim_start_matches(is_space);
@@ -68,6 +68,8 @@ pub(super) fn recognise(text: &str) -> Option<(Checks, usize)> {
 
 /// How many alternatives braces may expand to.
 const MOST_ALTERNATIVES: usize = 1024;
+
+const WILDCARDS: [char; 3] = ['*', '?', '['];
 
 /// What the C library takes in a pattern, and how [`FileSystem::glob`] wants it.
 const SPELLINGS: [(&str, &str); 7] = [
@@ -89,6 +91,8 @@ pub(crate) struct Found {
     pub(super) empty: Vec<String>,
     /// Whether one of the empty alternatives has a wildcard.
     pub(super) empty_wildcard: bool,
+    /// Whether one of them names a file or a directory that is not there.
+    pub(super) missing: bool,
     /// Whether there were several alternatives.
     pub(super) braces: bool,
 }
@@ -103,7 +107,10 @@ pub(crate) fn find(files: &dyn FileSystem, directory: &Path, pattern: &str) -> F
         let path = directory.join(plain);
         let matched = files.glob(&path.to_string_lossy());
         if matched.is_empty() {
-            found.empty_wildcard |= alternative.contains(['*', '?', '[']);
+            let is_missing = |path| matches!(files.read(path), Err(ReadError::Missing));
+            let named = path.ancestors().find(|it| !it.to_string_lossy().contains(WILDCARDS));
+            found.empty_wildcard |= alternative.contains(WILDCARDS);
+            found.missing |= named.is_some_and(is_missing);
             found.empty.push(alternative);
         } else {
             found.paths.extend(matched);
@@ -166,7 +173,7 @@ mod tests {
         assert_eq!(recognise("include a b"), Some((Checks::default(), 8)));
         assert_eq!(recognise("includea  x"), Some((Checks::ALL, 10)));
         assert!(recognise("includer x").is_some_and(|(c, _)| c.read && !c.any));
-        assert!(recognise("includem x").is_some_and(|(c, _)| c.any && !c.read));
+        assert!(recognise("includem x").is_some_and(|(c, _)| c.any && c.read && !c.wildcard));
         assert!(recognise("includew x").is_some_and(|(c, _)| c.wildcard));
         assert!(recognise("includeb x").is_some_and(|(c, _)| c.brace));
         assert_eq!(recognise("include"), None);

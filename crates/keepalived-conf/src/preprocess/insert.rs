@@ -17,8 +17,10 @@ impl Preprocessor<'_> {
         if !text.starts_with("include_check ") && text != "include_check" {
             return;
         }
-        if words.peek().is_none() {
-            self.checks = Checks::ALL;
+        match words.peek() {
+            None => self.checks = Checks::ALL,
+            Some(first) if text[first.clone()].starts_with(['+', '-']) => {}
+            Some(_) => self.checks = Checks::READ,
         }
         for range in words {
             if !self.checks.set(&text[range.clone()]) {
@@ -37,9 +39,9 @@ impl Preprocessor<'_> {
         let checks = self.checks.and(own);
         let found = include::find(self.files, &self.directory(), pattern);
         let nothing = found.paths.is_empty();
-        let failed = (checks.any && nothing)
-            || (checks.wildcard && found.empty_wildcard)
-            || (checks.brace && found.braces && !found.empty.is_empty());
+        let failed = (checks.any && nothing && found.missing)
+            || (checks.wildcard && nothing && found.empty_wildcard)
+            || (checks.brace && found.braces && found.missing);
         // A plain wildcard may match nothing: that is how a drop-in directory is included.
         let drop_in = found.empty_wildcard && nothing;
         if failed || (!found.empty.is_empty() && !drop_in) {

@@ -80,7 +80,7 @@ struct Definition {
 
 /// Something that lines come from.
 enum Frame {
-    File { id: FileId, text: Arc<String>, at: usize, directory: Rc<Path> },
+    File { id: FileId, text: Arc<String>, at: usize, directory: Rc<Path>, checks_before: Checks },
     Lines { lines: Rc<[Line]>, at: usize, trail: TrailId },
     Loop { repeat: Repeat, round: usize, specification: Line, body: Rc<[Line]>, used_at: Span },
 }

@@ -100,7 +100,7 @@ impl Preprocessor<'_> {
         let whole = self.files.current_dir().join(path);
         let directory = whole.parent().unwrap_or(Path::new("/"));
         let directory = Rc::from(tidy(directory));
-        self.frames.push(Frame::File { id, text, at: 0, directory });
+        self.frames.push(Frame::File { id, text, at: 0, directory, checks_before: self.checks });
     }
 
     /// Takes the next line of a file, cut into pieces, if it is one that no stage does anything with,
@@ -169,10 +169,12 @@ impl Preprocessor<'_> {
         loop {
             match self.frames.last_mut() {
                 None => return false,
-                Some(Frame::File { .. }) => {
+                Some(&mut Frame::File { checks_before, .. }) => {
                     if self.fetch_from_file(out).is_some() {
                         return true;
                     }
+                    // `include_check` counts to the end of its file.
+                    self.checks = checks_before;
                     self.frames.pop();
                 }
                 Some(Frame::Lines { lines, at, trail }) => {
