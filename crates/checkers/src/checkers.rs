@@ -143,7 +143,7 @@ impl Checkers {
         self.inner.borrow_mut().suspend(id);
     }
 
-    /// Resumes probing; the first probe is within the warm-up.
+    /// Resumes probing; the first probe is within the warm-up, and within `delay_loop`.
     pub fn resume(&self, id: CheckId) {
         self.inner.borrow_mut().resume(id);
     }

@@ -75,7 +75,7 @@ impl Schedule {
         };
         let mut schedule =
             Self { settings, state, phase: Phase::Suspended, step: 0, passed: 0, failures: 0 };
-        schedule.warm_up(spread, now);
+        schedule.wait_within(settings.warmup, spread, now);
         schedule
     }
 
@@ -146,10 +146,10 @@ impl Schedule {
         self.phase = Phase::Suspended;
     }
 
-    /// Resumes probing; `spread` as in [`Self::new`].
+    /// Resumes probing, within `delay_loop` at the latest: clients come already. `spread` as in [`Self::new`].
     pub fn resume(&mut self, spread: f64, now: Instant) {
         if self.phase == Phase::Suspended {
-            self.warm_up(spread, now);
+            self.wait_within(self.settings.warmup.min(self.settings.delay_loop), spread, now);
         }
     }
 
@@ -196,9 +196,9 @@ impl Schedule {
         (verdict, delay_loop)
     }
 
-    fn warm_up(&mut self, spread: f64, now: Instant) {
+    fn wait_within(&mut self, most: Duration, spread: f64, now: Instant) {
         let share = if spread.is_finite() { spread.clamp(0.0, 1.0) } else { 0.0 };
-        self.wait(self.settings.warmup.min(YEAR).mul_f64(share), now);
+        self.wait(most.min(YEAR).mul_f64(share), now);
     }
 
     fn wait(&mut self, delay: Duration, now: Instant) {

@@ -210,6 +210,16 @@ fn suspended_it_does_not_look_and_keeps_its_state() {
 }
 
 #[test]
+fn a_long_warm_up_does_not_delay_a_takeover() {
+    let now = Instant::now();
+    let timing = Timing { warmup: Duration::from_secs(60), ..settings() };
+    let mut schedule = Schedule::new(timing, Start::Fresh, 1.0, now);
+    schedule.suspend();
+    schedule.resume(1.0, now);
+    assert_eq!(schedule.poll_timeout(), Some(now + timing.delay_loop));
+}
+
+#[test]
 fn a_look_that_was_suspended_does_not_count() {
     let now = Instant::now();
     let mut schedule = Schedule::new(Timing { retry: 0, ..settings() }, UP, 0.0, now);
