@@ -143,6 +143,22 @@ fn comments_behind_secrets_stay() {
 }
 
 #[test]
+fn secrets_in_templates_and_in_lines_that_are_commented_out() {
+    for text in [
+        "@standfast smtp_login lb1 XX",
+        " @standfast webhook https://a.example/XX",
+        "@^a key 1 XX",
+        " # @a password XX",
+        "!webhook https://a.example/XX",
+        "$LOGIN=smtp_login lb1 XX",
+    ] {
+        assert_eq!(whole::<Keepalived>(text, &[]), text.replace("XX", "**") + "\n");
+    }
+    let composed = whole::<Keepalived>("$A_1=XX\n$B=x\nauth_pass ${A_${i}}", &[]);
+    assert!(composed.starts_with("$A_1=**\n$B=x\n"), "{composed}");
+}
+
+#[test]
 fn a_vertical_tab_is_shown_as_the_space_that_it_is() {
     check(
         "a\x0bb#c\n",

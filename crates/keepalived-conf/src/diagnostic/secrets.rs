@@ -93,33 +93,41 @@ fn in_command(line: &str) -> Vec<Range<usize>> {
     arguments::secrets(line)
 }
 
-/// The definitions that a text uses: `$NAME`, `${NAME}`.
+/// The definitions that a text uses: `$NAME`, `${NAME}`. Of `${NAME_${i}}` the outer one is `NAME_$`.
 fn used(text: &str) -> impl Iterator<Item = &str> {
-    text.split('$').skip(1).map(|rest| {
+    text.split_inclusive('$').skip(1).map(|rest| {
         let name = rest.strip_prefix('{').unwrap_or(rest);
-        let end = name.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
+        let end = name.find(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '$')));
         &name[..end.unwrap_or(name.len())]
     })
 }
 
 /// Where in a line the secret starts; its length if there is none. `definitions`: those that hold one.
 fn secret_start(line: &str, definitions: &HashSet<&str>) -> usize {
-    if defined(line).is_some_and(|name| definitions.contains(name) || names_secret(name)) {
+    let is_used = |name: &str| {
+        let mut stems = definitions.iter().filter_map(|used| used.strip_suffix('$'));
+        definitions.contains(name) || stems.any(|stem| !stem.is_empty() && name.starts_with(stem))
+    };
+    if defined(line).is_some_and(|name| is_used(name) || names_secret(name)) {
         return line.find('=').map_or(line.len(), |at| at + 1);
     }
     // `authentication { auth_pass x }` on one line is found by the word itself.
     if let Some(at) = line.find("auth_pass") {
         return at + "auth_pass".len();
     }
-    // A block may begin on the line of its first setting.
-    let starts = std::iter::once(0).chain(line.match_indices('{').map(|(at, _)| at + 1));
+    // A setting may be commented out, be the value of a definition, or follow the brace of its block.
+    let first = line.len() - line.trim_start_matches([' ', '\t', '#', '!']).len();
+    let value = defined(line).and_then(|_| line.find('='));
+    let signs = value.into_iter().chain(line.match_indices('{').map(|(at, _)| at));
+    let starts = std::iter::once(first).chain(signs.map(|at| at + 1));
     let mut secrets = starts.filter_map(|at| Some(at + secret_of_setting(&line[at..])?));
     secrets.next().unwrap_or(line.len())
 }
 
-/// Where the secret of the setting starts with which this text begins.
+/// Where the secret of the setting starts with which this text begins, perhaps behind a condition.
 fn secret_of_setting(text: &str) -> Option<usize> {
-    let words = text.split_ascii_whitespace().take(3).collect::<Vec<_>>();
+    let words = text.split_ascii_whitespace().skip_while(|word| word.starts_with('@'));
+    let words = words.take(3).collect::<Vec<_>>();
     let position = |word: &str| word.as_ptr() as usize - text.as_ptr() as usize;
     match words[..] {
         [word, secret, ..] if is_like_auth_pass(word) => Some(position(secret)),
