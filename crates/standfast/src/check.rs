@@ -188,10 +188,14 @@ impl Told {
 }
 
 /// The usual files of this machine, or those that were named, for commands that need what they say.
-/// `elsewhere`: they are for another machine.
-pub(crate) fn read(paths: &[PathBuf], elsewhere: bool) -> (Vec<Checked>, Found) {
+/// `elsewhere`: they are for another machine. `config_id`: that of `-i`.
+pub(crate) fn read(
+    paths: &[PathBuf],
+    elsewhere: bool,
+    config_id: Option<&str>,
+) -> (Vec<Checked>, Found) {
     let texts = Texts::default();
     let found = nodes::sort(paths, &texts);
-    let scope = Scope { elsewhere, config_id: None };
+    let scope = Scope { elsewhere, config_id };
     (found.nodes.iter().map(|it| files::check(it, &texts, &scope)).collect(), found)
 }

@@ -28,7 +28,7 @@ use keepalived_conf::Loaded;
 use keepalived_conf::diagnostic::Keepalived;
 use keepalived_conf::model::Model;
 use serde::Serialize;
-use status::daemon::{ConfigurationFile, Status};
+use status::daemon::{Configuration, ConfigurationFile, Status};
 
 use crate::check::{self, Checked};
 use crate::cli::live::PlanOptions;
@@ -133,7 +133,9 @@ pub(crate) fn text(changes: &[Change], colour: bool) -> String {
 
 /// `standfast plan`.
 pub(crate) fn run(options: &PlanOptions) -> u8 {
-    let (nodes, found) = check::read(&options.files, false);
+    let running = client::running(&options.daemon.api());
+    let id = running.as_ref().ok().and_then(|it| it.configuration.config_id.as_deref());
+    let (nodes, found) = check::read(&options.files, false, id);
     for (path, error) in &found.unreadable {
         eprintln!("{}: {error}", path.display());
     }
@@ -141,7 +143,6 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
         return 1;
     }
     let colour = terminal::colour(options.color);
-    let running = client::running(&options.daemon.api());
     let errors: String =
         nodes.iter().map(|node| broken(node, running.as_ref().ok(), colour)).collect();
     if !errors.is_empty() {
@@ -167,7 +168,8 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
 /// `difference`: the lines that the daemon has found changed.
 pub(crate) fn of_reload(api: &Api, difference: &str) -> Option<Vec<Change>> {
     let running = client::running(api).ok()?;
-    let (nodes, _) = check::read(&[running.status.daemon.config_file.clone().into()], false);
+    let id = running.configuration.config_id.as_deref();
+    let (nodes, _) = check::read(&[running.status.daemon.config_file.clone().into()], false, id);
     let changes = nodes.iter().flat_map(|node| changes(node, &running));
     Some(changes.chain(password(difference)).collect())
 }
@@ -198,7 +200,7 @@ fn broken(node: &Checked, running: Option<&Running>, colour: bool) -> String {
         repeated(&all).iter().map(|it| group(it, sources, style) + "\n\n").collect()
     }
     let failover = node.failover.as_ref().map(|it| {
-        let known = running.map(|running| known_errors(&running.configuration.files));
+        let known = running.map(|running| known_errors(&running.configuration));
         errors(&it.findings, &known.unwrap_or_default(), &it.loaded.sources, colour)
     });
     let proxy = node.proxy.as_ref().map(|it| errors(&it.findings, &[], &it.sources, colour));
@@ -206,8 +208,10 @@ fn broken(node: &Checked, running: Option<&Running>, colour: bool) -> String {
 }
 
 /// The errors of the keepalived.conf that runs: they may stay.
-fn known_errors(files: &[ConfigurationFile]) -> Vec<String> {
-    let Some((main, loaded)) = load(files) else { return Vec::new() };
+fn known_errors(running: &Configuration) -> Vec<String> {
+    let Some((main, loaded)) = load(&running.files, running.config_id.as_deref()) else {
+        return Vec::new();
+    };
     let findings = check::judge(main, loaded, &ThisMachine::default()).findings.into_iter();
     findings.filter(|it| it.severity == Severity::Error).map(|it| it.message).collect()
 }
@@ -218,7 +222,7 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
     let mut changes = Vec::new();
     if let Some(file) = &node.failover {
         let new = files::<Keepalived>(&file.loaded.sources);
-        changes.extend(failover(&configuration.files, &new, status));
+        changes.extend(failover(configuration, &new, status));
     }
     if let Some(file) = &node.proxy {
         let new = files::<HaProxy>(&file.sources);
@@ -257,11 +261,12 @@ fn files<L: Language>(sources: &SourceMap) -> Vec<ConfigurationFile> {
     sources.files().map(|(_, it)| file(it)).collect()
 }
 
-fn failover(old: &[ConfigurationFile], new: &[ConfigurationFile], status: &Status) -> Vec<Change> {
-    if old.iter().map(|it| &it.text).eq(new.iter().map(|it| &it.text)) {
+fn failover(old: &Configuration, new: &[ConfigurationFile], status: &Status) -> Vec<Change> {
+    if old.files.iter().map(|it| &it.text).eq(new.iter().map(|it| &it.text)) {
         return Vec::new();
     }
-    between(&model(old), &model(new), status)
+    let id = old.config_id.as_deref();
+    between(&model(&old.files, id), &model(new, id), status)
 }
 
 /// What changes from one keepalived.conf to another.
@@ -281,16 +286,16 @@ pub(crate) fn between(old: &Model, new: &Model, status: &Status) -> Vec<Change> 
     changes
 }
 
-fn model(files: &[ConfigurationFile]) -> Model {
-    let Some((_, loaded)) = load(files) else { return Model::default() };
+fn model(files: &[ConfigurationFile], id: Option<&str>) -> Model {
+    let Some((_, loaded)) = load(files, id) else { return Model::default() };
     keepalived_conf::lower::consume(loaded.tree, &MachineNames::default()).model
 }
 
 /// Reads files as the API tells them; the first is the main one.
-fn load(files: &[ConfigurationFile]) -> Option<(&Path, Loaded)> {
+fn load<'f>(files: &'f [ConfigurationFile], id: Option<&str>) -> Option<(&'f Path, Loaded)> {
     let main = Path::new(&files.first()?.path);
     let all = files.iter().fold(MemoryFiles::new(), |all, it| all.with(&it.path, it.text.as_str()));
-    Some((main, keepalived_conf::load(&all, main, &reading::load_options(None, false))))
+    Some((main, keepalived_conf::load(&all, main, &reading::load_options(id, false))))
 }
 
 #[cfg(test)]
@@ -327,7 +332,10 @@ mod tests {
             balancing: Some(Balancing::default()),
             ..Status::default()
         };
-        let changes = failover(&file(BEFORE), &file(after), &status);
+        let config_id = Some("main".to_owned());
+        let old =
+            Configuration { files: file(BEFORE).into(), config_id, ..Configuration::default() };
+        let changes = failover(&old, &file(after), &status);
         changes.iter().map(|it| it.line(false).trim_end().to_owned()).collect()
     }
 
@@ -346,6 +354,12 @@ mod tests {
         assert!(
             told(&lower, State::Master)[0].starts_with("! vrrp_instance A: priority 100 → 90: ")
         );
+    }
+
+    #[test]
+    fn lines_count_for_the_id_that_the_daemon_has() {
+        let after = BEFORE.replace("priority 100", "@main priority 150\n@^main priority 100");
+        assert_eq!(told(&after, State::Master), ["~ vrrp_instance A: priority 100 → 150"]);
     }
 
     #[test]

@@ -23,7 +23,7 @@ const MOST_BYTES: u64 = 1 << 20;
 
 /// Reads the files. Returns the set-up, and in which ways it is not as at home.
 pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
-    let (checked, found) = check::read(paths, true);
+    let (checked, found) = check::read(paths, true, None);
     if let Some((path, error)) = found.unreadable.first() {
         return Err(format!("{}: {error}", path.display()));
     }

@@ -75,7 +75,7 @@ mod tests {
             let text = format!(
                 "vrrp_instance A {{\n interface eth0\n virtual_router_id 51\n track_proxy backend {name}\n}}\n"
             );
-            crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }])
+            crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }], None)
         });
         let config = backend.map(|name| {
             let text = format!("listen {name}\n bind :80\n");
@@ -102,7 +102,7 @@ mod tests {
     fn a_new_line_without_a_proxy_is_a_failure() {
         let text =
             "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n track_proxy\n}\n".into();
-        let model = crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }]);
+        let model = crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }], None);
         assert!(compare(Some(&model), None, &Status::default()).iter().any(|it| it.interrupts));
     }
 

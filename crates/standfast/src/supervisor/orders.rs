@@ -176,7 +176,8 @@ impl Supervisor {
             Question::Configuration => {
                 let files = masked(&self.orders.running.files);
                 let (generation, text) = (self.generation, text(&files));
-                self.answer(asker, &Configuration { generation, text, files, proxies: Vec::new() });
+                let (config_id, proxies) = (self.options.config_id.clone(), Vec::new());
+                self.answer(asker, &Configuration { generation, text, files, config_id, proxies });
             }
             Question::Reload { .. } if self.stopping => {
                 let refused = Some("the daemon is stopping".to_owned());
