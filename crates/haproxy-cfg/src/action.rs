@@ -22,6 +22,7 @@ use crate::context::Context;
 use crate::keyword::{Keyword, Table, ignored, similar};
 use crate::model::Name;
 use crate::model::action::{AuthRequest, Redirect, Reply, Set};
+use crate::model::proxy::BandwidthLimit;
 use crate::reply::{self, CONTENT};
 use crate::rule::list::{
     self, ALL, ANSWER, BOTH, CONNECTION, COUNTING, HTTP, REQUEST, RESPONSE, TCP,
@@ -84,8 +85,15 @@ pub enum Action {
         /// The table; `None`: the proxy's own.
         table: Option<String>,
     },
-    /// `set-bandwidth-limit`: the filter (the very `Arc` of its name), and bytes and milliseconds in place of its own.
-    LimitBandwidth(Name, Option<Expression>, Option<Expression>),
+    /// `set-bandwidth-limit`: applies a filter of the rule's own proxy.
+    LimitBandwidth {
+        /// What the rule calls it.
+        name: Name,
+        /// The filter, once the whole section has been read: it may stand below the rule.
+        filter: Option<Arc<BandwidthLimit>>,
+        /// Bytes and milliseconds in place of its own.
+        rate: Box<[Option<Expression>; 2]>,
+    },
     /// `expect-proxy layer4`
     ExpectProxy,
     /// `expect-netscaler-cip layer4`

@@ -25,7 +25,7 @@ pub(crate) fn filter(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
     upload: bool,
-) -> Result<BandwidthLimit, Fault> {
+) -> Result<Arc<BandwidthLimit>, Fault> {
     let name = Arc::from(args.text("a name")?);
     let (mut limit, mut period, mut key, mut table, mut least) = (None, None, None, None, 0);
     context.list = if upload { list::REQUEST } else { list::RESPONSE };
@@ -50,7 +50,7 @@ pub(crate) fn filter(
     }
     let table = table.unwrap_or_else(|| context.name.clone());
     let (period, shared) = (period.unwrap_or(Duration::ZERO), key.map(|key| (key, table)));
-    Ok(BandwidthLimit { name, place: args.place, upload, limit, period, shared, least })
+    Ok(Arc::new(BandwidthLimit { name, place: args.place, upload, limit, period, shared, least }))
 }
 
 /// `set-bandwidth-limit <filter> [limit <size or expression>] [period <time or expression>]`
@@ -63,7 +63,11 @@ pub(crate) fn action(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<A
         } else if args.flag("period") {
             period = Some(time(context, args)?);
         } else {
-            return Ok(Action::LimitBandwidth(name, limit, period));
+            return Ok(Action::LimitBandwidth {
+                name,
+                filter: None,
+                rate: Box::new([limit, period]),
+            });
         }
     }
 }
@@ -80,10 +84,8 @@ fn bytes(context: &mut Context<'_>, word: &Word) -> Result<Expression, Fault> {
 pub(crate) fn tie(proxy: &mut Proxy) {
     let of_http = proxy.request_rules.iter_mut().chain(&mut proxy.response_rules);
     for rule in of_http.chain(&mut proxy.content_rules.0).chain(&mut proxy.answer_rules.0) {
-        if let Action::LimitBandwidth(name, ..) = &mut rule.action
-            && let Some(filter) = proxy.bandwidth.iter().find(|it| it.name == *name)
-        {
-            *name = Arc::clone(&filter.name);
+        if let Action::LimitBandwidth { name, filter, .. } = &mut rule.action {
+            *filter = proxy.bandwidth.iter().find(|it| it.name == *name).cloned();
         }
     }
 }
@@ -95,9 +97,7 @@ pub(crate) fn check(context: &mut Context<'_>, config: &Config) {
     };
     for proxy in &config.proxies {
         for rule in proxy.rules_on_content() {
-            if let Action::LimitBandwidth(name, ..) = &rule.action
-                && proxy.bandwidth.iter().all(|limit| limit.name != *name)
-            {
+            if let Action::LimitBandwidth { name, filter: None, .. } = &rule.action {
                 let message = format!("unable to find a bandwidth limitation filter '{name}'");
                 wrong(rule.place, message);
             }

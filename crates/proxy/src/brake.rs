@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use balance::stick::{Data, Key, Table};
-use haproxy_cfg::model::proxy::Mode;
+use haproxy_cfg::model::proxy::{BandwidthLimit, Mode};
 use sample::Found;
 
 use crate::clock::{self, Millis};
@@ -42,7 +42,7 @@ pub(crate) struct Brake {
 /// A filter that applies.
 #[derive(Debug)]
 struct Limit {
-    filter: Arc<str>,
+    filter: Arc<BandwidthLimit>,
     /// So many bytes in each period, and no fewer at once unless there is no more.
     bytes: u64,
     least: u64,
@@ -60,16 +60,13 @@ struct Line {
 }
 
 impl Brake {
-    /// Applies a filter of this proxy, with another limit and another period if they are given.
+    /// Applies a filter, with another limit and another period if they are given.
     pub(crate) fn set(
         txn: &mut Transaction,
-        name: &Arc<str>,
+        filter: &Arc<BandwidthLimit>,
         (limit, period): (Option<u64>, Option<u64>),
         received: Received<'_>,
     ) {
-        let proxies = [txn.back.as_ref(), Some(&txn.front)];
-        let mut filters = proxies.into_iter().flatten().flat_map(|it| &it.config.bandwidth);
-        let Some(filter) = filters.find(|filter| Arc::ptr_eq(&filter.name, name)) else { return };
         let shared = filter.shared.as_ref().and_then(|(key, table)| {
             let table = txn.table(table)?;
             let Found::Value(value) = key.eval(&received.inputs(txn)) else { return None };
@@ -89,9 +86,9 @@ impl Brake {
         };
         // A datagram stays in one piece.
         let least = if txn.front.config.mode == Mode::Udp { u16::MAX.into() } else { filter.least };
-        let limit = Limit::new(Arc::clone(&filter.name), rate, least, shared);
+        let limit = Limit::new(Arc::clone(filter), rate, least, shared);
         let limits = &mut txn.brakes[usize::from(!filter.upload)].get_or_insert_default().limits;
-        limits.retain(|other| !Arc::ptr_eq(&other.filter, &limit.filter));
+        limits.retain(|other| other.filter.place != filter.place);
         limits.push(limit);
     }
 
@@ -132,7 +129,7 @@ impl Drop for Brake {
 
 impl Limit {
     fn new(
-        filter: Arc<str>,
+        filter: Arc<BandwidthLimit>,
         (bytes, period): (u64, Duration),
         least: u64,
         shared: Option<(Arc<Table>, Key, Data)>,

@@ -362,12 +362,12 @@ fn act<'a>(
         Action::Track { counter, key, table } => {
             track(txn, *counter, key, table.as_deref(), received);
         }
-        Action::LimitBandwidth(name, limit, period) => {
-            let [limit, period] = [limit, period].map(|number| {
+        Action::LimitBandwidth { filter, rate, .. } => {
+            let [limit, period] = rate.each_ref().map(|number| {
                 let number = Edited { txn: &mut *txn, received }.number(number.as_ref()?)?;
                 u64::try_from(number).ok().filter(|number| *number > 0)
             });
-            Brake::set(txn, name, (limit, period), received);
+            Brake::set(txn, filter.as_ref()?, (limit, period), received);
         }
         // Who only tries a configuration does not wait.
         Action::Pause(_) if txn.trace.is_some() => {}

@@ -86,7 +86,7 @@ pub struct Proxy {
     pub after_rules: Vec<Rule>,
 
     /// `filter bwlim-in` and `filter bwlim-out`
-    pub bandwidth: Vec<BandwidthLimit>,
+    pub bandwidth: Vec<Arc<BandwidthLimit>>,
 
     // ---- the side of servers ------------------------------------------------------------------
     /// `balance`
