@@ -271,3 +271,6 @@ pub(super) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
         side.stream.reset_on_drop();
     }
 }
+
+#[cfg(test)]
+mod tests;

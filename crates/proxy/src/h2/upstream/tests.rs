@@ -1,0 +1,84 @@
+use http::h2::Settings;
+use tokio::io::DuplexStream;
+
+use super::*;
+
+/// The way to a server with this name.
+fn spec(name: &str) -> ConnectSpec {
+    let mut spec = ConnectSpec::default();
+    spec.name = Some(name.to_owned());
+    spec
+}
+
+/// A connection with room for two streams: the first of them, and the server's end.
+fn connect(name: &str, client: Client, reuse: Reuse) -> (Stream, DuplexStream) {
+    let waits = Waits {
+        spec: spec(name),
+        connection: Arc::default(),
+        idle: Arc::default(),
+        low: 0,
+        high: u32::MAX,
+        delay: clock::NEVER,
+        client: Cell::new(client),
+        reuse,
+        left: Cell::new(false),
+        uses: Cell::new(1),
+        most: u32::MAX,
+    };
+    let (ours, server) = tokio::io::duplex(1000);
+    let side = Side::new(crate::stream::Stream::Plain(ours.into()));
+    let codec = Codec::http2(Settings { streams: 2, ..Settings::default() });
+    (begin(side, codec, Some(waits), Ending::default()), server)
+}
+
+/// For a later request of this client.
+fn find(name: &str, client: Client, reuse: Reuse) -> Option<Stream> {
+    join(&spec(name), &Visitor { client, reuse, first: false }).map(|(stream, _)| stream)
+}
+
+/// For whom connections are listed when their tasks have done what there is to do.
+async fn listed() -> Vec<Option<Client>> {
+    for _ in 0..10 {
+        tokio::task::yield_now().await;
+    }
+    UPSTREAMS.with_borrow(|all| all.keys().map(|(client, ..)| *client).collect())
+}
+
+#[test]
+fn others_look_at_a_connection_only_while_it_is_free() {
+    crate::worker::runtime().unwrap().block_on(async {
+        let (stream, server) = connect("a", 1, Reuse::Safe);
+        assert_eq!(listed().await, [Some(1)]);
+        assert!(find("a", 1, Reuse::Safe).is_some());
+        assert!(find("a", 2, Reuse::Safe).is_none());
+
+        drop(stream);
+        assert_eq!(listed().await, [None, Some(1)]);
+        assert!(find("b", 2, Reuse::Safe).is_none());
+        let mut stream = find("a", 2, Reuse::Safe).unwrap();
+        assert!(find("a", 1, Reuse::Safe).is_none(), "it is still listed as free");
+        let request = http::Head::request(b"GET", b"/", http::Version::Http11);
+        stream.begin(&request, http::h1::Framing::None);
+        assert_eq!(listed().await, [Some(2)]);
+
+        drop(server);
+        assert_eq!(listed().await, []);
+    });
+}
+
+#[test]
+fn a_shared_connection_is_found_unless_it_is_full_or_private() {
+    crate::worker::runtime().unwrap().block_on(async {
+        let (stream, server) = connect("a", 1, Reuse::Always);
+        let second = find("a", 2, Reuse::Always).unwrap();
+        assert!(find("a", 3, Reuse::Always).is_none());
+
+        drop(stream);
+        second.keep_private();
+        assert!(find("a", 1, Reuse::Always).is_none());
+        assert!(find("a", 2, Reuse::Always).is_some());
+
+        drop(server);
+        assert_eq!(listed().await, []);
+    });
+}
