@@ -463,6 +463,22 @@ fn one_upload_goes_on_while_all_others_wait() {
 }
 
 #[test]
+fn the_window_of_an_upload_grows_as_it_is_taken() {
+    let mut client = Connection::new(Role::Client, Settings::default());
+    let settings = Settings { growth: 1_000_000, streams: 2, ..Settings::default() };
+    let mut server = Connection::new(Role::Server, settings);
+    // The first one ends with a full window, which must not hold up the second.
+    for _ in 0..2 {
+        let id = post(&mut client).unwrap();
+        for window in [65_535, 131_070, 262_140, 524_280, 1_048_560, 1_065_535, 1_065_535] {
+            server.read(id, &mut vec![0; window]);
+            upload(&mut client, &mut server, id);
+            assert_eq!(server.unread(id), window);
+        }
+    }
+}
+
+#[test]
 fn sides_that_both_have_much_to_say_do_not_wait_for_each_other() {
     let [mut client, mut server] = sides();
     let id = post(&mut client).unwrap();

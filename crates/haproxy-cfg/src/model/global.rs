@@ -168,7 +168,7 @@ pub struct Tune {
     /// `tune.h2.header-table-size`
     pub h2_table: u32,
     /// `tune.h2.initial-window-size`
-    pub h2_window: u32,
+    pub h2_window: Option<u32>,
     /// What counts in its place towards clients, and towards servers.
     pub h2_side_window: [Option<u32>; 2],
     /// `tune.h2.max-concurrent-streams`; 0: without limit.
@@ -206,7 +206,7 @@ impl Default for Tune {
             captured_cookie: 63,
             stick_counters: 3,
             h2_table: 4096,
-            h2_window: 65535,
+            h2_window: None,
             h2_side_window: [None; 2],
             h2_streams: 100,
             h2_side_streams: [None; 2],

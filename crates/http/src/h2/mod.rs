@@ -7,6 +7,7 @@
 mod connection;
 mod frame;
 pub(crate) mod hpack;
+mod loan;
 pub(crate) mod message;
 mod spare;
 mod stream;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::frame::Reason;
+use super::loan::Loan;
 use crate::Head;
 use crate::h1::Parsed;
 
@@ -41,6 +42,8 @@ pub(super) struct Stream<W> {
     pub(super) allowed: i64,
     /// Taken, and not allowed again yet.
     pub(super) owed: u32,
+    /// What it is allowed beyond the first window.
+    pub(super) loan: Loan,
     /// When it last sent data.
     pub(super) turn: u32,
     /// What was asked for: decides which responses have a body.
@@ -86,6 +89,7 @@ impl<W: Default> Stream<W> {
             window,
             allowed,
             owed: 0,
+            loan: Loan::default(),
             turn: 0,
             asked: Asked::default(),
         }

@@ -117,6 +117,9 @@ const CALM: Millis = 10_000;
 /// Frames that are larger would have no room in the smallest buffer.
 const LARGEST: u32 = 65000;
 
+/// The window of an upload grows by so much, unless the configuration names its size: 20 MB/s at a round trip of 50 ms.
+const GROWTH: u32 = 1 << 20;
+
 /// A connection of HTTP/2.
 #[derive(Debug)]
 pub(crate) struct Carrier {
@@ -145,9 +148,12 @@ pub(crate) fn settings(tune: &Tune, role: Role) -> Settings {
     // A frame must fit into a buffer.
     let frame = tune.h2_frame.unwrap_or(u32::MAX).min(tune.buffer as u32).clamp(16384, LARGEST);
     let streams = tune.h2_side_streams[side].unwrap_or(tune.h2_streams);
+    let window = tune.h2_side_window[side].or(tune.h2_window);
     Settings {
         table: tune.h2_table,
-        window: tune.h2_side_window[side].unwrap_or(tune.h2_window),
+        window: window.unwrap_or(Settings::default().window),
+        // Servers are near and fast, as a rule: a larger window would only fill up for each slow client.
+        growth: if role == Role::Server && window.is_none() { GROWTH } else { 0 },
         streams: Some(streams).filter(|most| *most > 0).unwrap_or(u32::MAX),
         frame,
         // Browsers send each cookie in a field of its own: twice as many fields as in HTTP/1, as in HAProxy.

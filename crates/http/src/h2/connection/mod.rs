@@ -55,6 +55,8 @@ pub struct Settings {
     pub table: u32,
     /// `SETTINGS_INITIAL_WINDOW_SIZE`
     pub window: u32,
+    /// By so many bytes that window may grow for a stream whose data is taken.
+    pub growth: u32,
     /// `SETTINGS_MAX_CONCURRENT_STREAMS`
     pub streams: u32,
     /// `SETTINGS_MAX_FRAME_SIZE`
@@ -70,6 +72,7 @@ impl Default for Settings {
         Self {
             table: 4096,
             window: 65535,
+            growth: 0,
             streams: 100,
             frame: 16384,
             head: Limits::default(),
@@ -181,7 +184,8 @@ impl<W: Default> Connection<W> {
             &mut out,
         );
         // One stream whose data nobody takes must not hold up the others.
-        let most = settings.window.saturating_mul(settings.streams).clamp(WINDOW, 1 << 30);
+        let widest = settings.window.saturating_add(settings.growth);
+        let most = widest.saturating_mul(settings.streams).clamp(WINDOW, 1 << 30);
         Self {
             role,
             ours: settings,

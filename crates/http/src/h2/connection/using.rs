@@ -5,7 +5,7 @@ use super::super::hpack;
 use super::super::message;
 use super::super::spare;
 use super::super::stream::{Asked, Stream};
-use super::{BROKEN_OFF, Connection, Read, Role};
+use super::{BROKEN_OFF, Connection, Read, Role, Settings};
 use crate::Head;
 use crate::h1::Parsed;
 
@@ -94,7 +94,8 @@ impl<W: Default> Connection<W> {
 
     /// Takes data that came.
     pub fn read(&mut self, id: u32, room: &mut [u8]) -> Read {
-        let (window, client, silent) = (self.ours.window, self.role == Role::Client, self.silent);
+        let Settings { window, growth, .. } = self.ours;
+        let (client, silent) = (self.role == Role::Client, self.silent);
         let Some(stream) = self.find(id) else { return Read::Reset };
         let data = stream.unread();
         if data.is_empty() {
@@ -122,9 +123,10 @@ impl<W: Default> Connection<W> {
         let owed = stream.owed;
         // No frame may follow on a stream that both sides have ended (5.1).
         if (owed > window / 4 || stream.data.is_empty()) && !(stream.heard && stream.said) {
-            (stream.allowed, stream.owed) = (stream.allowed + i64::from(owed), 0);
+            let more = if stream.heard { owed } else { owed + stream.loan.raise(owed, growth) };
+            (stream.allowed, stream.owed) = (stream.allowed + i64::from(more), 0);
             spare::make_room(&mut self.out, TURN);
-            frame::number(kind::WINDOW_UPDATE, id, owed, &mut self.out);
+            frame::number(kind::WINDOW_UPDATE, id, more, &mut self.out);
         }
         self.owe(length);
         Read::Data(length)
