@@ -356,6 +356,22 @@ fn large_answers_take_turns() {
 }
 
 #[test]
+fn short_answers_need_not_wait_for_their_turn() {
+    let mut server = Server::new();
+    server.says(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0x10, 0, 0]));
+    server.says(&frame(WINDOW_UPDATE, 0, 0, &[0x70, 0, 0, 0]));
+    server.asks(1, WHOLE, &GET);
+    server.asks(3, WHOLE, &GET);
+    for (id, length, waiting) in [(1, 10_000, 60_000..80_000), (3, 1000, 120_000..140_000)] {
+        while let Some(1..) = server.0.room_for(id, length) {
+            server.0.send(id, &vec![0; length], false);
+        }
+        assert!(waiting.contains(&server.0.output().len()));
+        assert!(server.0.waits_for_turn(id));
+    }
+}
+
+#[test]
 fn what_was_sent_takes_no_room() {
     let mut server = Server::new();
     server.says(&frame(SETTINGS, 0, 0, &[0, 4, 0x7f, 0xff, 0xff, 0xff]));

@@ -96,9 +96,18 @@ impl Codec {
         has_head(&mut self, id: u32) -> bool;
         take_head(&mut self, id: u32) -> Option<(Head, Parsed)>;
         read(&mut self, id: u32, room: &mut [u8]) -> Read;
-        room(&mut self, id: u32) -> Option<usize>;
         send(&mut self, id: u32, data: &[u8], ends: bool);
         leave(&mut self, id: u32);
+    }
+
+    /// How many bytes of data may be sent now, by who has `length` of them. `None`: the other side wants no more.
+    pub(super) fn room(&mut self, id: u32, length: usize) -> Option<usize> {
+        match self {
+            Self::Http2(it) => it.room_for(id, length),
+            Self::FastCgi(it, _) => it.room(id),
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.room(id),
+        }
     }
 
     /// Tells who has news, in the order in which it came; `true`: the stream was broken off.

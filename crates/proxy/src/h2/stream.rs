@@ -308,10 +308,10 @@ impl Stream {
     ) -> Poll<io::Result<usize>> {
         let Self { shared, id, sends, .. } = self;
         let mut shared = lock(shared);
-        let mut taken = 0;
+        let (length, mut taken) = (parts[0].len() + parts[1].len(), 0);
         for mut input in parts {
             while !input.is_empty() && !sends.is_done() {
-                let Some(room) = shared.connection.room(*id) else {
+                let Some(room) = shared.connection.room(*id, length) else {
                     return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
                 };
                 // Without room only the lines between chunks go on.

@@ -5,7 +5,7 @@ use super::super::hpack;
 use super::super::message;
 use super::super::spare;
 use super::super::stream::{Asked, Stream};
-use super::{BROKEN_OFF, Connection, Read, Role, Settings};
+use super::{BROKEN_OFF, Connection, MOST_OUTPUT, Read, Role, SHORT, Settings};
 use crate::Head;
 use crate::h1::Parsed;
 
@@ -180,7 +180,13 @@ impl<W: Default> Connection<W> {
 
     /// How many bytes of data may be sent now. `None`: the other side wants no more.
     pub fn room(&mut self, id: u32) -> Option<usize> {
-        let full = !self.takes_data();
+        self.room_for(id, usize::MAX)
+    }
+
+    /// Likewise, for who has no more than `length` bytes to send.
+    pub fn room_for(&mut self, id: u32, length: usize) -> Option<usize> {
+        let most = if length <= SHORT { 2 * MOST_OUTPUT } else { MOST_OUTPUT };
+        let full = self.output().len() >= most;
         let (window, frame, turn) = (self.window, self.theirs.frame, self.turn);
         let stream = self.find(id).filter(|stream| stream.reset.is_none())?;
         let had_its_turn = stream.turn == turn;
