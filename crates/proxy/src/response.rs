@@ -315,18 +315,24 @@ impl Session {
 
     /// Sends all of it to the client, who may be slow, but not silent. `false`: it has gone.
     async fn give(&mut self, mut bytes: &[u8]) -> bool {
-        let limits = self.txn.client_timeout();
-        let stream = &mut self.client.stream;
-        while !bytes.is_empty() {
-            let taken = poll_fn(|context| stream.poll_send(context, bytes, b""));
-            match self.timer.within(clock::now().saturating_add(limits), taken).await {
-                Ok(Ok(length)) => bytes = &bytes[length..],
-                _ => return false,
+        let silence = self.txn.client_timeout();
+        let Self { client, timer, .. } = self;
+        let mut moved = clock::now();
+        loop {
+            let step = poll_fn(|context| match bytes {
+                [] => client.stream.poll_flush(context).map_ok(|()| 0),
+                _ => client.stream.poll_send(context, bytes, b""),
+            });
+            match timer.within(moved.saturating_add(silence), step).await {
+                Ok(Ok(_)) if bytes.is_empty() => return true,
+                Ok(Ok(length)) => (bytes, moved) = (&bytes[length..], clock::now()),
+                Ok(Err(_)) => return false,
+                Err(Elapsed) => match client.last_taken() {
+                    Some(taken) if taken > moved && timer.cut().is_none() => moved = taken,
+                    _ => return false,
+                },
             }
         }
-        let flushed = poll_fn(|context| stream.poll_flush(context));
-        let deadline = clock::now().saturating_add(limits);
-        matches!(self.timer.within(deadline, flushed).await, Ok(Ok(())))
     }
 
     /// Stick tables count what the server answers, whatever rules make of it.

@@ -236,11 +236,21 @@ fn a_client_that_has_said_goaway_gets_the_rest_of_its_answer() {
 
 #[test]
 fn streams_that_wait_for_their_turn_are_not_silent() {
+    only_the_silent_stream_ends("turns", "");
+}
+
+#[test]
+fn nor_are_those_that_the_proxy_answers_itself() {
+    let rule = format!("http-request return content-type a/b string {}", "x".repeat(12_000));
+    only_the_silent_stream_ends("own-turns", &rule);
+}
+
+fn only_the_silent_stream_ends(name: &str, rule: &str) {
     if crate::subject::is_other() {
         return;
     }
-    let config = CONFIG.replace("client 20s", "client 1500ms");
-    let subject = Subject::start("turns", &config.replace("SERVER", &origin().to_string()));
+    let config = format!("{}\n{rule}\n", CONFIG.replace("client 20s", "client 1500ms"));
+    let subject = Subject::start(name, &config.replace("SERVER", &origin().to_string()));
     let mut peer = Peer::client(subject.port, &setting(4, 0));
     for id in (1..41).step_by(2) {
         peer.say([get(id, "/large"), number(WINDOW_UPDATE, id, 1 << 30)].concat());

@@ -28,14 +28,17 @@ impl Side {
         (has_unsent || state.tcpi_unacked > 0).then_some(Backlog { pause, has_unsent })
     }
 
-    /// Its time seems to be over: what it has taken of its backlog, or of the streams ahead of this one, counts as a
-    /// write. `true`: that gives it more time.
-    pub(super) fn note_progress(&mut self, says: &Flow) -> bool {
-        let took = match &self.stream {
+    /// When it last took something of its backlog, or of the streams ahead of this one. `None`: there is neither.
+    pub(crate) fn last_taken(&self) -> Option<Millis> {
+        match &self.stream {
             Stream::Http2(stream) => stream.last_turn(),
             _ => self.backlog().map(|it| clock::now().saturating_sub(it.pause)),
-        };
-        let Some(took) = took else { return false };
+        }
+    }
+
+    /// Its time seems to be over: [what it has taken](Self::last_taken) counts as a write. `true`: that gives it more time.
+    pub(super) fn note_progress(&mut self, says: &Flow) -> bool {
+        let Some(took) = self.last_taken() else { return false };
         let before = self.awaited_since(says);
         let written = if self.listens { &mut self.took } else { &mut self.last };
         *written = took.max(*written);
