@@ -620,3 +620,18 @@ fn the_window_of_a_stream_that_was_reset_does_not_count() {
     server.says(&frame(SETTINGS, 0, 0, &[0, 4, 0x70, 0, 0, 0]));
     assert!(server.0.is_open());
 }
+
+#[test]
+fn values_go_without_the_space_that_rules_leave_around_them() {
+    let [mut client, mut server] = sides();
+    let mut request = Head::request(b"GET", b"/", http::Version::Http11);
+    let mut answer = Head::response(200, b"", http::Version::Http11);
+    request.add(b"x", b" a; b; ");
+    answer.add(b"x", b"a; b;\t");
+    let id = client.open().unwrap();
+    client.send_head(id, &request, true, b"https");
+    assert!(client.output().ends_with(b"x\x05a; b;"));
+    exchange(&mut client, &mut server);
+    server.send_head(id, &answer, true, b"");
+    assert!(server.output().ends_with(b"x\x05a; b;"));
+}

@@ -274,7 +274,8 @@ pub(crate) fn write_response(head: &Head, mut put: impl FnMut(&[u8], &[u8])) {
     put(b":status", &h1::status_digits(status));
     for (name, value) in head.fields() {
         if !(is_forbidden(name, value) || upgraded && name == b"sec-websocket-accept") {
-            put(name, value);
+            // Rules may leave space around a value, which makes the message malformed (RFC 9113, section 8.2.1).
+            put(name, list::trim(value));
         }
     }
 }
@@ -322,7 +323,7 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     for (name, value) in head.fields() {
         let replaced = name == b"host" || protocol.is_some() && name == b"sec-websocket-key";
         if !(is_forbidden(name, value) || replaced) {
-            put(name, value);
+            put(name, list::trim(value));
         }
     }
 }
