@@ -635,3 +635,14 @@ fn values_go_without_the_space_that_rules_leave_around_them() {
     server.send_head(id, &answer, true, b"");
     assert!(server.output().ends_with(b"x\x05a; b;"));
 }
+
+#[test]
+fn nobody_waits_for_the_window_of_a_client_that_has_closed() {
+    let mut server = Server::new();
+    server.says(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 5]));
+    server.asks(1, WHOLE, &GET);
+    server.0.hang_up();
+    assert_eq!(server.0.room(1), Some(5), "it may still listen");
+    server.0.send(1, b"12345", false);
+    assert_eq!(server.0.room(1), None);
+}

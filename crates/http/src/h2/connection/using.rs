@@ -191,6 +191,10 @@ impl<W: Default> Connection<W> {
         let stream = self.find(id).filter(|stream| stream.reset.is_none())?;
         let had_its_turn = stream.turn == turn;
         let room = stream.window.min(window).clamp(0, frame as i64) as usize;
+        // Who has closed its connection opens no window any more.
+        if room == 0 && self.silent {
+            return None;
+        }
         if (full || window <= 0) && !self.crowded.contains(&id) {
             // Who got nothing is the first to be told when there is room again.
             let place = if had_its_turn { self.crowded.len() } else { self.hungry };
