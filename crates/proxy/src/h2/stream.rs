@@ -353,11 +353,15 @@ impl Stream {
         Poll::Pending
     }
 
-    /// If it waits behind other streams of HTTP/2: when the last of them had its turn.
+    /// If it waits behind other streams: when the last of them had its turn.
     pub(crate) fn last_turn(&self) -> Option<Millis> {
         let shared = lock(&self.shared);
-        matches!(&shared.connection, Codec::Http2(it) if it.waits_for_turn(self.id))
-            .then_some(shared.took)
+        match &shared.connection {
+            Codec::Http2(connection) => connection.waits_for_turn(self.id).then_some(shared.took),
+            Codec::FastCgi(..) => None,
+            #[cfg(feature = "http3")]
+            Codec::Http3(client) => client.last_offer(self.id),
+        }
     }
 
     /// Reads what came of a body.

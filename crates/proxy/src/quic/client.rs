@@ -13,6 +13,7 @@ use quinn_proto::{Dir, Event, ReadError, Side, StreamEvent, StreamId, VarInt, Wr
 
 use super::Connection;
 use super::unwanted::Unwanted;
+use crate::clock::{self, Millis};
 use crate::h2::User;
 
 /// Data that a stream takes at once.
@@ -35,6 +36,7 @@ struct Exchange {
     out: Vec<u8>,
     /// Its place among those that wait for room.
     turn: u64,
+    offered: Option<Millis>,
     /// We have said everything.
     said: bool,
     /// It is over before its end.
@@ -303,6 +305,7 @@ impl Client {
                         begun: false,
                         out: Vec::new(),
                         turn: 0,
+                        offered: None,
                         said: false,
                         reset: false,
                         left: false,
@@ -619,9 +622,15 @@ impl Client {
         writable.sort_unstable();
         for (_, id) in writable {
             if let Some(at) = self.place(id) {
+                self.exchanges[at].offered = Some(clock::now());
                 self.flush(at);
             }
         }
+    }
+
+    /// When the client last had room for this stream, even if those ahead of it took all of that.
+    pub(crate) fn last_offer(&self, id: u32) -> Option<Millis> {
+        self.exchanges[self.place(id)?].offered
     }
 
     /// Sends what had no room before.

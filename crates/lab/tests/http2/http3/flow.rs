@@ -121,6 +121,31 @@ fn responses_share_a_narrow_way() {
     assert!(lengths.iter().all(|length| *length > crate::floods::LARGE / 8), "{lengths:?}");
 }
 
+#[test]
+fn responses_that_wait_for_their_turn_are_not_silent() {
+    if is_other() {
+        return;
+    }
+    let config = CONFIG.replace("client 10s", "client 1s").replace("SERVER proto h2", "SERVER");
+    let subject = start_with("http3-turns", &config, crate::floods::origin());
+    let ended = run(async {
+        let endpoint = narrow_endpoint(4096);
+        let connection = connect(&endpoint, subject.port).await;
+        let mut readers = tokio::task::JoinSet::new();
+        for _ in 0..16 {
+            let mut hearing = download(&connection).await;
+            // A slow client: a round takes five seconds.
+            readers.spawn(async move {
+                while let Ok(Some(_)) = hearing.read_chunk(1024, true).await {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            });
+        }
+        tokio::time::timeout(Duration::from_secs(2), readers.join_next()).await
+    });
+    assert!(ended.is_err(), "one was broken off");
+}
+
 /// Chromium would wait without end.
 #[test]
 fn an_upload_is_not_stopped_by_an_early_answer() {
