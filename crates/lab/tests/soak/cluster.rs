@@ -257,14 +257,14 @@ impl Cluster {
                 return Err(format!("{} is not back on n{home}", service.address));
             }
         }
-        for address in [WEB, WEB6, SIX] {
-            let address: IpAddr = address.parse().map_err(|_| "no address".to_owned())?;
-            let meter: Meter = self.lab.meter(address, Duration::from_millis(50)).map_err(say)?;
-            if meter.wait_answer(self.lab.now(), LIMIT).is_none() {
-                return Err(format!("{address} does not answer the client"));
-            }
-        }
-        Ok(())
+        [WEB, WEB6, SIX].into_iter().try_for_each(|address| self.answers(address))
+    }
+
+    fn answers(&self, address: &str) -> Result<(), String> {
+        let address: IpAddr = address.parse().map_err(|_| "no address".to_owned())?;
+        let meter: Meter = self.lab.meter(address, Duration::from_millis(50)).map_err(say)?;
+        let answer = meter.wait_answer(self.lab.now(), LIMIT);
+        answer.map(drop).ok_or_else(|| format!("{address} does not answer the client"))
     }
 
     fn holds(&self, number: usize, address: &str) -> bool {
@@ -274,7 +274,8 @@ impl Cluster {
     fn part(&self, number: usize, service: &Service) -> Part {
         let ipv6 = service.address == SIX;
         match self.ills[number - 1] {
-            None => Part::Plays,
+            // A VMAC needs no IPv6 on the interface below.
+            None | Some(Ill::NoIpv6) => Part::Plays,
             Some(Ill::Unplugged | Ill::Stopped) => Part::Out,
             Some(Ill::CheckFails) => {
                 if ipv6 {
@@ -283,7 +284,7 @@ impl Cluster {
                     Part::Out
                 }
             }
-            Some(Ill::NoIpv6 | Ill::SmallMtu) => {
+            Some(Ill::SmallMtu) => {
                 if ipv6 {
                     Part::Apart
                 } else {
@@ -344,6 +345,12 @@ impl Cluster {
                     "n{number}: holds {WEB}: {web}, route: {route}, rule: {rule}"
                 ));
             }
+            if self.ills[number - 1] == Some(Ill::NoIpv6)
+                && self.holds(number, SIX)
+                && let Err(text) = self.answers(SIX)
+            {
+                return Some(text);
+            }
             // Its exit status tells whether the services are well, which two masters are not.
             let line = "/run/lab/standfast status --json; true";
             let status = node.feed(&["sh", "-c", line], "").unwrap_or_default();
@@ -354,7 +361,7 @@ impl Cluster {
                 let holds = self.holds(number, service.address);
                 let state = state(&status, service.instance);
                 let ill = self.ills[number - 1];
-                let apart = ill.is_some_and(Ill::without_ipv6) && service.address == SIX;
+                let apart = ill == Some(Ill::SmallMtu) && service.address == SIX;
                 (!apart && holds != (state == Some("MASTER"))).then(|| {
                     let name = service.instance;
                     format!(
