@@ -22,6 +22,7 @@ pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> O
     let allowed = (length / 3).clamp(1, 3);
     let mut close: Vec<(usize, &str)> = candidates
         .into_iter()
+        .filter(|candidate| candidate.chars().count().abs_diff(length) <= allowed)
         .map(|candidate| {
             let folded = candidate.to_lowercase().replace('-', "_");
             (strsim::damerau_levenshtein(&word, &folded), candidate)
