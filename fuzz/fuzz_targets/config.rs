@@ -1,4 +1,8 @@
 //! Any text through the configuration language.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| standfast_fuzz::config::run(data));
+use libfuzzer_sys::{Corpus, fuzz_target};
+
+fuzz_target!(|data: &[u8]| -> Corpus {
+    if standfast_fuzz::config::run(data) { Corpus::Keep } else { Corpus::Reject }
+});

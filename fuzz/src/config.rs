@@ -12,8 +12,12 @@ use keepalived_conf::checks::{Elsewhere, check};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::{Options, passing};
 
-/// Loads the bytes, makes a model of them, checks it, shows all findings, passes the model on.
-pub fn run(data: &[u8]) {
+/// To show thousands of findings of a `~SEQ` takes seconds, in which nothing else is tried.
+const MOST_FINDINGS: usize = 30;
+
+/// Loads the bytes, makes a model of them, checks it, shows the findings, passes the model on. `false`: the input
+/// is too far from a configuration to go on with.
+pub fn run(data: &[u8]) -> bool {
     let path = Path::new("/keepalived.conf");
     let mut files = MemoryFiles::new();
     for (index, text) in data.split(|&byte| byte == 0).take(4).enumerate() {
@@ -24,12 +28,16 @@ pub fn run(data: &[u8]) {
     }
     let options = Options { config_id: "one".to_owned(), all_checks: false, seed: 1 };
     let loaded = keepalived_conf::load(&files, path, &options);
+    if loaded.diagnostics.len() > MOST_FINDINGS {
+        return false;
+    }
 
     let lowered = lower(&loaded.tree, &BuiltinNames);
 
     let mut findings = loaded.diagnostics.clone();
     findings.extend(lowered.diagnostics.iter().cloned());
     findings.extend(check(&loaded.tree, &lowered.model, &loaded.sources, &Elsewhere));
+    findings.truncate(2 * MOST_FINDINGS);
     render::sort(&mut findings, &loaded.sources);
     for finding in &findings {
         let shown = render::text(finding, &loaded.sources, render::Style::default());
@@ -49,4 +57,5 @@ pub fn run(data: &[u8]) {
     assert_eq!(passing::decode(&bytes).unwrap(), meaning.model);
     // What never comes in must do no harm either.
     let _ = passing::decode(data);
+    true
 }
