@@ -102,7 +102,7 @@ impl Proxies {
         if self.config.parts.is_empty() {
             return;
         }
-        let mut looks = false;
+        let (mut looks, mut was_rebuffed) = (false, false);
         for mut connection in std::mem::take(&mut self.connections) {
             match connection.receive(&mut self.trackers) {
                 Ok(()) => self.connections.push(connection),
@@ -113,6 +113,7 @@ impl Proxies {
                     if connection.has_spoken {
                         looks = true;
                     } else {
+                        was_rebuffed = true;
                         self.next_look = Some(now + RETRY);
                     }
                 }
@@ -120,6 +121,7 @@ impl Proxies {
         }
         // Only now: the successor of a proxy that has said that it leaves is there. An empty queue is an error (EAGAIN).
         let events = self.watch.as_ref().and_then(|watch| watch.read_events().ok());
+        looks |= self.watch.is_none() && !was_rebuffed;
         if looks || events.is_some_and(|events| !events.is_empty()) {
             self.look(now);
         }
@@ -164,7 +166,14 @@ impl Proxies {
 
     /// Connects to all proxies that are not known yet.
     fn look(&mut self, now: Instant) {
-        if let Err(error) = self.find(now) {
+        // Watched before it is read, so that no socket is missed.
+        let watched = self.watch_directory();
+        self.look_after(watched, now);
+    }
+
+    /// The directory is read without a watch too: other programs may have used up what `fs.inotify` allows.
+    fn look_after(&mut self, watched: io::Result<()>, now: Instant) {
+        if let Err(error) = watched.and(self.find(now)) {
             if !std::mem::replace(&mut self.complained, true) {
                 let directory = self.config.directory.display();
                 log::warn!("track_proxy: {directory}: {error}; tried again every second");
@@ -174,19 +183,22 @@ impl Proxies {
         }
     }
 
-    fn find(&mut self, now: Instant) -> io::Result<()> {
-        let directory = self.config.directory.clone();
-        fs::create_dir_all(&directory)?;
-        // Watched before it is read, so that no socket is missed. A directory that was made anew needs
-        // another watch; for the same one this changes nothing.
+    fn watch_directory(&mut self) -> io::Result<()> {
+        let directory = &self.config.directory;
+        fs::create_dir_all(directory)?;
+        // A directory that was made anew needs another watch; for the same one this changes nothing.
         let watch = match self.watch.take() {
             Some(watch) => watch,
             None => Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?,
         };
         let flags = AddWatchFlags::IN_MOVED_TO | AddWatchFlags::IN_DELETE_SELF;
-        watch.add_watch(&directory, flags)?;
+        watch.add_watch(directory, flags)?;
         self.watch = Some(watch);
-        for entry in fs::read_dir(&directory)?.flatten() {
+        Ok(())
+    }
+
+    fn find(&mut self, now: Instant) -> io::Result<()> {
+        for entry in fs::read_dir(&self.config.directory)?.flatten() {
             let path = entry.path();
             let is_proxy = entry.file_name().to_str().is_some_and(is_socket_name);
             let Ok(inode) = entry.metadata().map(|found| found.ino()) else { continue };
@@ -307,5 +319,21 @@ mod tests {
         std::os::unix::fs::symlink(&circle, &circle).unwrap();
         proxies.look(now);
         assert_eq!(proxies.deadline(), Some(now + RETRY));
+    }
+
+    #[test]
+    fn proxies_are_found_without_inotify() {
+        let folder = tempfile::tempdir().unwrap();
+        let start = |pid| UnixListener::bind(folder.path().join(socket_name(pid))).unwrap();
+        let (mut proxies, now) = (Proxies::default(), Instant::now());
+        proxies.config.directory = folder.path().to_owned();
+        proxies.config.parts = vec![Part::Proxy];
+        let _first = start(7);
+        proxies.look_after(Err(nix::Error::EMFILE.into()), now);
+        assert_eq!((proxies.connections.len(), proxies.next_look), (1, Some(now + RETRY)));
+        // It must be known by the time that the first one says that it leaves.
+        let _successor = start(8);
+        proxies.serve(&mut Outbox::new(channel().0, Box::new(|| ())), now);
+        assert_eq!(proxies.connections.len(), 2);
     }
 }
