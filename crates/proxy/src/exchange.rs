@@ -244,9 +244,6 @@ impl Session {
             Stream::Http2(stream) => !stream.renew(),
             _ => false,
         };
-        if let Some(service) = &mut self.txn.service {
-            service.has_answered = up.is_whole() && down.is_whole();
-        }
         // A service in Lua answers once.
         let whole = up.is_whole() && down.is_whole() && !single && self.txn.service.is_none();
         if whole && keep_server && parsed.keep_alive && !upgraded && link.side.input.is_empty() {
@@ -261,6 +258,12 @@ impl Session {
         self.txn.record.active = self.since_request();
         self.txn.counted = (up.told(), down.told());
         self.conclude(up.data, counted + down.data);
+        if let Some(service) = &mut self.txn.service
+            && up.is_whole()
+            && down.is_whole()
+        {
+            service.finish().await;
+        }
         Ok(())
     }
 

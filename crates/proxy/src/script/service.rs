@@ -10,7 +10,7 @@ use http::h1::{self, Body, Framing, write_chunk_size};
 use http::{Head, Version};
 use lua::{Datum, Driven, Kind, Run, Step};
 use sample::variables::Variables;
-use tokio::task::AbortHandle;
+use tokio::task::JoinHandle;
 
 use super::complain;
 use super::host::{About, Stage, headers};
@@ -32,16 +32,14 @@ pub(crate) struct Service {
     /// Its name.
     name: Arc<str>,
     /// The script, once it runs, and the variables that it leaves.
-    runs: Option<(AbortHandle, Told)>,
-    /// Request and answer are whole: the script may go on without them, to store or to tell something.
-    pub(crate) has_answered: bool,
+    runs: Option<(JoinHandle<()>, Told)>,
 }
 
 type Told = Rc<RefCell<Option<Variables>>>;
 
 impl Drop for Service {
     fn drop(&mut self) {
-        if let Some((task, _)) = self.runs.as_ref().filter(|_| !self.has_answered) {
+        if let Some((task, _)) = &self.runs {
             task.abort();
         }
     }
@@ -50,7 +48,15 @@ impl Drop for Service {
 impl Service {
     /// A rule asked for it.
     pub(crate) fn new(name: &Arc<str>) -> Box<Self> {
-        Box::new(Self { name: Arc::clone(name), runs: None, has_answered: false })
+        Box::new(Self { name: Arc::clone(name), runs: None })
+    }
+
+    /// Request and answer are whole, and the script may go on to store or to tell something. Its session waits for that,
+    /// so that `maxconn` and a soft stop count it.
+    pub(crate) async fn finish(&mut self) {
+        if let Some((task, _)) = self.runs.take() {
+            let _ = task.await;
+        }
     }
 
     /// Its name, without `lua.`.
@@ -83,7 +89,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
         answer: Answer::None,
         told: Rc::clone(&told),
     };
-    let task = tokio::task::spawn_local(applet.serve(run)).abort_handle();
+    let task = tokio::task::spawn_local(applet.serve(run));
     txn.record.server = Some(format!("<lua.{name}>").into());
     if let Some(service) = &mut txn.service {
         service.runs = Some((task, told));
