@@ -360,14 +360,18 @@ fn short_answers_need_not_wait_for_their_turn() {
     let mut server = Server::new();
     server.says(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0x10, 0, 0]));
     server.says(&frame(WINDOW_UPDATE, 0, 0, &[0x70, 0, 0, 0]));
-    server.asks(1, WHOLE, &GET);
-    server.asks(3, WHOLE, &GET);
-    for (id, length, waiting) in [(1, 10_000, 60_000..80_000), (3, 1000, 120_000..140_000)] {
-        while let Some(1..) = server.0.room_for(id, length) {
-            server.0.send(id, &vec![0; length], false);
+    for id in (1..40).step_by(2) {
+        server.asks(id, WHOLE, &GET);
+    }
+    // The first one is a long answer in short pieces.
+    for (ids, waiting) in [(1..2, 60_000..80_000), (3..40, 120_000..140_000)] {
+        for id in ids.step_by(2) {
+            while let Some(1..) = server.0.room_for(id, 1000) {
+                server.0.send(id, &[0; 1000], false);
+            }
+            assert!(server.0.waits_for_turn(id));
         }
         assert!(waiting.contains(&server.0.output().len()));
-        assert!(server.0.waits_for_turn(id));
     }
 }
 

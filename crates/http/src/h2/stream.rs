@@ -44,6 +44,8 @@ pub(super) struct Stream<W> {
     pub(super) owed: u32,
     /// What it is allowed beyond the first window.
     pub(super) loan: Loan,
+    /// How many bytes of data it has sent.
+    pub(super) sent: usize,
     /// When it last sent data.
     pub(super) turn: u32,
     /// What was asked for: decides which responses have a body.
@@ -90,6 +92,7 @@ impl<W: Default> Stream<W> {
             allowed,
             owed: 0,
             loan: Loan::default(),
+            sent: 0,
             turn: 0,
             asked: Asked::default(),
         }

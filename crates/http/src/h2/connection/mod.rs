@@ -27,8 +27,8 @@ const WINDOW: u32 = 1 << 20;
 const FIRST_WINDOW: u32 = 65535;
 /// While so many bytes wait to be sent, no data is added and nothing more is read from a client.
 pub const MOST_OUTPUT: usize = 65536;
-/// Data of no more bytes need not wait for its turn, up to twice that output: behind many downloads on a slow way a round
-/// takes seconds.
+/// A body of no more bytes need not wait for its turn, up to twice that output: behind many downloads on a slow way a round
+/// takes seconds. A long one in short pieces must wait: it would keep the output full, and the next round from beginning.
 const SHORT: usize = 4096;
 /// A server is heard up to so many, which data alone does not reach: it may read only when it can write again.
 const MOST_OUTPUT_TO_SERVERS: usize = 4 * MOST_OUTPUT;

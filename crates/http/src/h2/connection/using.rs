@@ -185,10 +185,11 @@ impl<W: Default> Connection<W> {
 
     /// Likewise, for who has no more than `length` bytes to send.
     pub fn room_for(&mut self, id: u32, length: usize) -> Option<usize> {
-        let most = if length <= SHORT { 2 * MOST_OUTPUT } else { MOST_OUTPUT };
-        let full = self.output().len() >= most;
+        let waiting = self.output().len();
         let (window, frame, turn) = (self.window, self.theirs.frame, self.turn);
         let stream = self.find(id).filter(|stream| stream.reset.is_none())?;
+        let is_short = length <= SHORT && stream.sent < SHORT;
+        let full = waiting >= if is_short { 2 * MOST_OUTPUT } else { MOST_OUTPUT };
         let had_its_turn = stream.turn == turn;
         let room = stream.window.min(window).clamp(0, frame as i64) as usize;
         // Who has closed its connection opens no window any more.
@@ -217,6 +218,7 @@ impl<W: Default> Connection<W> {
         };
         stream.said = ends;
         stream.turn = turn;
+        stream.sent = stream.sent.saturating_add(data.len());
         stream.window -= data.len() as i64;
         self.window -= data.len() as i64;
         self.nuisance = self.nuisance.saturating_sub(1);
