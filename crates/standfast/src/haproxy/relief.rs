@@ -116,10 +116,10 @@ impl Master {
 
     /// The new worker has ended before it served. `true`: the old one goes on.
     pub(super) fn cancel_relief(&mut self) -> bool {
-        let Some(Relief { pid, .. }) = self.relief.take() else { return false };
-        match self.former.first_mut().filter(|it| it.child.id() == pid) {
-            // It may yet apply the configuration that we have given up.
-            Some(old) if old.is_loading => kill(old),
+        let Some(relief) = self.relief.take() else { return false };
+        match self.former.first().filter(|it| it.child.id() == relief.pid) {
+            // It may yet apply the configuration that we have given up: the next worker relieves it.
+            Some(old) if old.is_loading => self.relief = Some(relief),
             Some(_) => return self.return_to_former(),
             None => {}
         }

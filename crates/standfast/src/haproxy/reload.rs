@@ -115,7 +115,8 @@ impl Master {
     }
 
     fn is_loading(&self) -> bool {
-        self.relief.is_some() || self.worker.as_ref().is_some_and(|it| it.is_loading)
+        let is_about_to = self.relief.is_some() && self.before.is_some();
+        self.worker.as_ref().map_or(is_about_to, |it| it.is_loading)
     }
 
     /// A reload by this program.
