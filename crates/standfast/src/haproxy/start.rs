@@ -148,6 +148,8 @@ pub(super) fn run(mut options: Options) -> u8 {
         let _ = std::env::set_current_dir(&predecessor.directory);
         // Their numbers may belong to other processes now.
         (options.finish, options.terminate) = (Vec::new(), Vec::new());
+        // Its workers need a master, also if the file no longer says `master-worker`.
+        options.master = true;
     }
     let directory = std::env::current_dir().unwrap_or_else(|_| "/".into());
     if !enter_directory(&options) {
