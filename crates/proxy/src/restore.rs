@@ -46,12 +46,16 @@ pub fn restore(world: &World, states: Option<&str>) {
 fn is_of_another(server: &Server, fields: &[&str]) -> bool {
     let Some(&before) = fields.get(CONFIGURED) else { return false };
     let now = configured(server);
-    let has_same_name = matches!(&server.address.host, Host::Name(name, _) if *name == fields[17])
-        && !has_other_port(server, fields);
     let was_at = fields[4].parse::<IpAddr>().ok().zip(fields[18].parse::<u16>().ok());
     (before != now || has_other_port(server, fields))
-        && !has_same_name
+        && !has_same_name(server, fields)
         && was_at.is_none_or(|at| SocketAddr::from(at).to_string() != now)
+}
+
+/// Whether the file has the name of a host and the port of a master's line.
+fn has_same_name(server: &Server, fields: &[&str]) -> bool {
+    matches!(&server.address.host, Host::Name(name, _) if fields.get(17) == Some(&name.as_str()))
+        && !has_other_port(server, fields)
 }
 
 /// Whether the file has changed a server's port since a master's line was made.
@@ -156,9 +160,11 @@ fn put_back(server: &ServerState, fields: &[&str]) {
         saved.filter(|ip| !ip.is_unspecified() || server.config.address.host != Host::AsAsked);
     let port = fields.get(18).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
+    // The C library finds any of a name's addresses first; the states belong to the one that `resolvers` chose.
+    let is_followed = server.config.resolvers.is_some() && has_same_name(&server.config, fields);
     let ip = match fields.get(CONFIGURED) {
         // The file has another one since.
-        Some(before) if **before != *configured(&server.config) => return,
+        Some(before) if **before != *configured(&server.config) && !is_followed => return,
         Some(_) if has_other_port(&server.config, fields) => return,
         Some(_) => saved.or(address.map(|at| at.ip())),
         None => address.map(|at| at.ip()).or(match server.config.address.host {

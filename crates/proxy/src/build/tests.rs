@@ -171,6 +171,9 @@ fn servers_that_share_a_name_keep_their_machines() {
     }
     let after = world(&format!("{text} 192.0.2.2\n"), Some(&before));
     assert_eq!(after.servers().map(|it| it.address()).collect::<Vec<_>>(), places);
+    let upgraded = world(&format!("{text} 192.0.2.3\n"), None);
+    crate::restore::restore(&upgraded, Some(&crate::api::states(&after)));
+    assert_eq!(upgraded.servers().take(2).map(|it| it.address()).collect::<Vec<_>>(), places[..2]);
 }
 
 #[test]
