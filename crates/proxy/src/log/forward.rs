@@ -64,7 +64,9 @@ pub(crate) async fn serve(
         // An order or ACME may have brought another certificate.
         let world = running.world();
         let mut lines = world.config.forwards.iter().flat_map(|it| &it.binds);
-        if let Some(line) = lines.find(|it| it.endpoints == bind.endpoints && it.tls != bind.tls)
+        if let Some(line) =
+            lines.find(|it| it.endpoints == bind.endpoints && it.network == bind.network)
+            && line.tls != bind.tls
             && let Ok(renewed) = acceptor(line)
         {
             (bind, tls) = (line.clone(), renewed);
