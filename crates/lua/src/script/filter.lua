@@ -102,7 +102,8 @@ function inner.filter(number, is_http)
             local about = event:find("http", 1, true) == 1 and messages[response] or channel
             how, value = at_once(func, self, txn, about)
         end
-        if how == "ends" and value == filter.ERROR then how, value = "refuses", nil end
+        -- `filter.ERROR`; a script may have a global of that name itself.
+        if how == "ends" and tonumber(value) == -1 then how, value = "refuses", nil end
         -- Nothing goes on at this moment: the head or the data that come next are refused.
         if how == "refuses" and event == "start_analyze" then
             refusal, own[false], own[true] = { reply = value }, true, true

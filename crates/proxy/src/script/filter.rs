@@ -216,6 +216,10 @@ impl Filters {
             Box::new(Transaction::new(world, front, txn.client.clone(), txn.record.http))
         });
         own.back.clone_from(&txn.back);
+        own.server.clone_from(&txn.server);
+        own.record.clone_from(&txn.record);
+        own.captured_request.clone_from(&txn.captured_request);
+        own.captured_response.clone_from(&txn.captured_response);
         own.request.clone_from(&txn.request);
         own.response.clone_from(&txn.response);
         own.variables.replace(txn.variables.borrow().clone());
@@ -393,9 +397,11 @@ impl Sieve {
                     break;
                 }
             }
+            // As in HAProxy, that is too late to stop a response.
             if ended
                 && self.event == "http_payload"
                 && filter.tell(txn, "http_end", self.response, None, true).failed
+                && !self.response
             {
                 return None;
             }
