@@ -102,8 +102,9 @@ fn soak(seed: u64, time: Duration) -> Result<String, String> {
                 ("the worker is killed".to_owned(), MOMENT * 2)
             }
             14 => (proxy.order(&format!("shutdown sessions server be/s{}", origin + 1))?, MOMENT),
+            // Only two of them: a third may be dead, and somebody must serve.
             15 => (
-                proxy.order(&format!("set server be/s{} state drain", origin + 1))?,
+                proxy.order(&format!("set server be/s{} state drain", origin % 2 + 1))?,
                 Duration::ZERO,
             ),
             16 => (proxy.order("show sess")?, Duration::ZERO),
