@@ -39,7 +39,9 @@ fn somebody_reads_what_the_model_holds() {
     let mut readers = sources(&crates.join("proxy/src"));
     readers.push_str(&sources(&crates.join("standfast/src/haproxy")));
     readers.push_str(&sources(&own.join("resolve")));
-    for resolved in ["sections.rs", "resolve.rs", "outages.rs", "lua_files.rs", "saved.rs"] {
+    for resolved in
+        ["sections.rs", "resolve.rs", "outages.rs", "lua_files.rs", "saved.rs", "bandwidth.rs"]
+    {
         readers.push_str(&std::fs::read_to_string(own.join(resolved)).expect("a source"));
     }
     let model = sources(&own.join("model"));
