@@ -252,9 +252,14 @@ impl Link {
         let stream = match (&spec.tls, plain) {
             (Some(tls), Stream::Plain(socket)) => {
                 let handshake = crate::tls::connect(&tls.config, tls.name, socket);
-                let failed = |error| {
-                    let why = crate::tls::objection(&error);
-                    Verdict::new(Status::L6Response).info(format!("SSL handshake failure ({why})"))
+                let failed = |error: std::io::Error| {
+                    use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
+                    Verdict::new(Status::L6Response).info(match error.kind() {
+                        UnexpectedEof | ConnectionReset => {
+                            "Connection closed during SSL handshake".to_owned()
+                        }
+                        _ => format!("SSL handshake failure ({})", crate::tls::objection(&error)),
+                    })
                 };
                 let made = deadline.wait(Status::L6Timeout, handshake).await?.map_err(failed)?;
                 deadline.connected();
