@@ -125,6 +125,8 @@ impl PartialEq for ConnectSpec {
             (Some(one), Some(other)) => Arc::ptr_eq(one, other),
             _ => false,
         };
+        // `memcmp` with AVX-512 is very slow for empty vectors, whose pointers lead to no page.
+        let no_header = self.header.is_empty() && other.header.is_empty();
         same_tls
             && self.owner == other.owner
             && self.to == other.to
@@ -134,7 +136,7 @@ impl PartialEq for ConnectSpec {
             && self.interface == other.interface
             && self.namespace == other.namespace
             && self.name == other.name
-            && self.header == other.header
+            && (no_header || self.header == other.header)
             && self.protocol == other.protocol
     }
 }

@@ -17,8 +17,8 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    pub(crate) fn busy(work: impl Future<Output = Self> + 'static) -> Self {
-        Self::Busy(Box::pin(work))
+    pub(crate) fn busy<F: Future<Output = Self> + 'static>(work: impl FnOnce() -> F) -> Self {
+        Self::Busy(Box::into_pin(boxed(work)))
     }
 
     /// Runs this phase and those that follow, until the connection has ended.
@@ -37,7 +37,8 @@ impl Phase {
                     }
                     match (std::mem::replace(self, Self::Ended), input) {
                         (Self::Waiting(waiting), Poll::Ready(Some(input))) => {
-                            Self::busy(waiting.begin(input).later_request())
+                            let session = waiting.begin(input);
+                            Self::busy(|| session.later_request())
                         }
                         (Self::Waiting(waiting), Poll::Pending) => {
                             Self::Waiting(waiting.catch_up())
@@ -49,6 +50,13 @@ impl Phase {
             };
         }
     }
+}
+
+/// Allocates first, so that the compiler can build the value in its place. With `Box::new` it copies all of it there:
+/// kilobytes for each request.
+#[inline]
+pub(crate) fn boxed<T>(make: impl FnOnce() -> T) -> Box<T> {
+    Box::write(Box::new_uninit(), make())
 }
 
 #[cfg(test)]

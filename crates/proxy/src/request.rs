@@ -28,7 +28,7 @@ use crate::clock;
 use crate::cookie;
 use crate::flow::{Gone, Halt, unless_gone};
 use crate::headers;
-use crate::phase::Phase;
+use crate::phase::{Phase, boxed};
 use crate::rules::{self, Received, Verdict};
 use crate::script::action::{self, Inspection, Said};
 use crate::script::service::Service;
@@ -85,7 +85,7 @@ impl Session {
                 self.log_arrival();
             }
             // On the heap, and only now: a client that says nothing holds no room for it.
-            let goes_on = Box::pin(self.one(rest)).await;
+            let goes_on = Box::into_pin(boxed(|| self.one(rest))).await;
             return self.after_request(goes_on);
         }
         if self.speaks != ClientProtocol::Http2 {
@@ -93,7 +93,7 @@ impl Session {
         }
         // What rules of `mode tcp` have tracked and set is not for the streams: each runs them anew.
         self.txn.end_request();
-        Phase::busy(async move {
+        Phase::busy(|| async move {
             self.streams().await;
             Phase::Ended
         })
@@ -107,12 +107,12 @@ impl Session {
         self.after_request(goes_on)
     }
 
-    fn after_request(self: Box<Self>, goes_on: bool) -> Phase {
+    fn after_request(mut self: Box<Self>, goes_on: bool) -> Phase {
         if goes_on {
             return Phase::Waiting(self.into());
         }
         // What the thread lent for the request goes back.
-        self.txn.rest();
+        self.txn.leave();
         Phase::Ended
     }
 

@@ -25,7 +25,7 @@ use crate::flow::{Halt, Side};
 use crate::guarded::guarded;
 use crate::h2::GIVEN_UP;
 use crate::own::OwnLinks;
-use crate::phase::Phase;
+use crate::phase::{Phase, boxed};
 use crate::preface::{NoHeader, Preface};
 use crate::request::Rest;
 use crate::rules::{self, Received, Verdict, text};
@@ -39,7 +39,7 @@ use crate::stream::{Disconnect, Stream};
 use crate::tail::spent;
 use crate::timer::{Elapsed, Timer};
 use crate::tls;
-use crate::transaction::{Opening, Stage, Transaction};
+use crate::transaction::{Opening, SessionState, Stage, Transaction};
 
 /// A `bind` line at work.
 #[derive(Debug)]
@@ -154,17 +154,18 @@ impl<F: Future<Output = ()>> Future for Client<F> {
 /// Serves a connection until it ends.
 pub(crate) fn serve(arrived: Box<(Arrival, Admitted)>) -> impl Future<Output = ()> {
     let (arrival, admitted) = *arrived;
-    Client { serving: guarded(Phase::busy(first_phase(Box::new(arrival))).run()), admitted }
+    let arrival = Box::new(arrival);
+    Client { serving: guarded(Phase::busy(|| first_phase(arrival)).run()), admitted }
 }
 
 async fn first_phase(arrival: Box<Arrival>) -> Phase {
     match arrive(arrival).await {
         None => Phase::Ended,
         Some(session) if session.txn.front.config.mode == Mode::Http => {
-            Phase::busy(session.first_request())
+            Phase::busy(|| session.first_request())
         }
-        Some(session) => Phase::busy(async {
-            session.tcp().await.map_or(Phase::Ended, |http| Phase::busy(http.first_request()))
+        Some(session) => Phase::busy(|| async {
+            session.tcp().await.map_or(Phase::Ended, |http| Phase::busy(|| http.first_request()))
         }),
     }
 }
@@ -266,7 +267,7 @@ pub(crate) async fn begin(
     };
     let mut client = Side::new(stream);
     client.listens = config.options.independent_streams;
-    let mut session = Box::new(Session::new(txn, client, timer, (Some(counted), None)));
+    let mut session = boxed(|| Session::new(txn, client, timer, (Some(counted), None)));
     session.speaks = speaks;
     Some(session)
 }
@@ -347,7 +348,21 @@ fn looks_at_head(rule: &Rule) -> bool {
 }
 
 impl Session {
+    /// One for the next request of a connection, which could come since `ready`.
+    pub(crate) fn of_request(
+        state: SessionState,
+        ready: Millis,
+        client: Side,
+        timer: Timer,
+        counted: Presence,
+    ) -> Box<Self> {
+        let mut session = boxed(|| Self::new(state.next(true, ready), client, timer, counted));
+        session.ready = ready;
+        session
+    }
+
     /// One that begins now.
+    #[inline]
     pub(crate) fn new(txn: Transaction, client: Side, timer: Timer, counted: Presence) -> Self {
         Self {
             txn,

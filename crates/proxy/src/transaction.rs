@@ -110,16 +110,16 @@ pub struct Transaction {
 /// What outlives a request: all that there is while a client says nothing.
 #[derive(Debug)]
 pub struct SessionState {
-    world: Arc<World>,
-    front: Arc<ProxyState>,
-    client: Connection,
-    served: Option<Arc<crate::client_list::Served>>,
-    added: Option<Box<Added>>,
+    pub(crate) world: Arc<World>,
+    pub(crate) front: Arc<ProxyState>,
+    pub(crate) client: Connection,
+    pub(crate) served: Option<Arc<crate::client_list::Served>>,
+    pub(crate) added: Option<Box<Added>>,
 }
 
 /// What rules have given to a session; most have nothing of it.
 #[derive(Debug, Default)]
-struct Added {
+pub(crate) struct Added {
     variables: Variables,
     tracked: TrackedEntries,
     marks: (Option<u8>, Option<u32>),
@@ -310,20 +310,29 @@ impl Transaction {
 
     /// The same connection, for one of its streams. `ready`: since when it could come.
     pub fn of_stream(&self, ready: Millis) -> Self {
-        let mut txn = SessionState {
+        let mut txn = self.stream_state().next(true, ready);
+        txn.inherit(self);
+        txn
+    }
+
+    /// What a stream of this connection begins with, before it [inherits](Self::inherit) the rest.
+    pub(crate) fn stream_state(&self) -> SessionState {
+        SessionState {
             world: Arc::clone(&self.world),
             front: Arc::clone(&self.front),
             client: self.client.clone(),
             served: None,
             added: None,
         }
-        .next(true, ready);
-        txn.carrier = Some(self.connection());
-        txn.variables = RefCell::new(self.variables.borrow().for_stream());
-        txn.tracked = self.tracked.share();
-        txn.record.tls = self.record.tls;
-        txn.record.handshake = if self.first { self.record.handshake } else { 0 };
-        txn
+    }
+
+    /// Takes over what a stream shares with its connection.
+    pub(crate) fn inherit(&mut self, connection: &Self) {
+        self.carrier = Some(connection.connection());
+        self.variables = RefCell::new(connection.variables.borrow().for_stream());
+        self.tracked = connection.tracked.share();
+        self.record.tls = connection.record.tls;
+        self.record.handshake = if connection.first { connection.record.handshake } else { 0 };
     }
 
     /// The number of the client's connection; 0: it is only being tried.
@@ -437,17 +446,28 @@ impl Transaction {
 
     /// Forgets everything that belongs to the request that has ended.
     pub fn rest(mut self) -> SessionState {
+        let added = self.leave();
+        let Self { world, front, client, served, .. } = self;
+        SessionState { world, front, client, served, added }
+    }
+
+    /// Ends the request, and takes out what rules have given to its session.
+    pub(crate) fn leave(&mut self) -> Option<Box<Added>> {
         crate::profile::next_request();
         self.end_request();
         self.give_back();
-        let Self { world, front, mut client, tracked, served, marks, .. } = self;
         if let Some(ends) = self.session_ends {
-            (client.source, client.destination) = ends;
+            (self.client.source, self.client.destination) = ends;
         }
-        let variables = self.variables.into_inner();
+        let (variables, tracked, marks) = (self.variables.get_mut(), &mut self.tracked, self.marks);
         let nothing = variables.is_empty() && tracked.is_empty() && marks == (None, None);
-        let added = (!nothing).then(|| Box::new(Added { variables, tracked, marks }));
-        SessionState { world, front, client, served, added }
+        (!nothing).then(|| {
+            Box::new(Added {
+                variables: std::mem::take(variables),
+                tracked: std::mem::take(tracked),
+                marks,
+            })
+        })
     }
 
     /// What the thread lent for the request goes back.
@@ -492,6 +512,7 @@ impl SessionState {
     }
 
     /// The next request of this connection: nothing of it has happened yet. Its times count from `accepted`.
+    #[inline]
     pub fn next(self, http: bool, accepted: Millis) -> Transaction {
         let Self { world, front, client, served, added } = self;
         let Added { variables, tracked, marks } = added.map(|added| *added).unwrap_or_default();

@@ -12,7 +12,7 @@ use crate::session::{ClientProtocol, Session};
 use crate::state::Counted;
 use crate::stream::Stream;
 use crate::timer::Timer;
-use crate::transaction::SessionState;
+use crate::transaction::{SessionState, Transaction};
 
 /// A session without a request.
 #[derive(Debug)]
@@ -35,12 +35,16 @@ struct More {
 
 impl From<Box<Session>> for Waiting {
     /// Forgets the request, which has ended.
-    fn from(session: Box<Session>) -> Self {
-        let Session { txn, client, timer, own, counted: (counted, _), .. } = *session;
+    fn from(mut session: Box<Session>) -> Self {
+        // `Transaction::rest` would copy the whole transaction out of the box first.
+        let added = session.txn.leave();
+        let Transaction { world, front, client, served, .. } = session.txn;
+        let state = SessionState { world, front, client, served, added };
+        let Session { client, timer, own, counted: (counted, _), .. } = *session;
         let Side { stream, input, .. } = client;
         let nothing = input.is_empty() && own.is_empty() && !own.logs_in();
         let more = (!nothing).then(|| Box::new(More { input, own }));
-        Self { state: txn.rest(), stream, timer, ready: clock::now(), more, counted }
+        Self { state, stream, timer, ready: clock::now(), more, counted }
     }
 }
 
@@ -107,9 +111,8 @@ impl Waiting {
         let More { own, .. } = more.map(|more| *more).unwrap_or_default();
         let listens = state.front().config.options.independent_streams;
         let client = Side { input, listens, ..Side::new(stream) };
-        let mut session =
-            Box::new(Session::new(state.next(true, ready), client, timer, (counted, None)));
-        (session.ready, session.own) = (ready, own);
+        let mut session = Session::of_request(state, ready, client, timer, (counted, None));
+        session.own = own;
         session.speaks = ClientProtocol::Http1;
         session
     }
