@@ -43,12 +43,12 @@ pub(super) struct Streams {
 
 /// Something that asks for so long and returns how many answers came.
 pub(super) trait Clients {
-    fn run(&self, time: Duration) -> Result<u64, LabError>;
+    fn run(&self, port: u16, time: Duration) -> Result<u64, LabError>;
 }
 
 impl Clients for Streams {
-    fn run(&self, time: Duration) -> Result<u64, LabError> {
-        let url = format!("http://127.0.0.1:{FRONT}/");
+    fn run(&self, port: u16, time: Duration) -> Result<u64, LabError> {
+        let url = format!("http://127.0.0.1:{port}/");
         let Self { connections, each, calls } = self;
         let options =
             [format!("-c{connections}"), format!("-m{each}"), format!("-D{}", time.as_secs())];
@@ -85,9 +85,9 @@ impl Load {
 }
 
 impl Clients for Load {
-    fn run(&self, time: Duration) -> Result<u64, LabError> {
+    fn run(&self, port: u16, time: Duration) -> Result<u64, LabError> {
         let scheme = if self.tls { "https" } else { "http" };
-        let url = format!("{scheme}://127.0.0.1:{FRONT}{}", self.path);
+        let url = format!("{scheme}://127.0.0.1:{port}{}", self.path);
         let mut wrk = Command::new("wrk");
         wrk.args(["-t1", "-c64", &format!("-d{}s", time.as_secs())]);
         wrk.env("OPENSSL_CONF", NO_SETTINGS);

@@ -194,10 +194,22 @@ impl Running {
         config: &str,
         options: &[&str],
     ) -> Result<Self, LabError> {
-        let file = stage.write("haproxy.cfg", config)?;
+        Self::start_on(FRONT, stage, program, config, options)
+    }
+
+    /// The same, with another port in place of [`FRONT`].
+    pub(super) fn start_on(
+        port: u16,
+        stage: &Stage,
+        program: &Program,
+        config: &str,
+        options: &[&str],
+    ) -> Result<Self, LabError> {
+        let config = config.replace(&format!(":{FRONT}"), &format!(":{port}"));
+        let file = stage.write("haproxy.cfg", &config)?;
         let mut command = program.command();
         command.args(options).arg("-f").arg(file);
-        Process::start(&mut command, FRONT).map(Self)
+        Process::start(&mut command, port).map(Self)
     }
 
     pub(super) fn pid(&self) -> i32 {
