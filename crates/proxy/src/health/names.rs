@@ -6,6 +6,7 @@
 
 mod client;
 mod lookup;
+mod share;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,9 +17,8 @@ use std::time::Duration;
 
 use balance::health::Event;
 use haproxy_cfg::model::section::{Hold, Resolvers};
-use haproxy_cfg::model::server::{Host, Server};
+use haproxy_cfg::model::server::Host;
 use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
-use sample::pattern::Net;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -26,6 +26,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use self::client::Client;
 pub(super) use self::lookup::Lookups;
 use self::lookup::{Round, Source};
+use self::share::{Wish, share};
 use super::duty::follows;
 use super::effect::tell;
 use crate::build::is_service;
@@ -539,93 +540,9 @@ pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
     Vec::new()
 }
 
-/// What a server wants of an address.
-#[derive(Clone, Copy, Debug, Default)]
-struct Wish<'a> {
-    /// `resolve-net`
-    nets: &'a [Net],
-    /// `resolve-opts allow-dup-ip`
-    shares: bool,
-    /// `resolve-prefer`, where the answers may be of both families.
-    ipv4: Option<bool>,
-}
-
-impl<'a> Wish<'a> {
-    fn of(server: &'a Server, both_families: bool) -> Self {
-        let ipv4 = both_families.then_some(server.prefer_ipv4);
-        Self { nets: &server.prefer_nets, shares: server.shares_address, ipv4 }
-    }
-
-    fn prefers(&self, answer: &Answer) -> bool {
-        self.ipv4.is_none_or(|ipv4| ipv4 == answer.ip.is_ipv4())
-            && (self.nets.is_empty() || self.nets.iter().any(|net| net.contains(answer.ip)))
-    }
-}
-
-/// Servers keep what is still answered; the others get what nobody has. `None`: nothing is left. Who prefers a
-/// network or a family leaves any other for it.
-fn share(
-    now: &[Option<SocketAddr>],
-    wishes: &[Wish<'_>],
-    answers: &[Answer],
-) -> Vec<Option<Answer>> {
-    let is = |answer: &Answer, at: &SocketAddr| {
-        answer.ip == at.ip() && answer.service.is_none_or(|(port, _)| port == at.port())
-    };
-    let mut free = answers.to_vec();
-    let mut given: Vec<Option<Answer>> = vec![None; now.len()];
-    // What they have, as they prefer it; what they prefer; what they have; anything.
-    for (keep, preferred) in [(true, true), (false, true), (true, false), (false, false)] {
-        for ((given, at), wish) in given.iter_mut().zip(now).zip(wishes) {
-            let is_picky = !wish.nets.is_empty() || wish.ipv4.is_some();
-            if given.is_some() || !keep && preferred && !is_picky {
-                continue;
-            }
-            let fits = |answer: &&Answer| {
-                (!keep || at.as_ref().is_some_and(|at| is(answer, at)))
-                    && (!preferred || wish.prefers(answer))
-            };
-            *given = (if wish.shares { answers } else { &free }).iter().find(fits).copied();
-            if let Some(place) = free.iter().position(|it| !wish.shares && Some(*it) == *given) {
-                free.remove(place);
-            }
-        }
-    }
-    given
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn at(text: &str) -> Option<SocketAddr> {
-        Some(SocketAddr::new(text.parse().expect("an address"), 80))
-    }
-
-    fn shared(now: &[Option<SocketAddr>], answers: &[&str]) -> Vec<String> {
-        let answers: Vec<_> = answers
-            .iter()
-            .map(|text| Answer { ip: text.parse().expect("an address"), service: None })
-            .collect();
-        let text = |it: Option<Answer>| it.map_or("-".to_owned(), |it| it.ip.to_string());
-        let wishes = vec![Wish::default(); now.len()];
-        share(now, &wishes, &answers).into_iter().map(text).collect()
-    }
-
-    /// As HAProxy 2.6.12 does it.
-    #[test]
-    fn each_server_has_an_address_of_its_own_and_keeps_it() {
-        let now = [at("203.0.113.12"), at("203.0.113.11"), None];
-        assert_eq!(
-            shared(&now, &["203.0.113.11", "203.0.113.12"]),
-            ["203.0.113.12", "203.0.113.11", "-"]
-        );
-        assert_eq!(
-            shared(&now, &["203.0.113.12", "203.0.113.13"]),
-            ["203.0.113.12", "203.0.113.13", "-"]
-        );
-        assert_eq!(shared(&now, &[]), ["-", "-", "-"]);
-    }
 
     #[test]
     fn a_host_that_is_not_answered_is_where_it_was() {
@@ -651,29 +568,5 @@ mod tests {
         assert_eq!(locate(Ok("203.0.113.2"), 0), Some("203.0.113.2".to_owned()));
         assert_eq!(locate(Err(Trouble::NoName), 900), Some("203.0.113.2".to_owned()));
         assert_eq!(locate(Err(Trouble::Timeout), 29_200), None);
-    }
-
-    #[test]
-    fn services_differ_by_port_too() {
-        let answer = |port| Answer {
-            ip: "203.0.113.1".parse().expect("an address"),
-            service: Some((port, 1)),
-        };
-        let now = [at("203.0.113.1"), None];
-        let shared = share(&now, &[Wish::default(); 2], &[answer(81), answer(80)]);
-        assert_eq!(shared, [Some(answer(80)), Some(answer(81))]);
-    }
-    #[test]
-    fn servers_may_share_an_address_and_prefer_networks() {
-        let answer = |text: &str| Answer { ip: text.parse().expect("an address"), service: None };
-        let answers = ["203.0.113.1", "198.51.100.1", "198.51.100.2"].map(answer);
-        let nets = ["198.51.100.0/24".parse().expect("a network")];
-        let picky = Wish { nets: &nets, ..Wish::default() };
-        let now = [at("203.0.113.1"), None];
-        let given = share(&now, &[picky, Wish::default()], &answers);
-        assert_eq!(given, [Some(answers[1]), Some(answers[0])]);
-        let shares = Wish { shares: true, ..Wish::default() };
-        let given = share(&[None, None, None], &[shares; 3], &answers[..1]);
-        assert_eq!(given, [Some(answers[0]); 3]);
     }
 }
