@@ -23,7 +23,8 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 /// IPv6. For `dual.late.example` it is silent until it is asked for that one. `_alias` is an alias of
 /// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
 /// `twice` get each record twice, and `stray.example` also one of another name. The first two questions for
-/// `busy.example` are refused. The host of `_pods` is called by its address.
+/// `busy.example` are refused. The host of `_pods` is called by its address. `_pair` has a second host, `b.example`, at
+/// 203.0.113.2; where the zone has that address, at 203.0.113.1.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -71,6 +72,14 @@ fn name_server(zone: Zone) -> u16 {
                         1,
                         RData::A(ip.into()),
                     ));
+                }
+                Some("_pair") => {
+                    let ip = zone.lock().expect("not poisoned").expect("an address");
+                    let ip = Ipv4Addr::new(203, 0, 113, if ip.octets()[3] == 2 { 1 } else { 2 });
+                    let host = Name::from_ascii("b.example.").expect("a name");
+                    let service = RData::SRV(SRV::new(1, 1, 81, host.clone()));
+                    message.add_answer(Record::from_rdata(owner.clone(), 1, service));
+                    message.add_additional(Record::from_rdata(host, 1, RData::A(ip.into())));
                 }
                 Some("_cut") => message.metadata.truncation = true,
                 Some("slow") => std::thread::sleep(Duration::from_millis(100)),
@@ -395,4 +404,10 @@ fn the_host_of_a_new_srv_record_does_not_inherit_the_health_of_the_last_one() {
     stage.expect(&[new, "-", new, new, "-"]);
     let said = stage.say("show stat be 4 -1");
     assert!(!said.contains(",DOWN,"), "{said}");
+}
+
+#[test]
+fn each_srv_record_is_one_server_also_where_addresses_may_be_shared() {
+    let stage = Stage::start(" server-template s 3 _pair._tcp.example resolve-opts allow-dup-ip\n");
+    stage.expect(&["203.0.113.2:81", "203.0.113.1:81", "-"]);
 }

@@ -308,7 +308,11 @@ impl Group {
         let now: Vec<_> =
             servers.iter().zip(&taken).map(|(it, at)| at.or_else(|| former(it))).collect();
         let both = Families::of(&servers, &self.section).both;
-        let wishes: Vec<_> = servers.iter().map(|server| Wish::of(&server.config, both)).collect();
+        let wishes = match is_service(&self.name) {
+            // Each record is one server, whatever address it has.
+            true => vec![Wish::default(); servers.len()],
+            false => servers.iter().map(|server| Wish::of(&server.config, both)).collect(),
+        };
         for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
         {
             match answer {

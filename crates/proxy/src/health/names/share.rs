@@ -12,7 +12,7 @@ use super::Answer;
 pub(super) struct Wish<'a> {
     /// `resolve-net`
     nets: &'a [Net],
-    /// `resolve-opts allow-dup-ip`
+    /// `resolve-opts allow-dup-ip`: where none is left, it takes that of another server.
     shares: bool,
     /// `resolve-prefer`, where the answers may be of both families.
     ipv4: Option<bool>,
@@ -40,26 +40,31 @@ pub(super) fn share(
     let is = |answer: &Answer, at: &SocketAddr| {
         answer.ip == at.ip() && answer.service.is_none_or(|(port, _)| port == at.port())
     };
-    let mut free = answers.to_vec();
-    let mut given: Vec<Option<Answer>> = vec![None; now.len()];
-    // What they have, as they prefer it; what they prefer; what they have; anything.
-    for (keep, preferred) in [(true, true), (false, true), (true, false), (false, false)] {
-        for ((given, at), wish) in given.iter_mut().zip(now).zip(wishes) {
-            let is_picky = !wish.nets.is_empty() || wish.ipv4.is_some();
-            if given.is_some() || !keep && preferred && !is_picky {
-                continue;
-            }
-            let fits = |answer: &&Answer| {
-                (!keep || at.as_ref().is_some_and(|at| is(answer, at)))
-                    && (!preferred || wish.prefers(answer))
-            };
-            *given = (if wish.shares { answers } else { &free }).iter().find(fits).copied();
-            if let Some(place) = free.iter().position(|it| !wish.shares && Some(*it) == *given) {
-                free.remove(place);
+    let mut free: Vec<_> = answers.iter().collect();
+    let mut given = vec![None; now.len()];
+    // Those who can share go last. First as each prefers it, then anyhow.
+    for (shares, preferred) in [(false, true), (false, false), (true, true), (true, false)] {
+        // What they have; what nobody has; what they have with others; anything.
+        for (alone, keep) in [(true, true), (true, false), (false, true), (false, false)] {
+            for ((given, at), wish) in given.iter_mut().zip(now).zip(wishes) {
+                let is_picky = !wish.nets.is_empty() || wish.ipv4.is_some();
+                let has_turn = wish.shares == shares && (is_picky || !preferred || alone && keep);
+                if given.is_some() || !has_turn {
+                    continue;
+                }
+                let fits = |answer: &&Answer| {
+                    (!keep || at.as_ref().is_some_and(|at| is(answer, at)))
+                        && (!preferred || wish.prefers(answer))
+                };
+                if alone {
+                    *given = free.iter().position(fits).map(|place| free.remove(place));
+                } else if shares {
+                    *given = answers.iter().find(fits);
+                }
             }
         }
     }
-    given
+    given.into_iter().map(Option::<&Answer>::copied).collect()
 }
 
 #[cfg(test)]
@@ -118,5 +123,11 @@ mod tests {
         let shares = Wish { shares: true, ..Wish::default() };
         let given = share(&[None, None, None], &[shares; 3], &answers[..1]);
         assert_eq!(given, [Some(answers[0]); 3]);
+        let given = share(&[at("198.51.100.1"); 4], &[shares; 4], &answers);
+        assert_eq!(given, [1, 0, 2, 1].map(|at| Some(answers[at])), "each address has a server");
+        let given = share(&[None, None], &[shares, Wish::default()], &answers[..1]);
+        assert_eq!(given, [Some(answers[0]); 2]);
+        let given = share(&[None, None], &[Wish { shares: true, ..picky }; 2], &answers[..2]);
+        assert_eq!(given, [Some(answers[1]); 2]);
     }
 }
