@@ -411,3 +411,13 @@ fn each_srv_record_is_one_server_also_where_addresses_may_be_shared() {
     let stage = Stage::start(" server-template s 3 _pair._tcp.example resolve-opts allow-dup-ip\n");
     stage.expect(&["203.0.113.2:81", "203.0.113.1:81", "-"]);
 }
+
+#[test]
+fn a_server_follows_the_host_of_its_srv_record() {
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n hold obsolete 1h");
+    let stage = Stage::asking(lines, " server-template s 3 _pair._tcp.example\n");
+    for [other, own] in [[2, 1], [1, 2], [2, 3]] {
+        *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, own));
+        stage.expect(&[&format!("203.0.113.{other}:81"), &format!("203.0.113.{own}:81"), "-"]);
+    }
+}

@@ -39,17 +39,29 @@ const MOST_TARGETS: usize = 1024;
 const TARGETS_AT_ONCE: usize = 32;
 
 /// One place that a name leads to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Answer {
+    /// The host that an SRV record names.
+    host: Option<Arc<str>>,
     ip: IpAddr,
     /// From an SRV record, with a weight up to 256.
     service: Option<(u16, u32)>,
 }
 
 impl Answer {
-    /// What tells it from others.
-    fn place(&self) -> (IpAddr, Option<u16>) {
-        (self.ip, self.service.map(|(port, _)| port))
+    /// Whether it is the SRV record with this host and port.
+    fn is_record(&self, host: Option<&str>, port: u16) -> bool {
+        self.service.is_some_and(|(own, _)| own == port)
+            && self.host.as_deref().zip(host).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
+    }
+
+    fn leads_to(&self, at: SocketAddr) -> bool {
+        self.ip == at.ip() && self.service.is_none_or(|(port, _)| port == at.port())
+    }
+
+    /// Whether it means the machine that was there: by its host, or by its address.
+    fn means(&self, host: Option<&str>, at: SocketAddr) -> bool {
+        self.leads_to(at) || self.is_record(host, at.port())
     }
 }
 
@@ -79,8 +91,9 @@ impl Targets {
                     now.saturating_sub(*since) < clock::span(Some(trouble.hold(hold)))
                 })?,
             };
+            let host = service.map(|_| target.trim_end_matches('.').into());
             self.0.insert(target, (ip, since));
-            Some(Answer { ip, service })
+            Some(Answer { host, ip, service })
         };
         records.into_iter().filter_map(place).collect()
     }
@@ -164,8 +177,6 @@ pub(super) struct Group {
     /// Answers of late, and when they last came: `hold obsolete` keeps them for a while.
     seen: Vec<(Answer, Instant)>,
     targets: Targets,
-    /// The hosts that SRV records name for the places of `seen`.
-    hosts: HashMap<(IpAddr, Option<u16>), Arc<str>>,
 }
 
 /// All names of a configuration that are to be followed.
@@ -189,7 +200,6 @@ pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
                 section: section.clone(),
                 seen: Vec::new(),
                 targets: Targets::default(),
-                hosts: HashMap::new(),
             }));
         }
     }
@@ -245,7 +255,6 @@ impl Group {
             match answers {
                 Ok(records) => {
                     good = clock::tick();
-                    self.note_hosts(&records);
                     let answers = self.targets.locate(records, &self.section.hold, good);
                     let answers = self.remember(answers, Instant::now());
                     self.assign(&servers, &answers);
@@ -271,24 +280,16 @@ impl Group {
         }
     }
 
-    /// Notes whose places these are, and forgets those that are answered no more.
-    fn note_hosts(&mut self, records: &[Record]) {
-        let known = |(answer, _): &(Answer, _)| self.hosts.remove_entry(&answer.place());
-        self.hosts = self.seen.iter().filter_map(known).collect();
-        for Record { target, ip, service } in records {
-            if let (Ok(ip), Some((port, _))) = (ip, service) {
-                self.hosts.insert((*ip, Some(*port)), target.trim_end_matches('.').into());
-            }
-        }
-    }
-
     /// Adds answers that are missing only since a short time.
     fn remember(&mut self, answers: Vec<Answer>, now: Instant) -> Vec<Answer> {
         let hold = self.section.hold.obsolete;
-        let fresh = |answer: &Answer| answers.iter().any(|it| it.place() == answer.place());
+        let fresh = |old: &Answer| {
+            let at = SocketAddr::new(old.ip, old.service.map_or(0, |(port, _)| port));
+            answers.iter().any(|it| it.means(old.host.as_deref(), at))
+        };
         self.seen.retain(|(answer, last)| !fresh(answer) && now.duration_since(*last) < hold);
-        let all = answers.iter().copied().chain(self.seen.iter().map(|(answer, _)| *answer));
-        let all = all.collect();
+        let all =
+            answers.iter().chain(self.seen.iter().map(|(answer, _)| answer)).cloned().collect();
         self.seen.extend(answers.into_iter().map(|answer| (answer, now)));
         all
     }
@@ -298,7 +299,7 @@ impl Group {
         // A new SRV record is another machine. Health and sessions of one that is gone end, and its server is the last to
         // get a new one: so the backend is not empty in between.
         let (gone, mut servers): (Vec<_>, Vec<_>) =
-            servers.iter().cloned().partition(|it| self.is_gone(it, answers));
+            servers.iter().cloned().partition(|it| is_gone(it, answers));
         let staying = servers.len();
         servers.extend(gone);
         let taken: Vec<_> = servers.iter().map(|server| server.address()).collect();
@@ -308,9 +309,10 @@ impl Group {
         let now: Vec<_> =
             servers.iter().zip(&taken).map(|(it, at)| at.or_else(|| former(it))).collect();
         let both = Families::of(&servers, &self.section).both;
-        let wishes = match is_service(&self.name) {
+        let hosts: Vec<_> = servers.iter().map(|it| lock(&it.target).clone()).collect();
+        let wishes: Vec<_> = match is_service(&self.name) {
             // Each record is one server, whatever address it has.
-            true => vec![Wish::default(); servers.len()],
+            true => hosts.iter().map(|host| Wish::for_host(host.as_deref())).collect(),
             false => servers.iter().map(|server| Wish::of(&server.config, both)).collect(),
         };
         for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
@@ -323,18 +325,10 @@ impl Group {
         }
     }
 
-    /// Whether a server had an SRV record, and none with that port has its host or its address now.
-    fn is_gone(&self, server: &ServerState, answers: &[Answer]) -> bool {
-        let host = lock(&server.target).clone();
-        let Some((host, at)) = host.zip(server.address()) else { return false };
-        let mut places = answers.iter().map(Answer::place).filter(|it| it.1 == Some(at.port()));
-        !places.any(|place| place.0 == at.ip() || self.hosts.get(&place) == Some(&host))
-    }
-
-    fn move_to(&self, server: &ServerState, answer: Answer, event: Event) {
+    fn move_to(&self, server: &ServerState, answer: &Answer, event: Event) {
         let port = answer.service.map_or_else(|| server.port(), |(port, _)| port);
         let new = SocketAddr::new(answer.ip, port);
-        *lock(&server.target) = self.hosts.get(&answer.place()).cloned();
+        lock(&server.target).clone_from(&answer.host);
         let old = server.address.write().unwrap_or_else(PoisonError::into_inner).replace(new);
         if old != Some(new) {
             server.idle.empty();
@@ -376,6 +370,13 @@ impl Group {
         let reason = Some(reason);
         tell(&self.world, &self.proxy, server, Event::Resolved(false), reason);
     }
+}
+
+/// Whether a server had an SRV record, and none with that port has its host or its address now.
+fn is_gone(server: &ServerState, answers: &[Answer]) -> bool {
+    let host = lock(&server.target).clone();
+    let Some((host, at)) = host.zip(server.address()) else { return false };
+    !answers.iter().any(|answer| answer.means(Some(&host), at))
 }
 
 /// A name that one name server is asked for.

@@ -10,6 +10,8 @@ use super::Answer;
 /// What a server wants of an address.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Wish<'a> {
+    /// That of the SRV record which it has.
+    host: Option<&'a str>,
     /// `resolve-net`
     nets: &'a [Net],
     /// `resolve-opts allow-dup-ip`: where none is left, it takes that of another server.
@@ -21,7 +23,11 @@ pub(super) struct Wish<'a> {
 impl<'a> Wish<'a> {
     pub(super) fn of(server: &'a Server, both_families: bool) -> Self {
         let ipv4 = both_families.then_some(server.prefer_ipv4);
-        Self { nets: &server.prefer_nets, shares: server.shares_address, ipv4 }
+        Self { host: None, nets: &server.prefer_nets, shares: server.shares_address, ipv4 }
+    }
+
+    pub(super) fn for_host(host: Option<&'a str>) -> Self {
+        Self { host, ..Self::default() }
     }
 
     fn prefers(&self, answer: &Answer) -> bool {
@@ -32,16 +38,19 @@ impl<'a> Wish<'a> {
 
 /// Servers keep what is still answered; the others get what nobody has. `None`: nothing is left. Who prefers a
 /// network or a family leaves any other for it.
-pub(super) fn share(
+pub(super) fn share<'a>(
     now: &[Option<SocketAddr>],
     wishes: &[Wish<'_>],
-    answers: &[Answer],
-) -> Vec<Option<Answer>> {
-    let is = |answer: &Answer, at: &SocketAddr| {
-        answer.ip == at.ip() && answer.service.is_none_or(|(port, _)| port == at.port())
-    };
+    answers: &'a [Answer],
+) -> Vec<Option<&'a Answer>> {
     let mut free: Vec<_> = answers.iter().collect();
-    let mut given = vec![None; now.len()];
+    // A server follows the host of its SRV record, whoever had that address before.
+    let own_record = |(at, wish): (&Option<SocketAddr>, &Wish<'_>)| {
+        let (at, host) = at.zip(wish.host)?;
+        let place = free.iter().position(|it| it.is_record(Some(host), at.port()))?;
+        Some(free.remove(place))
+    };
+    let mut given: Vec<_> = now.iter().zip(wishes).map(own_record).collect();
     // Those who can share go last. First as each prefers it, then anyhow.
     for (shares, preferred) in [(false, true), (false, false), (true, true), (true, false)] {
         // What they have; what nobody has; what they have with others; anything.
@@ -53,7 +62,7 @@ pub(super) fn share(
                     continue;
                 }
                 let fits = |answer: &&Answer| {
-                    (!keep || at.as_ref().is_some_and(|at| is(answer, at)))
+                    (!keep || at.is_some_and(|at| answer.leads_to(at)))
                         && (!preferred || wish.prefers(answer))
                 };
                 if alone {
@@ -64,7 +73,7 @@ pub(super) fn share(
             }
         }
     }
-    given.into_iter().map(Option::<&Answer>::copied).collect()
+    given
 }
 
 #[cfg(test)]
@@ -78,9 +87,9 @@ mod tests {
     fn shared(now: &[Option<SocketAddr>], answers: &[&str]) -> Vec<String> {
         let answers: Vec<_> = answers
             .iter()
-            .map(|text| Answer { ip: text.parse().expect("an address"), service: None })
+            .map(|text| Answer { host: None, ip: text.parse().expect("an address"), service: None })
             .collect();
-        let text = |it: Option<Answer>| it.map_or("-".to_owned(), |it| it.ip.to_string());
+        let text = |it: Option<&Answer>| it.map_or("-".to_owned(), |it| it.ip.to_string());
         let wishes = vec![Wish::default(); now.len()];
         share(now, &wishes, &answers).into_iter().map(text).collect()
     }
@@ -103,31 +112,37 @@ mod tests {
     #[test]
     fn services_differ_by_port_too() {
         let answer = |port| Answer {
+            host: None,
             ip: "203.0.113.1".parse().expect("an address"),
             service: Some((port, 1)),
         };
         let now = [at("203.0.113.1"), None];
-        let shared = share(&now, &[Wish::default(); 2], &[answer(81), answer(80)]);
-        assert_eq!(shared, [Some(answer(80)), Some(answer(81))]);
+        let answers = [answer(81), answer(80)];
+        let shared = share(&now, &[Wish::default(); 2], &answers);
+        assert_eq!(shared, [Some(&answer(80)), Some(&answer(81))]);
     }
 
     #[test]
     fn servers_may_share_an_address_and_prefer_networks() {
-        let answer = |text: &str| Answer { ip: text.parse().expect("an address"), service: None };
+        let answer = |text: &str| Answer {
+            host: None,
+            ip: text.parse().expect("an address"),
+            service: None,
+        };
         let answers = ["203.0.113.1", "198.51.100.1", "198.51.100.2"].map(answer);
         let nets = ["198.51.100.0/24".parse().expect("a network")];
         let picky = Wish { nets: &nets, ..Wish::default() };
         let now = [at("203.0.113.1"), None];
         let given = share(&now, &[picky, Wish::default()], &answers);
-        assert_eq!(given, [Some(answers[1]), Some(answers[0])]);
+        assert_eq!(given, [Some(&answers[1]), Some(&answers[0])]);
         let shares = Wish { shares: true, ..Wish::default() };
         let given = share(&[None, None, None], &[shares; 3], &answers[..1]);
-        assert_eq!(given, [Some(answers[0]); 3]);
+        assert_eq!(given, [Some(&answers[0]); 3]);
         let given = share(&[at("198.51.100.1"); 4], &[shares; 4], &answers);
-        assert_eq!(given, [1, 0, 2, 1].map(|at| Some(answers[at])), "each address has a server");
+        assert_eq!(given, [1, 0, 2, 1].map(|at| Some(&answers[at])), "each address has a server");
         let given = share(&[None, None], &[shares, Wish::default()], &answers[..1]);
-        assert_eq!(given, [Some(answers[0]); 2]);
+        assert_eq!(given, [Some(&answers[0]); 2]);
         let given = share(&[None, None], &[Wish { shares: true, ..picky }; 2], &answers[..2]);
-        assert_eq!(given, [Some(answers[1]); 2]);
+        assert_eq!(given, [Some(&answers[1]); 2]);
     }
 }
