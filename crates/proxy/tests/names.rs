@@ -421,3 +421,15 @@ fn a_server_follows_the_host_of_its_srv_record() {
         stage.expect(&[&format!("203.0.113.{other}:81"), &format!("203.0.113.{own}:81"), "-"]);
     }
 }
+
+#[test]
+fn a_new_srv_record_does_not_get_the_server_that_was_drained_for_another() {
+    let stage = Stage::start(" server-template s 3 _pods._tcp.example\n");
+    let lead = |host| *stage.zone.lock().expect("not poisoned") = Some([203, 0, 113, host].into());
+    stage.expect(&["203.0.113.1:81", "-", "-"]);
+    stage.say("set server be/s1 state drain");
+    lead(2);
+    stage.expect(&["-", "203.0.113.2:81", "-"]);
+    lead(3);
+    stage.expect(&["-", "-", "203.0.113.3:81"]);
+}

@@ -300,6 +300,14 @@ impl Group {
         // get a new one: so the backend is not empty in between.
         let (gone, mut servers): (Vec<_>, Vec<_>) =
             servers.iter().cloned().partition(|it| is_gone(it, answers));
+        if is_service(&self.name) {
+            // Orders and clients of a machine that has left stay with its server: the one that is free longest goes first.
+            servers.sort_by_cached_key(|it| {
+                let is_free = it.address().is_none();
+                let health = lock(&it.health);
+                is_free.then(|| (health.is_set_aside(), health.changed()))
+            });
+        }
         let staying = servers.len();
         servers.extend(gone);
         let taken: Vec<_> = servers.iter().map(|server| server.address()).collect();
