@@ -433,3 +433,10 @@ fn a_new_srv_record_does_not_get_the_server_that_was_drained_for_another() {
     lead(3);
     stage.expect(&["-", "-", "203.0.113.3:81"]);
 }
+
+#[test]
+fn the_host_of_an_srv_record_is_reached_in_the_preferred_network() {
+    let stage =
+        Stage::start(" server-template s 1 _told._tcp.example resolve-net 203.0.113.10/31\n");
+    stage.expect(&["203.0.113.10:81"]);
+}

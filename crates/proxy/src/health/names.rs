@@ -19,6 +19,7 @@ use balance::health::Event;
 use haproxy_cfg::model::section::{Hold, Resolvers};
 use haproxy_cfg::model::server::Host;
 use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
+use sample::pattern::Net;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -70,7 +71,8 @@ impl Answer {
 struct Record {
     /// The host that an SRV record names.
     target: String,
-    ip: Result<IpAddr, Trouble>,
+    /// The best one first.
+    ips: Result<Vec<IpAddr>, Trouble>,
     /// See [`Answer::service`].
     service: Option<(u16, u32)>,
 }
@@ -81,12 +83,19 @@ struct Targets(HashMap<String, (IpAddr, Millis)>);
 
 impl Targets {
     /// The places of these records. A host that is not answered just now is where it was, for as long as `hold`
-    /// says.
-    fn locate(&mut self, records: Vec<Record>, hold: &Hold, now: Millis) -> Vec<Answer> {
+    /// says. Of several addresses one in `nets` counts.
+    fn locate(
+        &mut self,
+        records: Vec<Record>,
+        nets: &[Net],
+        hold: &Hold,
+        now: Millis,
+    ) -> Vec<Answer> {
         let before = std::mem::take(&mut self.0);
-        let place = |Record { target, ip, service }: Record| {
-            let (ip, since) = match ip {
-                Ok(ip) => (ip, now),
+        let is_near = |ip: &&IpAddr| nets.iter().any(|net| net.contains(**ip));
+        let place = |Record { target, ips, service }: Record| {
+            let (ip, since) = match ips {
+                Ok(ips) => (*ips.iter().find(is_near).or(ips.first())?, now),
                 Err(trouble) => before.get(&target).copied().filter(|(_, since)| {
                     now.saturating_sub(*since) < clock::span(Some(trouble.hold(hold)))
                 })?,
@@ -255,7 +264,8 @@ impl Group {
             match answers {
                 Ok(records) => {
                     good = clock::tick();
-                    let answers = self.targets.locate(records, &self.section.hold, good);
+                    let nets = servers.first().map_or(&[][..], |it| &it.config.prefer_nets);
+                    let answers = self.targets.locate(records, nets, &self.section.hold, good);
                     let answers = self.remember(answers, Instant::now());
                     self.assign(&servers, &answers);
                 }
@@ -405,7 +415,7 @@ impl Question {
                 others.retain(|ip| !found.contains(ip));
                 found.extend(others);
             }
-            let record = |ip| Record { target: String::new(), ip: Ok(ip), service: None };
+            let record = |ip| Record { target: String::new(), ips: Ok(vec![ip]), service: None };
             return Ok(found.into_iter().map(record).collect());
         }
         let resolver = &self.source.resolver;
@@ -425,46 +435,39 @@ impl Question {
             for (place, service) in some.iter().enumerate() {
                 // 0 takes a service out, unless all have it: then there are no weights.
                 let weight = if weighs { u32::from(service.weight).div_ceil(256) } else { 1 };
-                let told = told_address(&found.additionals, &service.target, order);
+                let told = told_addresses(&found.additionals, &service.target, order);
                 let service = (service.port, weight, service.target.to_ascii());
                 let resolver = Rc::clone(resolver);
                 lookups.spawn_local(async move {
                     let (port, weight, target) = service;
-                    let found = match told {
-                        Some(ip) => Ok(vec![ip]),
-                        None => addresses(&resolver, order, &target).await,
+                    let ips = match told.is_empty() {
+                        false => Ok(told),
+                        true => addresses(&resolver, order, &target).await,
                     };
-                    let ip = found.and_then(|found| one_of(found, order).ok_or(Trouble::NoName));
-                    (place, Record { target, ip, service: Some((port, weight)) })
+                    // The same one stands for a host in whatever order they come, and IPv4 goes first.
+                    let ips = ips.map(|ips| BTreeSet::from_iter(ips).into_iter().collect());
+                    (place, Record { target, ips, service: Some((port, weight)) })
                 });
             }
             let mut found = lookups.join_all().await;
             found.sort_unstable_by_key(|(place, _)| *place);
             all.extend(found.into_iter().map(|(_, record)| record));
         }
-        match all.iter().find_map(|record| record.ip.err()) {
+        match all.iter().find_map(|record| record.ips.as_ref().err().copied()) {
             // Without any address it is no answer: another name server may know more, and what is known stays for a
             // while.
-            Some(trouble) if all.iter().all(|record| record.ip.is_err()) => Err(trouble),
+            Some(trouble) if all.iter().all(|record| record.ips.is_err()) => Err(trouble),
             _ => Ok(all),
         }
     }
 }
 
-/// The address of a host, if it came with the SRV records: then nobody need ask for it. HAProxy takes the first
+/// The addresses of a host that came with the SRV records: then nobody need ask for them. HAProxy takes the first
 /// one whatever is preferred, and name servers put IPv4 first.
-fn told_address(additionals: &[rr::Record], host: &Name, order: Order) -> Option<IpAddr> {
+fn told_addresses(additionals: &[rr::Record], host: &Name, order: Order) -> Vec<IpAddr> {
     let records = additionals.iter().filter(|record| record.name == *host);
     let addresses = records.filter_map(|record| record.data.ip_addr());
-    one_of(
-        addresses.filter(|ip| !ip.is_unspecified() && order.contains(&ip.is_ipv4())),
-        &[true, false],
-    )
-}
-
-/// The address that stands for a host with several: the same one in whatever order they come.
-fn one_of(addresses: impl IntoIterator<Item = IpAddr>, order: Order) -> Option<IpAddr> {
-    addresses.into_iter().min_by_key(|ip| (ip.is_ipv4() != order[0], *ip))
+    addresses.filter(|ip| !ip.is_unspecified() && order.contains(&ip.is_ipv4())).collect()
 }
 
 /// The addresses of the preferred family, or of the other one if it has none.
@@ -564,13 +567,13 @@ mod tests {
         let hold = Hold { valid, obsolete, nx, refused: long, timeout: long, other: long };
         let record = |ip: Result<&str, Trouble>| Record {
             target: "a.example.".to_owned(),
-            ip: ip.map(|ip| ip.parse().expect("an address")),
+            ips: ip.map(|ip| vec![ip.parse().expect("an address")]),
             service: Some((80, 1)),
         };
         let (mut targets, mut now) = (Targets::default(), 1000);
         let mut locate = |ip, later: u64| {
             now += later;
-            let found = targets.locate(vec![record(ip)], &hold, now);
+            let found = targets.locate(vec![record(ip)], &[], &hold, now);
             found.first().map(|answer| answer.ip.to_string())
         };
         assert_eq!(locate(Err(Trouble::Timeout), 0), None);
