@@ -169,7 +169,10 @@ impl Session {
                         wish = Wish { avoid: Some(place), ..nobody };
                         failed = Some(server);
                     }
-                    Some(((place, _), false)) => wish.server = Some(place),
+                    // The pool's place is that of a newer file, if there was a reload meanwhile.
+                    Some(((_, server), false)) => {
+                        wish.server = back.servers.iter().position(|it| it.is(&server));
+                    }
                     None => {}
                 }
                 let queued = &mut self.txn.record.queued;
