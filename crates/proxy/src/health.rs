@@ -41,7 +41,7 @@ use std::time::Duration;
 use balance::health::{Event, Outcome, State, Verdict};
 use haproxy_cfg::model::check::Agent;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use duty::Duties;
 use effect::{Check, Why, happen};
@@ -120,14 +120,17 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
         let interval = lock(&subject.server.health).interval();
         let next = Instant::now() + schedule::spread(interval, percent, fastrand::f64());
         *lock(&checks.next_check) = Some(next);
-        tokio::select! {
-            () = sleep_until(next) => {}
-            () = checks.soon.notified() => {
-                let check = &subject.server.config.check;
-                let soon = check.fast.unwrap_or(check.interval);
-                sleep_until(next.min(Instant::now() + soon)).await;
-            }
-        }
+        wait_for_check(&subject.server, next).await;
+    }
+}
+
+/// Waits until `next`, or less long if there is reason to doubt the server.
+async fn wait_for_check(server: &ServerState, next: Instant) {
+    if timeout_at(next, server.checks.soon.notified()).await.is_ok() {
+        let check = &server.config.check;
+        let next = next.min(Instant::now() + check.fast.unwrap_or(check.interval));
+        *lock(&server.checks.next_check) = Some(next);
+        sleep_until(next).await;
     }
 }
 

@@ -440,3 +440,14 @@ fn the_host_of_an_srv_record_is_reached_in_the_preferred_network() {
         Stage::start(" server-template s 1 _told._tcp.example resolve-net 203.0.113.10/31\n");
     stage.expect(&["203.0.113.10:81"]);
 }
+
+#[test]
+fn a_server_that_gets_its_address_is_checked_without_waiting_for_downinter() {
+    let check = "check addr 127.0.0.1 port 1 inter 10ms downinter 1h";
+    let stage = Stage::start(&format!(" server s slow.example:80 resolve-prefer ipv4 {check}\n"));
+    let until = Instant::now() + Duration::from_secs(10);
+    while !stage.say("show stat be 4 -1").contains(",DOWN,") {
+        assert!(Instant::now() < until, "it was not checked");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}

@@ -18,7 +18,7 @@ use super::effect::{Why, align_pool, happen};
 use super::external::ChildReaper;
 use super::names::{self, Group};
 use super::subject::Subject;
-use super::{follow_agent, follow_server, schedule, warm_up};
+use super::{follow_agent, follow_server, schedule, wait_for_check, warm_up};
 use crate::state::{ServerState, World, lock};
 use crate::transaction::time;
 
@@ -184,10 +184,12 @@ impl Duties {
             let agent = subject.server.config.check.agent.clone();
             let is_agent = matches!(about, About::Agent(..));
             let task = spawn_local(async move {
-                sleep_until(first).await;
-                match agent.filter(|_| is_agent) {
-                    Some(agent) => follow_agent(subject, agent).await,
-                    None => follow_server(subject, reaper).await,
+                if let Some(agent) = agent.filter(|_| is_agent) {
+                    sleep_until(first).await;
+                    follow_agent(subject, agent).await;
+                } else {
+                    wait_for_check(&subject.server, first).await;
+                    follow_server(subject, reaper).await;
                 }
             });
             self.tasks.insert(about, (by, task));

@@ -105,7 +105,8 @@ pub(super) fn happen(
         (changes, health.view(), down, drained)
     };
     server.checks.outages.set(down, now);
-    if ordered {
+    // So is who comes out of maintenance: it gets clients, and its check may wait for `downinter`.
+    if ordered || changes.iter().any(|change| matches!(change, Change::Released { .. })) {
         server.checks.soon.notify_one();
     }
     let log_check = || {
