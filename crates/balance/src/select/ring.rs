@@ -1,7 +1,7 @@
 //! Tables that hashes look into: one place for each unit of weight (`map-based`, `static-rr`), and the
 //! ring of `consistent`. Both are HAProxy's, place for place.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 
@@ -57,29 +57,49 @@ fn greatest_common_divisor(a: i64, b: i64) -> i64 {
 /// Servers on a circle of all 32-bit numbers, each at as many points as its weight has sixteenths.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    /// Where each point is, and the place of its server.
+    /// Where each point is, and the `id` of its server: that stays when another one is deleted.
     points: BTreeSet<(u32, u32)>,
-    /// How many points the server at each place has.
-    counts: Vec<u32>,
+    /// By `id`.
+    shares: BTreeMap<u32, Share>,
+}
+
+/// What a server has of the ring.
+#[derive(Clone, Copy, Debug, Default)]
+struct Share {
+    place: usize,
+    /// What its points are made of, and how many there are.
+    key: u32,
+    count: u32,
 }
 
 impl Ring {
-    /// From the key and the number of points of each server, in the order of their places.
-    fn new(servers: impl Iterator<Item = (u32, u32)> + Clone) -> Self {
-        let all = servers.clone().enumerate();
-        Self {
-            points: all.flat_map(|(server, (key, count))| points(server, key, 0..count)).collect(),
-            counts: servers.map(|(_, count)| count).collect(),
+    /// Has these servers from now on. Requests wait meanwhile, and mostly just one server comes or goes.
+    fn renew(&mut self, shares: BTreeMap<u32, Share>) {
+        let is_same = |(id, new): &(&u32, &Share)| {
+            self.shares.get(id).is_some_and(|old| (old.key, old.count) == (new.key, new.count))
+        };
+        let same = shares.iter().filter(is_same).count();
+        if 4 * same < 3 * shares.len().max(self.shares.len()) {
+            // All at once is quicker than many one by one.
+            let all = shares.iter().flat_map(|(id, it)| points(*id, it.key, 0..it.count));
+            self.points = all.collect();
+        } else {
+            let ids: BTreeSet<_> = self.shares.keys().chain(shares.keys()).copied().collect();
+            for id in ids {
+                self.set(id, shares.get(&id).copied().unwrap_or_default());
+            }
         }
+        self.shares = shares;
     }
 
-    /// Gives a server so many points. This takes time for the difference, not for the whole ring.
-    fn set(&mut self, server: usize, (key, count): (u32, u32)) {
-        let before = std::mem::replace(&mut self.counts[server], count);
-        self.points.extend(points(server, key, before..count));
-        for point in points(server, key, count..before) {
+    /// Gives a server its points. This takes time for the difference, not for the whole ring.
+    fn set(&mut self, id: u32, share: Share) {
+        let before = self.shares.insert(id, share).unwrap_or_default();
+        let kept = if before.key == share.key { before.count.min(share.count) } else { 0 };
+        for point in points(id, before.key, kept..before.count) {
             self.points.remove(&point);
         }
+        self.points.extend(points(id, share.key, kept..share.count));
     }
 
     /// Servers in the order in which a hash prefers them; each may come several times.
@@ -94,19 +114,19 @@ impl Ring {
         let parts = [(Excluded(nearest), Unbounded), (Unbounded, Excluded(nearest))];
         let others = parts.into_iter().flat_map(|part| self.points.range(part)).copied();
         let first = after.map(|_| nearest);
-        first.into_iter().chain(others).map(|(_, server)| server as usize)
+        first.into_iter().chain(others).filter_map(|(_, id)| Some(self.shares.get(&id)?.place))
     }
 }
 
-/// The points with these numbers of the server that has this place and key.
-fn points(server: usize, key: u32, numbers: Range<u32>) -> impl Iterator<Item = (u32, u32)> {
-    numbers.map(move |number| (avalanche(key.wrapping_add(number)), server as u32))
+/// The points with these numbers of the server that has this `id` and key.
+fn points(id: u32, key: u32, numbers: Range<u32>) -> impl Iterator<Item = (u32, u32)> {
+    numbers.map(move |number| (avalanche(key.wrapping_add(number)), id))
 }
 
 impl<T> Server<T> {
-    /// What its points on the ring are made of.
-    fn ring_key(&self) -> u32 {
-        self.member.key.unwrap_or(self.member.id.wrapping_mul(256 * SCALE))
+    fn share(&self, place: usize) -> Share {
+        let key = self.member.key.unwrap_or(self.member.id.wrapping_mul(256 * SCALE));
+        Share { place, key, count: if self.used { self.weight() } else { 0 } }
     }
 }
 
@@ -116,10 +136,8 @@ impl<T> Pool<T> {
         let Some(it) = self.servers.get_mut(server).filter(|it| it.member.key != key) else {
             return;
         };
-        let before = it.ring_key();
         it.member.key = key;
         if self.has_ring() {
-            self.ring.set(server, (before, 0));
             self.lay_out(Some(server));
         }
     }
@@ -134,10 +152,10 @@ impl<T> Pool<T> {
         let Self { settings, servers, group, map, ring, .. } = self;
         let is_hash = settings.algorithm == Algorithm::Hash;
         if has_ring {
-            let share = |it: &Server<T>| (it.ring_key(), if it.used { it.weight() } else { 0 });
+            let all = servers.iter().enumerate().map(|(place, it)| (it.member.id, it.share(place)));
             match changed {
-                Some(server) => ring.set(server, share(&servers[server])),
-                None => *ring = Ring::new(servers.iter().map(share)),
+                Some(place) => ring.set(servers[place].member.id, servers[place].share(place)),
+                None => ring.renew(all.collect()),
             }
         } else if is_hash || settings.algorithm == Algorithm::StaticRoundRobin {
             let weights = group.iter().map(|&place| (place, servers[place].member.weight));

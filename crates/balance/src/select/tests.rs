@@ -323,6 +323,7 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
             )
         };
         let step_by_step = laid_out(pool);
+        pool.ring = Ring::default();
         pool.regroup();
         assert_eq!(step_by_step, laid_out(pool), "as if all had been looked at");
         if !pool.order.is_empty() {
@@ -574,4 +575,20 @@ fn slots_and_waiters_go_with_their_servers() {
     );
     assert_eq!(pool.next(START), Some((lost, 2)), "any server does for whose server is gone");
     assert_eq!(pool.give_back(1, START), Some((faithful, 1)));
+}
+
+#[test]
+fn a_ring_that_follows_other_servers_is_like_a_new_one() {
+    let hash = HashType { consistent: true, ..HashType::default() };
+    let settings = Settings { hash, ..by(Algorithm::Hash) };
+    let mut members: Vec<_> = (1..20).map(|id| Member { id, ..Member::default() }).collect();
+    let mut pool = Pool::new(settings, members.clone());
+    for id in 20..30 {
+        members.remove(3);
+        members.push(Member { id, weight: 3, ..Member::default() });
+        (members[0].key, members[1].weight) = (Some(id), id % 3);
+        pool.renew(settings, members.iter().map(|member| (*member, (), None)));
+        let new = Pool::new(settings, members.clone());
+        assert_eq!(format!("{:?}", pool.ring), format!("{:?}", new.ring));
+    }
 }
