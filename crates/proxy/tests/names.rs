@@ -409,7 +409,7 @@ fn the_host_of_a_new_srv_record_does_not_inherit_the_health_of_the_last_one() {
 #[test]
 fn each_srv_record_is_one_server_also_where_addresses_may_be_shared() {
     let stage = Stage::start(" server-template s 3 _pair._tcp.example resolve-opts allow-dup-ip\n");
-    stage.expect(&["203.0.113.2:81", "203.0.113.1:81", "-"]);
+    stage.expect(&["203.0.113.1:81", "203.0.113.2:81", "-"]);
 }
 
 #[test]
@@ -418,7 +418,7 @@ fn a_server_follows_the_host_of_its_srv_record() {
     let stage = Stage::asking(lines, " server-template s 3 _pair._tcp.example\n");
     for [other, own] in [[2, 1], [1, 2], [2, 3]] {
         *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, own));
-        stage.expect(&[&format!("203.0.113.{other}:81"), &format!("203.0.113.{own}:81"), "-"]);
+        stage.expect(&[&format!("203.0.113.{own}:81"), &format!("203.0.113.{other}:81"), "-"]);
     }
 }
 

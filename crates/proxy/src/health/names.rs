@@ -20,6 +20,7 @@ use haproxy_cfg::model::section::{Hold, Resolvers};
 use haproxy_cfg::model::server::Host;
 use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
 use sample::pattern::Net;
+use sample::xxh32;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -50,6 +51,18 @@ struct Answer {
 }
 
 impl Answer {
+    /// Where it stands among others. Name servers turn their order round, but all nodes, and the next process, are to mean
+    /// the same machine by a server. The order is HAProxy's: by a hash of the data as it is sent, seeded with its type.
+    fn rank(&self) -> (u32, Option<(u16, u32)>) {
+        let label = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
+        let (data, kind) = match (&self.host, self.ip) {
+            (Some(host), _) => (host.split('.').flat_map(label).collect(), RecordType::SRV),
+            (None, IpAddr::V4(ip)) => (ip.octets().to_vec(), RecordType::A),
+            (None, IpAddr::V6(ip)) => (ip.octets().to_vec(), RecordType::AAAA),
+        };
+        (xxh32(&data, u16::from(kind).into()), self.service)
+    }
+
     /// Whether it is the SRV record with this host and port.
     fn is_record(&self, host: Option<&str>, port: u16) -> bool {
         self.service.is_some_and(|(own, _)| own == port)
@@ -104,7 +117,9 @@ impl Targets {
             self.0.insert(target, (ip, since));
             Some(Answer { host, ip, service })
         };
-        records.into_iter().filter_map(place).collect()
+        let mut answers: Vec<_> = records.into_iter().filter_map(place).collect();
+        answers.sort_by_cached_key(Answer::rank);
+        answers
     }
 }
 
@@ -432,7 +447,7 @@ impl Question {
         let mut all = Vec::with_capacity(services.len());
         for some in services.chunks(TARGETS_AT_ONCE) {
             let mut lookups = JoinSet::new();
-            for (place, service) in some.iter().enumerate() {
+            for service in some {
                 // 0 takes a service out, unless all have it: then there are no weights.
                 let weight = if weighs { u32::from(service.weight).div_ceil(256) } else { 1 };
                 let told = told_addresses(&found.additionals, &service.target, order);
@@ -446,12 +461,10 @@ impl Question {
                     };
                     // The same one stands for a host in whatever order they come, and IPv4 goes first.
                     let ips = ips.map(|ips| BTreeSet::from_iter(ips).into_iter().collect());
-                    (place, Record { target, ips, service: Some((port, weight)) })
+                    Record { target, ips, service: Some((port, weight)) }
                 });
             }
-            let mut found = lookups.join_all().await;
-            found.sort_unstable_by_key(|(place, _)| *place);
-            all.extend(found.into_iter().map(|(_, record)| record));
+            all.extend(lookups.join_all().await);
         }
         match all.iter().find_map(|record| record.ips.as_ref().err().copied()) {
             // Without any address it is no answer: another name server may know more, and what is known stays for a
@@ -559,6 +572,24 @@ pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// As HAProxy 2.6.12 gives them to its servers.
+    #[test]
+    fn answers_have_an_order_of_their_own() {
+        for (network, is_service, expected) in [
+            ("127.0.0.", true, [5, 3, 6, 2, 4, 7, 1]),
+            ("127.0.0.", false, [6, 2, 7, 1, 3, 5, 4]),
+            ("2001:db8::", false, [6, 1, 7, 2, 3, 5, 4]),
+        ] {
+            let mut numbers = [1, 2, 3, 4, 5, 6, 7];
+            numbers.sort_by_key(|number| {
+                let host = is_service.then(|| format!("Pod{number}.x").into());
+                let ip = format!("{network}{number}").parse().expect("an address");
+                Answer { host, ip, service: None }.rank()
+            });
+            assert_eq!(numbers, expected);
+        }
+    }
 
     #[test]
     fn a_host_that_is_not_answered_is_where_it_was() {
