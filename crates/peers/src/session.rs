@@ -2,6 +2,7 @@
 //! acknowledges what it took in, and teaches everything when it is asked.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,9 +116,9 @@ struct Theirs {
 #[derive(Debug)]
 enum Teaching {
     No,
-    /// The table and the place in it; the last change of each table when this began.
-    Copying(usize, Place, Vec<u64>),
-    /// It has not said yet that it has everything.
+    /// The table and the place in it; what is left of the numbers for the entries of each table.
+    Copying(usize, Place, Vec<Range<u64>>),
+    /// It has not said yet that it has everything, up to this number of each table.
     Waiting(Vec<u64>),
 }
 
@@ -170,8 +171,8 @@ impl Session {
 
     /// Tells the other side everything, as it does when that asks.
     pub fn teach(&mut self) {
-        let last = self.tables.iter().map(|shared| shared.table.see_changes()).collect();
-        self.teaching = Teaching::Copying(0, Place::default(), last);
+        let numbers = self.tables.iter().map(|shared| shared.table.reserve_numbers()).collect();
+        self.teaching = Teaching::Copying(0, Place::default(), numbers);
     }
 
     /// How far the other side is, in the order of the tables.
@@ -336,8 +337,8 @@ impl Session {
         match std::mem::replace(&mut self.teaching, Teaching::No) {
             Teaching::No if self.learns || self.holds_back => {}
             Teaching::No => self.tell_changes(now, out),
-            Teaching::Copying(table, place, last) => {
-                self.teaching = self.tell_all(table, place, last, complete, now, out);
+            Teaching::Copying(table, place, numbers) => {
+                self.teaching = self.tell_all(table, place, numbers, complete, now, out);
             }
             waiting @ Teaching::Waiting(_) => self.teaching = waiting,
         }
@@ -351,7 +352,7 @@ impl Session {
         &mut self,
         table: usize,
         mut place: Place,
-        last: Vec<u64>,
+        mut numbers: Vec<Range<u64>>,
         complete: bool,
         now: Time,
         out: &mut Vec<u8>,
@@ -360,15 +361,19 @@ impl Session {
             let entries = self.tables[table].table.copies(&mut place, BATCH, now);
             if !entries.is_empty() {
                 self.mean(table, out);
-                // An acknowledgement of any of them says where changes go on afterwards.
-                entries.iter().for_each(|entry| self.put(entry, Some(last[table]), out));
-                return Teaching::Copying(table, place, last);
+                // Each has a new number: a busy HAProxy says nothing but acknowledgements meanwhile, and without them
+                // either side takes the connection for dead.
+                for entry in &entries {
+                    let number = numbers[table].next().unwrap_or(numbers[table].end);
+                    self.put(entry, Some(number), out);
+                }
+                return Teaching::Copying(table, place, numbers);
             }
             place = Place::default();
         }
         let end = if complete { Message::Finished } else { Message::Partial };
         end.put(out);
-        Teaching::Waiting(last)
+        Teaching::Waiting(numbers.iter().map(|it| it.end).collect())
     }
 
     /// The next changes of the first table that has any.

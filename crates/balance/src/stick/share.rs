@@ -1,5 +1,6 @@
 //! Tables that several processes share: what changed here since they were last told, and what they tell.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::task::Waker;
@@ -85,9 +86,17 @@ impl Table {
         self.changes.get().map_or(0, |changes| changes.last.load(SeqCst))
     }
 
+    /// Numbers that no change has, one for each entry, for somebody who is about to copy them all. Changes go on after
+    /// their end.
+    pub fn reserve_numbers(&self) -> Range<u64> {
+        let entries = self.used.load(SeqCst) as u64;
+        let last = self.changes.get().map_or(0, |it| it.last.fetch_add(entries, SeqCst));
+        last + 1..self.see_changes()
+    }
+
     /// The number of the last change, for somebody who is about to copy entries and goes on from that number: who
     /// changes an entry from here on gives it a new one.
-    pub fn see_changes(&self) -> u64 {
+    fn see_changes(&self) -> u64 {
         let Some(changes) = self.changes.get() else { return 0 };
         let last = changes.last.load(SeqCst);
         changes.seen.fetch_max(last, SeqCst);
@@ -119,7 +128,7 @@ impl Table {
     }
 
     /// The next entries of the whole table, at most so many. Empty: that was all. What changes meanwhile may
-    /// be missed; [`Self::changes`] has it, after the number that [`Self::see_changes`] gave before.
+    /// be missed; [`Self::changes`] has it, after the numbers that [`Self::reserve_numbers`] gave before.
     pub fn copies(&self, from: &mut Place, most: usize, now: Time) -> Vec<Changed> {
         let mut found = Vec::new();
         while found.len() < most

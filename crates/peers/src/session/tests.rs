@@ -299,6 +299,32 @@ fn silence_has_an_end() {
     assert_eq!(session.handle_timeout(at(5000), &mut out), Err(Fault::Silent));
 }
 
+/// Teaches a table under this name for ten seconds. Returns in how many of them the learner spoke, and its heartbeats.
+fn long_lesson(name: &str) -> (usize, u32) {
+    let table = usual();
+    for number in 0..10 * BATCH as u32 {
+        table.learn(&key(number), None, [], at(0));
+    }
+    let mut teacher = Session::new([Shared { name: name.into(), table }].into(), &[], true, at(0));
+    let mut learner = session(&usual());
+    teacher.teach();
+    let mut spoke = 0;
+    for now in (0..10).map(|second| at(1000 * second)) {
+        let (mut there, mut back) = (Vec::new(), Vec::new());
+        teacher.poll_output(true, now, &mut there);
+        learner.handle(&there, now).unwrap();
+        learner.poll_output(false, now, &mut back);
+        teacher.handle(&back, now).unwrap();
+        spoke += usize::from(!back.is_empty());
+    }
+    (spoke, teacher.heartbeats().1)
+}
+
+#[test]
+fn each_part_of_a_lesson_is_acknowledged() {
+    assert_eq!(long_lesson("t"), (10, 0));
+}
+
 /// What HAProxy 2.6 sends for a table of `server_id,gpc0,conn_cur,http_req_rate(10s),server_key`.
 #[test]
 fn haproxy_is_understood() {
