@@ -345,6 +345,8 @@ impl Session {
         if out.len() > before {
             self.said = now;
         }
+        // During a long lesson there is always input, and no timer runs out.
+        self.beat(now, out);
     }
 
     /// The next entries of everything.
@@ -445,12 +447,16 @@ impl Session {
         if now >= self.heard + PATIENCE {
             return Err(Fault::Silent);
         }
+        self.beat(now, out);
+        Ok(())
+    }
+
+    fn beat(&mut self, now: Time, out: &mut Vec<u8>) {
         if now >= self.said + HEARTBEAT {
             Message::Heartbeat.put(out);
             self.heartbeats.0 += 1;
             self.said = now;
         }
-        Ok(())
     }
 }
 

@@ -325,6 +325,11 @@ fn each_part_of_a_lesson_is_acknowledged() {
     assert_eq!(long_lesson("t"), (10, 0));
 }
 
+#[test]
+fn who_hears_a_long_lesson_with_nothing_to_acknowledge_sends_heartbeats() {
+    assert_eq!(long_lesson("unknown").1, 3);
+}
+
 /// What HAProxy 2.6 sends for a table of `server_id,gpc0,conn_cur,http_req_rate(10s),server_key`.
 #[test]
 fn haproxy_is_understood() {
