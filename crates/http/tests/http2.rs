@@ -648,5 +648,5 @@ fn nobody_waits_for_the_window_of_a_client_that_has_closed() {
     server.0.hang_up();
     assert_eq!(server.0.room(1), Some(5), "it may still listen");
     server.0.send(1, b"12345", false);
-    assert_eq!(server.0.room(1), None);
+    assert!(server.0.is_starved(1));
 }

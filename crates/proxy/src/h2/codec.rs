@@ -141,6 +141,11 @@ impl Codec {
         matches!(self, Self::Http2(it) if it.is_silent())
     }
 
+    /// It has, and takes no more data of this stream.
+    pub(super) fn is_starved(&self, id: u32) -> bool {
+        matches!(self, Self::Http2(it) if it.is_starved(id))
+    }
+
     /// The client has got all that it wanted, and wants no more.
     pub(super) fn is_left(&self) -> bool {
         matches!(self, Self::Http2(it) if it.is_left())

@@ -346,7 +346,7 @@ impl Stream {
             shared.wake_carrier();
             return Poll::Ready(Ok(taken));
         }
-        if sends.is_done() {
+        if sends.is_done() || shared.connection.is_starved(*id) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
         wait(&mut shared, *id, context);

@@ -84,8 +84,8 @@ fn an_answer_that_another_thread_brings_is_read_in_chunks() {
     assert_eq!(heard, LENGTH);
 }
 
-#[test]
-fn interim_heads_do_not_pile_up_for_a_client_that_takes_nothing() {
+/// The connection of a client, and the stream of its request.
+fn asked() -> (Carrier, Stream) {
     let mut client = Connection::<User>::new(Role::Client, Settings::default());
     let id = client.open().unwrap();
     let mut request = Head::request(b"GET", b"/", Version::Http11);
@@ -94,7 +94,34 @@ fn interim_heads_do_not_pile_up_for_a_client_that_takes_nothing() {
     let mut server = Connection::new(Role::Server, Settings::default());
     server.receive(client.output());
     let carrier = Carrier::over(Side::new(stream::Stream::nowhere()), Codec::Http2(server));
-    let mut stream = carrier.stream(id);
+    let stream = carrier.stream(id);
+    (carrier, stream)
+}
+
+#[test]
+fn a_client_that_has_closed_gets_an_answer_that_just_fits_into_its_window() {
+    for (rest, is_whole) in [("\r\n0\r\n\r\n", true), ("\r\n1\r\nx\r\n0\r\n\r\n", false)] {
+        let (carrier, mut stream) = asked();
+        lock(&carrier.shared).connection.hang_up();
+        stream.begin(&Head::response(200, b"", Version::Http11), Framing::Chunked);
+        let body = format!("ffff\r\n{}{rest}", "x".repeat(0xffff));
+        let (mut body, context) = (body.as_bytes(), Context::from_waker(Waker::noop()));
+        while !body.is_empty() {
+            let all = lock(&carrier.shared).connection.output().len();
+            lock(&carrier.shared).connection.sent(all);
+            match stream.poll_send(&context, [body, b""]) {
+                Poll::Ready(Ok(length)) => body = &body[length..],
+                Poll::Ready(Err(_)) => break,
+                Poll::Pending => panic!("it waits for a window that nobody will open"),
+            }
+        }
+        assert_eq!(body.is_empty(), is_whole);
+    }
+}
+
+#[test]
+fn interim_heads_do_not_pile_up_for_a_client_that_takes_nothing() {
+    let (carrier, mut stream) = asked();
     // Whether one more is put on its way.
     let mut tell = || {
         let waiting = || lock(&carrier.shared).connection.output().len();

@@ -192,10 +192,6 @@ impl<W: Default> Connection<W> {
         let full = waiting >= if is_short { 2 * MOST_OUTPUT } else { MOST_OUTPUT };
         let had_its_turn = stream.turn == turn;
         let room = stream.window.min(window).clamp(0, frame as i64) as usize;
-        // Who has closed its connection opens no window any more.
-        if room == 0 && self.silent {
-            return None;
-        }
         if (full || window <= 0) && !self.crowded.contains(&id) {
             // Who got nothing is the first to be told when there is room again.
             let place = if had_its_turn { self.crowded.len() } else { self.hungry };
@@ -203,6 +199,12 @@ impl<W: Default> Connection<W> {
             self.hungry += usize::from(!had_its_turn);
         }
         Some(if full { 0 } else { room })
+    }
+
+    /// There will never be [room](Self::room) again: who has closed its connection opens no window. The end of a stream
+    /// needs none.
+    pub fn is_starved(&self, id: u32) -> bool {
+        self.silent && self.place(id).is_ok_and(|at| self.streams[at].window.min(self.window) <= 0)
     }
 
     /// The other side would take data of this stream, but the connection had no [room](Self::room).
