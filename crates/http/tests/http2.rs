@@ -309,6 +309,14 @@ fn who_floods_is_sent_away() {
         assert_eq!(server.0.accept(), None);
     }
     server.ends_with(&frame(PING, 1, 0, &[0; 8]), calm);
+    // The client makes us reset them.
+    let mut server = Server::new();
+    for stream in (1..2002).step_by(2) {
+        server.0.receive(&frame(HEADERS, WHOLE, stream, &block(&GET)));
+        server.0.receive(&frame(WINDOW_UPDATE, 0, stream, &[0; 4]));
+        server.0.leave(stream);
+    }
+    server.ends_with(&frame(PING, 1, 0, &[0; 8]), calm);
     // Another window for all streams, again and again in one frame.
     let windows = [0, 4, 0, 0, 0, 0, 0, 4, 0, 0, 0, 1].repeat(1000);
     Server::new().ends_with(&frame(SETTINGS, 0, 0, &windows), calm);

@@ -249,7 +249,7 @@ impl<W: Default> Connection<W> {
         let can_send = stream.window > 0;
         if more == 0 || stream.window > LARGEST {
             self.reset(id, if more == 0 { Reason::Protocol } else { Reason::FlowControl });
-            return self.annoy(1);
+            return self.annoy(BROKEN_OFF);
         }
         if waited && can_send {
             self.tell(id);
