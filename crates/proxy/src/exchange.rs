@@ -87,8 +87,10 @@ impl Session {
         }
         // As HAProxy: by what the server sent, whatever rules make of it.
         let coding = coding.filter(|_| {
-            let Transaction { front, response, .. } = &self.txn;
-            compress::may_be(&front.config, &back.config, response, parsed.framing)
+            let Transaction { front, request, response, .. } = &self.txn;
+            // The chunks of an answer to `HEAD` only stand for a stream that has not ended yet.
+            request.method() != b"HEAD"
+                && compress::may_be(&front.config, &back.config, response, parsed.framing)
         });
         // What came counts, not what rules make of it; the end of chunks is a byte.
         let chunks = u64::from(parsed.framing == Framing::Chunked);
