@@ -28,7 +28,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use http::h3::Code;
-use quinn_proto::{ConnectionEvent, ConnectionHandle, EndpointEvent, Event, Transmit, VarInt};
+use quinn_proto::{ConnectionEvent, ConnectionHandle, Dir, EndpointEvent, Event, Transmit, VarInt};
 use quinn_udp::UdpSocketState;
 use sample::inputs;
 use tokio::sync::mpsc;
@@ -177,10 +177,22 @@ impl Connection {
         self.ping = waits.then(|| self.ping.unwrap_or(now + self.rhythm));
     }
 
+    /// The library tells a client of free streams only when they are more than an eighth of the limit. While the others
+    /// stay open that never happens. A limit of 0, for a moment, makes it tell of each one.
+    fn offer_last_streams(&mut self) {
+        let most = self.inner.max_concurrent_streams(Dir::Bi);
+        if self.inner.streams().remote_open_streams(Dir::Bi) >= most - most / 8 {
+            for limit in [0, most as u32] {
+                self.inner.set_max_concurrent_streams(Dir::Bi, limit.into());
+            }
+        }
+    }
+
     /// Sends what there is to say, and sets the timer.
     fn put_out(&mut self, context: &mut Context<'_>) {
         let now = Instant::now();
         if !self.is_mute() {
+            self.offer_last_streams();
             OUT.with_borrow_mut(|out| self.send_all(now, out, context));
         }
         if self.parts {

@@ -187,3 +187,29 @@ fn uploads_that_wait_leave_room_for_others() {
         }
     });
 }
+
+#[test]
+fn requests_go_on_while_nearly_all_streams_stay_open() {
+    if is_other() {
+        return;
+    }
+    let config = CONFIG.replace("SERVER proto h2", "SERVER\n  http-request pause 60000");
+    let subject = start_with("http3-last-streams", &config, super::NOWHERE);
+    run(async {
+        let endpoint = endpoint();
+        let connection = connect(&endpoint, subject.port).await;
+        let mut waiting = Vec::new();
+        for open in [88, 99] {
+            while waiting.len() < open {
+                waiting.push(download(&connection).await);
+            }
+            for _ in 0..14 {
+                let opened = tokio::time::timeout(Duration::from_secs(10), connection.open_bi());
+                let (mut sending, mut hearing) = opened.await.expect("room").expect("a stream");
+                sending.write_all(&fields(&GET)).await.expect("it reads");
+                sending.finish().expect("it is open");
+                assert!(hearing.read_to_end(1000).await.expect("an answer").ends_with(b"hello"));
+            }
+        }
+    });
+}
