@@ -2,7 +2,7 @@
 //! request that is accepted is one request for a parser of HTTP/1 too.
 //!
 //! The bytes: how long the portions are (two lengths in turn), and frames, each with its type, its flags,
-//! its stream, its length, and its payload.
+//! its stream, its length, and its payload. The highest flag makes data 64 times as long: only that lets a window grow.
 
 use http::Head;
 use http::h1::{Limits, parse_request, write_head};
@@ -24,8 +24,12 @@ fn frames(mut data: &[u8]) -> Vec<u8> {
     let mut out = [&PREFACE[..], &[0, 0, 0, 4, 0, 0, 0, 0, 0]].concat();
     while let Some((&[kind, flags, stream, length], rest)) = data.split_first_chunk() {
         let (payload, rest) = rest.split_at(rest.len().min(length.into()));
-        out.extend_from_slice(&[0, 0, payload.len() as u8, kind % 11, flags, 0, 0, 0, stream]);
-        out.extend_from_slice(payload);
+        // All data must fit into the first window, or the portions would matter.
+        let is_bulk = kind % 11 == 0 && flags >= 0x80 && out.len() < 32_000;
+        let payload = payload.repeat(if is_bulk { 64 } else { 1 });
+        let [high, low] = (payload.len() as u16).to_be_bytes();
+        out.extend_from_slice(&[0, high, low, kind % 11, flags, 0, 0, 0, stream]);
+        out.extend_from_slice(&payload);
         data = rest;
     }
     out
@@ -35,7 +39,8 @@ fn frames(mut data: &[u8]) -> Vec<u8> {
 type Request = (u32, Vec<u8>, Vec<u8>, Read);
 
 fn serve(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Request>, bool) {
-    let mut connection = Connection::<()>::new(Role::Server, Settings::default());
+    let settings = Settings { growth: 20_000, ..Settings::default() };
+    let mut connection = Connection::<()>::new(Role::Server, settings);
     let mut requests: Vec<Request> = Vec::new();
     let mut buffer = Vec::new();
     for portion in portions {
