@@ -517,8 +517,10 @@ fn sides_that_both_have_much_to_say_do_not_wait_for_each_other() {
             side.send(id, &vec![0; room], false);
         }
     }
-    assert_eq!(server.receive(client.output()), 0);
+    assert_eq!(server.receive(client.output()), client.output().len());
     assert_eq!(client.receive(server.output()), server.output().len());
+    let pings = frame(PING, 0, 0, &[0; 8]).repeat(9000);
+    assert!(server.receive(&pings) < 70_000 && server.is_full(), "answers still have a limit");
 }
 
 #[test]

@@ -25,12 +25,13 @@ use abandoned::Abandoned;
 const WINDOW: u32 = 1 << 20;
 /// The window that every connection and stream begins with.
 const FIRST_WINDOW: u32 = 65535;
-/// While so many bytes wait to be sent, no data is added and nothing more is read from a client.
+/// While so many bytes wait to be sent, no data is added. While so many wait behind the data, nothing more is read
+/// from a client.
 pub const MOST_OUTPUT: usize = 65536;
 /// A body of no more bytes need not wait for its turn, up to twice that output: behind many downloads on a slow way a round
 /// takes seconds. A long one in short pieces must wait: it would keep the output full, and the next round from beginning.
 const SHORT: usize = 4096;
-/// A server is heard up to so many, which data alone does not reach: it may read only when it can write again.
+/// A server is heard up to so many: the heads of all its requests may wait there.
 const MOST_OUTPUT_TO_SERVERS: usize = 4 * MOST_OUTPUT;
 /// So many frames of a client that move nothing (empty ones, pings, settings…) are forgiven. Each frame that
 /// moves data makes up for one, and so does time: see [`Connection::calm_down`].
@@ -152,6 +153,8 @@ pub struct Connection<W> {
     owed: u32,
     out: Vec<u8>,
     sent: usize,
+    /// Where in the output the last data ends.
+    data_end: usize,
     /// The preface came, and the first frame after it.
     greeted: [bool; 2],
     /// No stream is opened any more, by whom it may be.
@@ -218,6 +221,7 @@ impl<W: Default> Connection<W> {
             most,
             out,
             sent: 0,
+            data_end: 0,
             greeted: [role == Role::Client, false],
             parting: false,
             leaving: false,
@@ -238,6 +242,7 @@ impl<W: Default> Connection<W> {
     /// So much of it is on its way.
     pub fn sent(&mut self, length: usize) {
         self.sent += length;
+        self.data_end = self.data_end.saturating_sub(length);
         if self.output().len() < MOST_OUTPUT / 2 {
             self.tell_crowded();
         }
@@ -261,10 +266,11 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// So much waits to be sent that nothing more is taken from the other side.
+    /// So much waits to be sent that nothing more is taken from the other side. Data has its own limit, and does not
+    /// count: the other side may read only when it has written all that its window allows.
     pub fn is_full(&self) -> bool {
         let most = if self.role == Role::Server { MOST_OUTPUT } else { MOST_OUTPUT_TO_SERVERS };
-        self.output().len() >= most
+        self.output().len() - self.data_end >= most
     }
 
     /// There is room in the output for data of streams.

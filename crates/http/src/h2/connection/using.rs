@@ -228,6 +228,10 @@ impl<W: Default> Connection<W> {
         spare::make_room(&mut self.out, TURN.max(data.len() + 64));
         frame::begin(data.len(), kind::DATA, flags, id, &mut self.out);
         self.out.extend_from_slice(data);
+        // A bare end needs no room, so there may be any number of them.
+        if !data.is_empty() {
+            self.data_end = self.output().len();
+        }
     }
 
     /// Ends a stream with trailers, which stand there as lines of HTTP/1.
