@@ -183,7 +183,7 @@ impl Session {
         down.mute = mute;
         down.copies = self.txn.copies(sent);
         if upgraded {
-            up.open();
+            up.open(self.txn.record.server_status == 101);
         }
         let framing = match (mute, &down.compressor) {
             // Nobody knows its length: the stream ends when the server has said all, as with HAProxy.

@@ -133,8 +133,8 @@ pub(crate) struct Flow {
     body: Body,
     /// The end of the source is passed on as the end of the stream.
     tunnel: bool,
-    /// It is a tunnel that a request has opened, and ends with the other direction.
-    opened: bool,
+    /// It is a tunnel that `Upgrade` has opened, and ends with the other direction. One of `CONNECT` goes on, as TCP does.
+    is_upgrade: bool,
     /// The body is read, but not passed on.
     pub mute: bool,
     /// Bytes of data that the body had until now.
@@ -215,7 +215,7 @@ impl Flow {
             pass: 0,
             body: Body::new(framing),
             tunnel: false,
-            opened: false,
+            is_upgrade: false,
             mute: false,
             data: 0,
             state: State::Reading,
@@ -236,9 +236,9 @@ impl Flow {
     }
 
     /// The other side agreed to a tunnel: what comes from now on belongs to it.
-    pub(crate) fn open(&mut self) {
+    pub(crate) fn open(&mut self, is_upgrade: bool) {
         self.body = Body::new(Framing::UntilClose);
-        (self.tunnel, self.opened) = (true, true);
+        (self.tunnel, self.is_upgrade) = (true, is_upgrade);
         self.state = State::Reading;
     }
 
@@ -619,7 +619,7 @@ impl Exchange<'_> {
                 return Poll::Ready(Ok(()));
             }
             // A server that closes a WebSocket hears nothing more: its client is not waited for.
-            if back.is_ready() && self.up.opened && self.up.is_reading() {
+            if back.is_ready() && self.up.is_upgrade && self.up.is_reading() {
                 (self.up.state, self.up.cut) = (State::Ended, true);
                 context.waker().wake_by_ref();
                 return Poll::Pending;
