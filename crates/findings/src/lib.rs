@@ -15,6 +15,7 @@ mod finding;
 pub mod invisible;
 mod language;
 pub mod meant;
+mod quoted;
 pub mod render;
 pub mod repeated;
 pub mod source;

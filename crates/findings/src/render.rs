@@ -7,6 +7,7 @@ use std::ops::Range;
 use annotate_snippets::{Annotation, AnnotationKind, Group, Level, Patch, Renderer, Snippet};
 use serde::Serialize;
 
+use crate::quoted::without_secrets;
 use crate::repeated::{self, Repeated};
 use crate::source::{Expander, FileId, SourceMap, Span};
 use crate::{CodeInfo, Finding, Label, Language, Severity, Suggestion};
@@ -41,7 +42,7 @@ pub fn text<L: Language>(finding: &Finding<L>, sources: &SourceMap, style: Style
 /// A finding with all its places as text, without a newline at the end.
 #[must_use]
 pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: Style) -> String {
-    let finding = group.first;
+    let finding = &*without_secrets(group.first, sources);
     let width = style.width.max(40);
     let info: CodeInfo = finding.code.into();
     let level = level(finding.severity);
@@ -100,7 +101,8 @@ fn others<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<Stri
     let line = |finding: &&Finding<L>| match &finding.primary {
         Some(label) => {
             let at = sources.outermost(label.span);
-            format!("line {}: {}", sources.location(at).line, finding.message)
+            let shown = without_secrets(finding, sources);
+            format!("line {}: {}", sources.location(at).line, shown.message)
         }
         None => finding.message.clone(),
     };
@@ -386,6 +388,7 @@ pub struct Record {
 /// One finding as a record.
 #[must_use]
 pub fn record<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> Record {
+    let finding = without_secrets(finding, sources);
     let place = |label: &Label| Place::new(label.span, &label.text, sources);
     let replaced = |it: &Suggestion| Place::new(it.span, &it.replacement, sources);
     let primary = finding.primary.as_ref();
@@ -442,6 +445,7 @@ pub fn json<L: Language>(findings: &[Finding<L>], sources: &SourceMap) -> String
 /// One finding in one line of a log. For text that was expanded, the line that asked for it.
 #[must_use]
 pub fn log_line<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> String {
+    let finding = without_secrets(finding, sources);
     let Some(label) = &finding.primary else { return finding.message.clone() };
     let span = sources.outermost(label.span);
     L::log_line(sources.file(span.file).path(), sources.location(span).line, &finding.message)

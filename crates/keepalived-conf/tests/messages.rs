@@ -1,7 +1,8 @@
 //! How findings look.
 
-use findings::render::{Style, json, summary, text, whole};
+use findings::render::{Style, json, log_line, summary, text, whole};
 use keepalived_conf::diagnostic::{Balancing, Diagnostic, Keepalived};
+use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::{Options, load_text};
 
 fn shown(input: &str) -> String {
@@ -156,6 +157,27 @@ fn secrets_in_templates_and_in_lines_that_are_commented_out() {
     }
     let composed = whole::<Keepalived>("$A_1=XX\n$B=x\nauth_pass ${A_${i}}", &[]);
     assert!(composed.starts_with("$A_1=**\n$B=x\n"), "{composed}");
+}
+
+#[test]
+fn no_finding_quotes_a_secret() {
+    for line in [
+        "auth_pass Pa$$geheim",
+        "auth_pass=geheim",
+        "auth_pass a}geheim",
+        "$PASS=a$geheim\nauth_pass $PASS",
+    ] {
+        let input = format!("vrrp_instance A {{\nauthentication {{\n{line}\n}}\n}}\n");
+        let loaded = load_text(&input, &Options::default());
+        let findings =
+            [lower(&loaded.tree, &BuiltinNames).diagnostics, loaded.diagnostics].concat();
+        let mut told = json(&findings, &loaded.sources);
+        for finding in &findings {
+            told += &log_line(finding, &loaded.sources);
+            told += &text(finding, &loaded.sources, Style::default());
+        }
+        assert!(told.contains("******") && !told.contains("geheim"), "{told}");
+    }
 }
 
 #[test]
