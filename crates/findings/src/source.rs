@@ -96,7 +96,7 @@ impl<'de> Deserialize<'de> for Span {
 pub enum Expander {
     /// A name that stands for text: `$NAME` or `${NAME}`.
     Definition(Arc<str>),
-    /// A round of a repetition: what the variables were, as in `i=3`.
+    /// A round of a repetition: which one, as in `i=3` or `2 of 5`.
     Round(Arc<str>),
 }
 

@@ -152,9 +152,19 @@ fn secrets_in_templates_and_in_lines_that_are_commented_out() {
         " # @a password XX",
         "!webhook https://a.example/XX",
         "$LOGIN=smtp_login lb1 XX",
+        "webhook https://a.example?XX",
     ] {
         assert_eq!(whole::<Keepalived>(text, &[]), text.replace("XX", "**") + "\n");
     }
+    for (text, uses) in [
+        ("#$A=XX", "auth_pass $A"),
+        ("$lb1_A=XX\n$lb1_B=x", "auth_pass ${${_INSTANCE}_A}"),
+        ("~LST({n, p}, {1, XX}, {2, XX}) $I", "priority $n\nauth_pass ${p}${n}"),
+        ("$A=XX\n~SEQ(i, 2) ~LST(p, XX) $I", "~LST(q, $A) key 1 ${p}${q}"),
+    ] {
+        assert_eq!(whole::<Keepalived>(text, &[uses]), text.replace("XX", "**") + "\n");
+    }
+    assert!(!whole::<Keepalived>("webhook https://me:XX@a.example/", &[]).contains("XX"));
     let composed = whole::<Keepalived>("$A_1=XX\n$B=x\nauth_pass ${A_${i}}", &[]);
     assert!(composed.starts_with("$A_1=**\n$B=x\n"), "{composed}");
 }
@@ -164,6 +174,7 @@ fn no_finding_quotes_a_secret() {
     for line in [
         "auth_pass Pa$$geheim",
         "auth_pass=geheim",
+        "~LST(p, geheim1234) auth_pass $p",
         "auth_pass a}geheim",
         "$PASS=a$geheim\nauth_pass $PASS",
     ] {

@@ -7,9 +7,13 @@ use std::ops::Range;
 use findings::render::names_secret;
 
 use crate::arguments;
+use crate::preprocess::listed;
 
 /// Parts of the keywords that a command stands behind.
 const BEFORE_COMMANDS: [&str; 4] = ["script", "notify", "misc_path", "quorum_"];
+
+/// What a line begins with that is commented out.
+const BEFORE_COMMENTED: [char; 4] = [' ', '\t', '#', '!'];
 
 /// The text with passwords and keys blotted out, byte for byte as long as before: findings end up
 /// in logs. What can be the cause of a finding (quotes, comment signs, spaces) stays, and so does a
@@ -23,12 +27,19 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     let lines = || text.split_inclusive('\n');
+    // What looks like a password in a command or a list may be an address or a priority, which `plan` must see.
+    let open = in_open_settings(text);
+    let mut definitions = &in_passwords_of_commands(text) - &open;
+    let in_lists = |line: &str, definitions: &HashSet<&str>| -> Vec<Range<usize>> {
+        let values = listed(line).into_iter().filter(|(name, _)| !open.contains(name));
+        values.filter(|(name, _)| is_secret(name, definitions)).map(|(_, value)| value).collect()
+    };
     // A secret definition may be made of others.
-    let mut definitions = only_in_passwords(text);
     loop {
         let found = lines().flat_map(|line| {
             let rest = &line[secret_start(line, &definitions)..];
-            used(&rest[..secret_length(rest)])
+            let values = in_lists(line, &definitions).into_iter().map(move |value| &line[value]);
+            values.chain([&rest[..secret_length(rest)]]).flat_map(used)
         });
         let more = found.filter(|name| !definitions.contains(name)).collect::<Vec<_>>();
         if more.is_empty() {
@@ -52,7 +63,7 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
         }
         result.push_str(after);
         let start = result.len() - line.len();
-        for secret in in_command(line) {
+        for secret in [in_command(line), in_lists(line, &definitions)].concat() {
             // Braces stay, so that the text has the same blocks.
             let blot = |byte: u8| if matches!(byte, b'{' | b'}') { char::from(byte) } else { '*' };
             let stars: String = line[secret.clone()].bytes().map(blot).collect();
@@ -62,24 +73,29 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
     Cow::Owned(result)
 }
 
-/// The definitions that are passwords in the arguments of commands. What looks like one there may be an address or a
-/// priority in a setting, which `plan` must see.
-fn only_in_passwords(text: &str) -> HashSet<&str> {
-    let (mut secret, mut open) = (HashSet::new(), HashSet::new());
-    for line in text.lines().filter(|line| line.contains('$')) {
-        secret.extend(in_command(line).into_iter().flat_map(|password| used(&line[password])));
-        let setting = line.split(['#', '!']).next().unwrap_or_default();
-        let is_command = BEFORE_COMMANDS.iter().any(|word| setting.contains(word));
-        if !is_command && defined(line).is_none() {
+/// The definitions that are passwords in the arguments of commands.
+fn in_passwords_of_commands(text: &str) -> HashSet<&str> {
+    let lines = text.lines().filter(|line| line.contains('$'));
+    lines.flat_map(|line| in_command(line).into_iter().flat_map(|it| used(&line[it]))).collect()
+}
+
+/// The definitions that settings use which are neither secrets nor commands.
+fn in_open_settings(text: &str) -> HashSet<&str> {
+    let mut open = HashSet::new();
+    for line in text.lines().filter(|line| line.contains('$') && defined(line).is_none()) {
+        let shown = &line[..secret_start(line, &HashSet::new())];
+        let setting = shown.split(['#', '!']).next().unwrap_or_default();
+        if !BEFORE_COMMANDS.iter().any(|word| setting.contains(word)) {
             open.extend(used(setting));
         }
     }
-    &secret - &open
+    open
 }
 
 /// The name that a line defines, perhaps for some nodes only: `@lb1 $NAME=VALUE`.
 fn defined(line: &str) -> Option<&str> {
     let (before, definition) = line.split_once('$')?;
+    let before = before.trim_start_matches(BEFORE_COMMENTED);
     let is_first = before.split_ascii_whitespace().all(|word| word.starts_with('@'));
     definition.split_once('=').filter(|_| is_first).map(|(name, _)| name.trim_end())
 }
@@ -93,32 +109,41 @@ fn in_command(line: &str) -> Vec<Range<usize>> {
     arguments::secrets(line)
 }
 
-/// The definitions that a text uses: `$NAME`, `${NAME}`. Of `${NAME_${i}}` the outer one is `NAME_$`.
+/// The definitions that a text uses: `$NAME`, `${NAME}`. Of `${A_${i}_B}` the outer one is known by its ends: `A_$`, `_B}`.
 fn used(text: &str) -> impl Iterator<Item = &str> {
-    text.split_inclusive('$').skip(1).map(|rest| {
+    let is_letter = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let names = text.split_inclusive('$').skip(1).map(move |rest| {
         let name = rest.strip_prefix('{').unwrap_or(rest);
-        let end = name.find(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '$')));
-        &name[..end.unwrap_or(name.len())]
-    })
+        &name[..name.find(|c| !is_letter(c) && c != '$').unwrap_or(name.len())]
+    });
+    let ends = text.split_inclusive('}').skip(1);
+    names.chain(ends.filter(move |end| end.trim_start_matches(is_letter) == "}"))
+}
+
+/// Whether a name stands for a secret. `definitions`: what secrets have [`used`].
+fn is_secret(name: &str, definitions: &HashSet<&str>) -> bool {
+    let parts = |sign: char| {
+        definitions.iter().filter_map(move |it| it.strip_suffix(sign)).filter(|it| !it.is_empty())
+    };
+    definitions.contains(name)
+        || names_secret(name)
+        || parts('$').any(|start| name.starts_with(start))
+        || parts('}').any(|end| name.ends_with(end))
 }
 
 /// Where in a line the secret starts; its length if there is none. `definitions`: those that hold one.
 fn secret_start(line: &str, definitions: &HashSet<&str>) -> usize {
-    let is_used = |name: &str| {
-        let mut stems = definitions.iter().filter_map(|used| used.strip_suffix('$'));
-        definitions.contains(name) || stems.any(|stem| !stem.is_empty() && name.starts_with(stem))
-    };
-    if defined(line).is_some_and(|name| is_used(name) || names_secret(name)) {
+    if defined(line).is_some_and(|name| is_secret(name, definitions)) {
         return line.find('=').map_or(line.len(), |at| at + 1);
     }
     // `authentication { auth_pass x }` on one line is found by the word itself.
     if let Some(at) = line.find("auth_pass") {
         return at + "auth_pass".len();
     }
-    // A setting may be commented out, be the value of a definition, or follow the brace of its block.
-    let first = line.len() - line.trim_start_matches([' ', '\t', '#', '!']).len();
+    // A setting may be commented out, be the value of a definition, or follow a sequence or the brace of its block.
+    let first = line.len() - line.trim_start_matches(BEFORE_COMMENTED).len();
     let value = defined(line).and_then(|_| line.find('='));
-    let signs = value.into_iter().chain(line.match_indices('{').map(|(at, _)| at));
+    let signs = value.into_iter().chain(line.match_indices(['{', ')']).map(|(at, _)| at));
     let starts = std::iter::once(first).chain(signs.map(|at| at + 1));
     let mut secrets = starts.filter_map(|at| Some(at + secret_of_setting(&line[at..])?));
     secrets.next().unwrap_or(line.len())
@@ -135,10 +160,11 @@ fn secret_of_setting(text: &str) -> Option<usize> {
         ["key", _, secret] if !secret.starts_with("file:") => Some(position(secret)),
         // Its number was forgotten; in `SSL` it is a path.
         ["key", secret] if !secret.starts_with(['/', '"']) => Some(position(secret)),
-        // Many services put a token into the path.
+        // Many services put a token into the path or the query.
         ["webhook", url, ..] => {
             let host = url.find("://").map_or(0, |at| at + 3);
-            url[host..].find('/').map(|at| position(url) + host + at + 1)
+            let end = host + url[host..].find(['/', '?', '@'])?;
+            Some(position(url) + if url[end..].starts_with('@') { host } else { end + 1 })
         }
         _ => None,
     }

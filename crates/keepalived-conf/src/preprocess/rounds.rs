@@ -87,12 +87,10 @@ impl Preprocessor<'_> {
             assigned.push((name, Body::Number(value.into()), at));
         } else if let Values::List { rounds } = &repeat.values {
             let Some(values) = rounds.get(*round) else { return false };
+            // Not its values: one may be a password.
+            told = format!("{} of {}", *round + 1, rounds.len());
             for (variable, value) in repeat.variables.iter().zip(values) {
                 let name: Rc<str> = Rc::from(&text[variable.clone()]);
-                if !told.is_empty() {
-                    told.push_str(", ");
-                }
-                told.push_str(&format!("{name}={}", &text[value.clone()]));
                 let mut line = Line::default();
                 line.push_part(specification, value.clone());
                 let at = specification.span(variable.clone(), &self.sources);
