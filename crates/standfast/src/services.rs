@@ -11,11 +11,17 @@ use crate::machine;
 const FOLDERS: [&str; 2] = ["/etc/default", "/etc/sysconfig"];
 const UNITS: &str = "/etc/systemd/system";
 const QUOTES: [char; 2] = ['"', '\''];
+const FAILOVER_OPTIONS: &str = "$KEEPALIVED_OPTIONS $DAEMON_ARGS";
 const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
 
 /// keepalived.conf
 pub(crate) fn failover() -> PathBuf {
     of_failover(&settings("standfast", "keepalived"))
+}
+
+/// The `-i` with which the service reads this keepalived.conf.
+pub(crate) fn config_id(file: &Path) -> Option<String> {
+    id_of_failover(&settings("standfast", "keepalived"), file)
 }
 
 /// haproxy.cfg, and what is read with it.
@@ -89,9 +95,17 @@ fn settings_of(services: &[&str], original: &str) -> String {
 }
 
 fn of_failover(settings: &str) -> PathBuf {
-    match keepalived::parse(&options(settings, "$KEEPALIVED_OPTIONS $DAEMON_ARGS")) {
+    match keepalived::parse(&options(settings, FAILOVER_OPTIONS)) {
         Ok(keepalived::Action::Run(options)) => options.config,
         _ => keepalived::DEFAULT_CONFIG.into(),
+    }
+}
+
+fn id_of_failover(settings: &str, file: &Path) -> Option<String> {
+    let file = std::path::absolute(file).ok()?;
+    match keepalived::parse(&options(settings, FAILOVER_OPTIONS)) {
+        Ok(keepalived::Action::Run(options)) if options.config == file => options.config_id,
+        _ => None,
     }
 }
 
@@ -166,6 +180,12 @@ mod tests {
             "ExecStart=\nExecStart=/usr/sbin/haproxy -Ws -f ${CONFIG} -f /b -p $PIDFILE $EXTRAOPTS";
         assert_eq!(of_proxy(&format!("{unit}\nCONFIG=/a\nMORE=-f /c")), two);
         assert_eq!(of_failover("ExecStart=@standfast keepalived -n -f /a"), PathBuf::from("/a"));
+    }
+
+    #[test]
+    fn the_id_of_the_service_counts_for_its_file() {
+        let id = |file| id_of_failover("DAEMON_ARGS='-i main -f /a'", Path::new(file));
+        assert_eq!((id("/a").as_deref(), id("/b")), (Some("main"), None));
     }
 
     #[test]

@@ -19,13 +19,13 @@ use super::texts::{Texts, World};
 use crate::haproxy::VirtualIps;
 use crate::machine::{self, ThisMachine};
 use crate::names::MachineNames;
-use crate::reading;
+use crate::{reading, services};
 
 /// For which machine files are checked.
 pub(crate) struct Scope<'a> {
     /// Another one: its interfaces, users and scripts are not known.
     pub(crate) elsewhere: bool,
-    /// What selects lines with `@ID`; `None`: the host name.
+    /// What selects lines with `@ID`; `None`: the service's `-i` for its file, else the host name.
     pub(crate) config_id: Option<&'a str>,
 }
 
@@ -59,7 +59,8 @@ pub(crate) struct ProxyFile {
 /// Reads and checks the files of a node.
 pub(crate) fn check(node: &Node, texts: &Texts, scope: &Scope<'_>) -> Checked {
     let failover = node.failover.as_ref().map(|path| {
-        let options = reading::load_options(scope.config_id, false);
+        let of_service = services::config_id(path).filter(|_| !scope.elsewhere);
+        let options = reading::load_options(scope.config_id.or(of_service.as_deref()), false);
         let size = std::fs::metadata(path).map_or(0, |it| it.len());
         let _steps = LargeSteps::to_read(usize::try_from(size).unwrap_or(usize::MAX));
         let loaded = keepalived_conf::load(texts, path, &options);

@@ -75,7 +75,9 @@ fn read(path: &Path) -> BTreeSet<IpAddr> {
 }
 
 fn model(path: &Path) -> Result<Model, ReadError> {
-    let tree = Opened::new(path)?.load(&reading::load_options(None, false)).tree;
+    let opened = Opened::new(path)?;
+    let tree =
+        opened.load(&reading::load_options(services::config_id(path).as_deref(), false)).tree;
     Ok(keepalived_conf::lower::consume(tree, &crate::names::MachineNames::default()).model)
 }
 
