@@ -1,6 +1,6 @@
 //! Commands on lists of certificates (`crt-list`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,16 +24,10 @@ fn lists(config: &Config) -> BTreeSet<&str> {
 fn lines(config: &Config) -> Vec<(&Arc<Listed>, &Certificate)> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let all = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
-    let mut found: Vec<(&Arc<Listed>, &Certificate)> = Vec::new();
-    for certificate in all {
-        // Several `bind` lines may have the same list.
-        if let Some(listed) = &certificate.listed
-            && !found.iter().any(|(known, it)| *known == listed && it.path == certificate.path)
-        {
-            found.push((listed, certificate));
-        }
-    }
-    found
+    let all = all.filter_map(|it| Some((it.listed.as_ref()?, it)));
+    // Several `bind` lines may have the same list.
+    let mut seen = HashSet::new();
+    all.filter(|&(listed, it)| seen.insert((&listed.list, listed.line, &it.path))).collect()
 }
 
 /// `show ssl crt-list [-n] [<list>]`

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
-use haproxy_cfg::model::bind::{Certificate, ServerTls, Verify};
+use haproxy_cfg::model::bind::{Certificate, OwnTls, ServerTls, Verify};
 use rustls::pki_types::UnixTime;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -171,11 +171,21 @@ impl Acceptor {
         let (names, default) = (HashMap::new(), Vec::new());
         let strict = tls.strict_sni;
         let mut all = Self { names, default, bundle: None, strict, nobody, issuer, captured };
+        // Each line with options copies this. A list may have thousands, most of them with the same ones.
+        let line = ServerTls { certificates: Vec::new(), ..tls.clone() };
+        let mut bases = HashMap::<_, (&Arc<OwnTls>, Base)>::new();
         for certificate in &tls.certificates {
             let named = |error: String| format!("{}: {error}", certificate.path.display());
-            let own = certificate.settings.as_ref().map(|own| base(&own.over(tls))).transpose();
-            let own = own.map_err(named)?;
-            let (config, clients) = own.unwrap_or_else(|| (common.clone(), clients.clone()));
+            let (config, clients) = match &certificate.settings {
+                None => (common.clone(), clients.clone()),
+                Some(own) => {
+                    let words = certificate.listed.as_ref().map(|it| &it.options);
+                    if bases.get(&words).is_none_or(|(known, _)| *known != own) {
+                        bases.insert(words, (own, base(&own.over(&line)).map_err(named)?));
+                    }
+                    bases[&words].1.clone()
+                }
+            };
             all.add(certificate, config, clients).map_err(named)?;
         }
         if tls.certificates.is_empty() && !strict {
@@ -331,5 +341,28 @@ impl Choice {
         let suites = &self.config.crypto_provider().cipher_suites;
         self.key.key.choose_scheme(hello.signature_schemes()).is_some()
             && suites.iter().any(|it| hello.cipher_suites().contains(&it.suite()) && fits(it))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use acme::certificate::{Subject, temporary};
+    use acme::{Curve, Key, KeyKind};
+    use haproxy_cfg::{Memory, Options};
+
+    use super::*;
+
+    #[test]
+    fn lines_with_the_same_options_share_their_settings() {
+        let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
+        let here = Memory::new()
+            .with("/pem", temporary(&key, &[Subject::Host("a".to_owned())], 0).unwrap())
+            .with("/list", "/pem [curves P-256] a\n/pem [curves P-384] b\n/pem [curves P-256] c\n")
+            .with("/cfg", "frontend f\n bind :443 ssl crt-list /list\n");
+        let config =
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let acceptor = Acceptor::new(config.proxies[0].binds[0].tls.as_ref().unwrap()).unwrap();
+        let of = |name: &str| acceptor.names[name][0].config.crypto_provider();
+        assert!(Arc::ptr_eq(of("a"), of("c")) && !Arc::ptr_eq(of("a"), of("b")));
     }
 }
