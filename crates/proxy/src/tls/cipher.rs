@@ -212,6 +212,10 @@ pub(super) fn allowed(
             return Err(none("curves", text));
         }
     }
+    if wanted.most.is_some_and(|most| most < 13) {
+        // They fit any key, and a certificate is chosen by the suites that are left.
+        provider.get_or_insert_with(&mut change).cipher_suites.retain(|it| !is_13(it));
+    }
     let provider = provider.map_or_else(|| Arc::clone(&PROVIDER), Arc::new);
     let between = |version| {
         wanted.least.is_none_or(|least| least <= version)
