@@ -81,6 +81,16 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
                 .to_owned(),
         );
     }
+    // Clients would not get it, and the one that they get now would be gone.
+    let now = sys::clock::unix_now().as_secs().cast_signed();
+    let flaw = match response.counts() {
+        Some(counts) => (!counts.contains(&now)).then_some("no longer valid"),
+        None if response.until.is_none() => Some("missing nextupdate"),
+        None => Some("certificate status is unknown"),
+    };
+    if let Some(flaw) = flaw {
+        return Err(format!("OCSP single response: {flaw}.\n"));
+    }
     let changed = call.proxy.amend(&mut |config| replace(config, Some(&shared), is_it));
     changed.map_err(|error| error + "\n")?;
     Ok("OCSP Response updated!\n".to_owned())
