@@ -278,8 +278,8 @@ pub(super) fn new(call: &mut Call<'_>, kind: Kind) -> Answer {
     Ok(said)
 }
 
-/// `set ssl cert` and its siblings. A key may come alone, by the name of its certificate with `.key` behind it or
-/// in place of its ending.
+/// `set ssl cert` and its siblings. A part may come alone, by the name of its certificate with `.key`, `.ocsp` or
+/// `.issuer` behind it or in place of its ending.
 pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
     let name = call.word(0).to_owned();
     let Words { command, plain, transaction } = kind.words();
@@ -292,37 +292,34 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
     let shelf = shelves.of(kind);
     let known = used(&call.world.config, kind);
     let find = |name: &str| known.get(name).or_else(|| shelf.unused.get(name)).cloned();
-    if let Some(path) = name.strip_suffix(".ocsp")
-        && kind == Kind::Certificate
-        && let Some(pem) = find(path)
-    {
-        let Some(response) = super::ocsp::read(payload) else {
-            return fails("Unable to parse OCSP response.");
+    let beside = || {
+        let (stem, part) = name.rsplit_once('.').filter(|_| kind == Kind::Certificate)?;
+        let mut paths = known.keys().chain(shelf.unused.keys()).map(String::as_str);
+        let path = match find(stem) {
+            Some(_) => stem,
+            None => paths.find(|path| Path::new(path).with_extension("") == *stem)?,
         };
-        let (draft, done) = shelf.draft(path, pem);
-        draft.response = Some(response);
-        return Ok(format!("{} {path}!\n", transaction.replace("%d", done)));
-    }
-    let (path, before) = match find(&name) {
-        Some(pem) => (name.clone(), pem),
-        None => match name.strip_suffix(".key").and_then(|stem| {
-            let all = known.iter().chain(&shelf.unused);
-            let beside = |path: &str| path == stem || Path::new(path).with_extension("") == *stem;
-            let found = all.into_iter().find(|(path, _)| beside(path))?;
-            Some((found.0.clone(), Arc::clone(found.1)))
-        }) {
-            Some(found) if kind == Kind::Certificate => found,
-            _ => {
-                let article = if kind == Kind::Certificate { "certificate" } else { plain };
-                return fails(&format!(
-                    "Can't replace a {article} which is not referenced by the configuration!"
-                ));
-            }
-        },
+        matches!(part, "key" | "ocsp" | "issuer").then_some((path.to_owned(), find(path)?, part))
     };
+    let whole = find(&name).map(|pem| (name.clone(), pem, ""));
+    let Some((path, before, part)) = whole.or_else(beside) else {
+        return fails(&format!(
+            "Can't replace a {plain} which is not referenced by the configuration!"
+        ));
+    };
+    let mut response = None;
     let pem = &tidy_pem(payload.as_bytes())[..];
     let before = shelf.drafts.get(&path).map_or(before, |draft| Arc::clone(&draft.pem));
-    let new: Vec<u8> = if path != name {
+    let new: Vec<u8> = if part == "ocsp" {
+        response = super::ocsp::read(payload);
+        if response.is_none() {
+            return fails("Unable to parse OCSP response.");
+        }
+        before.to_vec()
+    } else if part == "issuer" {
+        // A response is matched to its certificate without it.
+        before.to_vec()
+    } else if part == "key" {
         if PrivateKeyDer::from_pem_slice(pem).is_err() {
             return fails(&format!(
                 "unable to load private key from file '{name}'.\nCan't load the payload"
@@ -343,6 +340,7 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
     };
     let (draft, done) = shelf.draft(&path, before);
     draft.pem = new.into();
+    draft.response = response.or(draft.response.take());
     Ok(format!("{} {path}!\n", transaction.replace("%d", done)))
 }
 
