@@ -108,7 +108,7 @@ fn issued(chain: &[u8], der: &[u8]) -> bool {
     let authority = x509::from_pem(chain);
     let authority = authority.as_deref().and_then(Certificate::parse);
     let own = Certificate::parse(der);
-    own.zip(authority).is_some_and(|(own, authority)| own.issuer.der == authority.subject.der)
+    own.zip(authority).is_some_and(|(own, authority)| own.names_issuer(&authority))
 }
 
 #[cfg(test)]

@@ -334,6 +334,15 @@ impl<'a> Certificate<'a> {
         extension(self.extensions, wanted)
     }
 
+    /// It says that this one has issued it: by the name, and by the key if both tell an identifier for that. The signature
+    /// is not looked at.
+    pub fn names_issuer(&self, issuer: &Certificate<'_>) -> bool {
+        let wanted = || expect(expect(self.extension(&[0x55, 0x1d, 0x23])?, SEQUENCE)?.0, 0x80);
+        let own = || expect(issuer.extension(&[0x55, 0x1d, 0x0e])?, 4);
+        self.issuer.plain() == issuer.subject.plain()
+            && wanted().zip(own()).is_none_or(|((wanted, _), (own, _))| wanted == own)
+    }
+
     /// The object identifiers of the extensions that must be understood.
     pub fn critical(&self) -> impl Iterator<Item = &'a [u8]> {
         critical(self.extensions)
