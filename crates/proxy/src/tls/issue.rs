@@ -62,7 +62,7 @@ impl Issuer {
             return Some(Arc::clone(known));
         }
         let der = CertificateDer::from(self.sign(name, &model.own)?);
-        let chain = vec![der, self.authority.cert.first()?.clone()];
+        let chain = [&[der], &self.authority.cert[..]].concat();
         let key = CertifiedKey::new(chain, Arc::clone(&model.key.key));
         let choice = Arc::new(model.with(key));
         let mut made = lock(&self.made);
