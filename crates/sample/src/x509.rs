@@ -4,7 +4,7 @@
 mod constraints;
 mod name;
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub use constraints::Violation;
 pub use name::Name;
@@ -288,6 +288,15 @@ impl<'a> Certificate<'a> {
     pub fn alternative_hosts(&self) -> Vec<String> {
         let hosts = self.alternative_names().filter(|(tag, _)| *tag == constraints::HOST);
         hosts.filter_map(|(_, name)| Some(std::str::from_utf8(name).ok()?.to_owned())).collect()
+    }
+
+    /// This address is among its alternative names.
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        let mut all = self.alternative_names().filter(|(tag, _)| *tag == constraints::ADDRESS);
+        all.any(|(_, name)| match address {
+            IpAddr::V4(it) => name == it.octets(),
+            IpAddr::V6(it) => name == it.octets(),
+        })
     }
 
     /// Its alternative names as OpenSSL prints them: `DNS:a.example, IP Address:192.0.2.1`. Only hosts, addresses, URIs and

@@ -68,7 +68,7 @@ pub(super) fn dates(pem: &[u8], subjects: &[Subject]) -> Option<(i64, i64)> {
     let hosts = certificate.alternative_hosts();
     let has = |subject: &Subject| match subject {
         Subject::Host(name) => hosts.iter().any(|host| host.eq_ignore_ascii_case(name)),
-        Subject::Address(_) => true,
+        Subject::Address(address) => certificate.has_address(*address),
     };
     let [from, until] = [certificate.not_before, certificate.not_after].map(x509::seconds);
     from.zip(until).filter(|_| subjects.iter().all(has))
@@ -306,5 +306,15 @@ mod tests {
         state().unsaved = None;
         certificates.arrange(&world);
         assert!(state().pem().is_empty());
+    }
+
+    #[test]
+    fn a_certificate_that_lacks_an_address_is_due() {
+        let all = ["198.51.100.1", "2001:db8::1", "198.51.100.2"];
+        let all = all.map(|it| Subject::Address(it.parse().unwrap()));
+        let key = acme::Key::generate(acme::KeyKind::Ecdsa(acme::Curve::P256)).unwrap();
+        let pem = acme::certificate::temporary(&key, &all[..2], 0).unwrap();
+        assert!(dates(pem.as_bytes(), &all[..2]).is_some());
+        assert_eq!(dates(pem.as_bytes(), &all), None);
     }
 }
