@@ -69,7 +69,8 @@ pub(crate) fn in_use<'a>(
     let servers =
         config.proxies.iter().flat_map(|proxy| &proxy.servers).map(|it| it.tls.as_deref());
     let peers = config.peers.iter().flat_map(|section| &section.peers).map(|it| it.tls.as_deref());
-    let of_servers = servers.chain(peers).filter_map(|tls| tls?.certificate.as_ref());
+    let rings = config.rings.iter().flat_map(|ring| &ring.servers).map(|it| it.tls.as_deref());
+    let of_servers = servers.chain(peers).chain(rings).filter_map(|tls| tls?.certificate.as_ref());
     let is_it =
         move |it: &&Certificate| it.managed.as_ref().map_or(&it.path, |own| &own.file) == file;
     of_binds.chain(of_servers).filter(is_it)

@@ -157,6 +157,8 @@ pub(super) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
     forwards
         .filter_map(|bind| bind.tls.as_deref())
         .for_each(|tls| of_server(tls, kind, &mut found));
+    let rings = config.rings.iter().flat_map(|ring| &ring.servers);
+    rings.filter_map(|it| it.tls.as_deref()).for_each(|tls| of_client(tls, kind, &mut found));
     config.proxies.iter().for_each(|proxy| of_proxy(proxy, kind, &mut found));
     all
 }
@@ -253,6 +255,11 @@ fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usiz
     for tls in forwards.filter_map(|bind| bind.tls.as_deref_mut()) {
         of_server(tls, kind, &mut |found, _| count += usize::from(found == path));
         listening(tls);
+    }
+    let rings = config.rings.iter_mut().flat_map(|ring| &mut ring.servers);
+    for tls in rings.filter_map(|server| server.tls.as_deref_mut()) {
+        of_client(tls, kind, &mut |found, _| count += usize::from(found == path));
+        calling(tls);
     }
     count
 }
