@@ -91,7 +91,7 @@ impl Logger {
             let servers = ring.servers.iter();
             let outlets = servers
                 .map(|it| self.outlet(&Sink::Tcp(it.address, it.counted), it.tls.as_deref()));
-            (ring.name.clone(), outlets.collect())
+            (ring.name.clone(), outlets.inspect(|it| it.make_room(ring.size)).collect())
         });
         *self.0.followers.write().unwrap_or_else(PoisonError::into_inner) = followers.collect();
         let targets = config.proxies.iter().flat_map(|proxy| &proxy.logs.targets);
@@ -301,4 +301,28 @@ fn address(out: &mut String, address: Option<std::net::SocketAddr>) {
         Some(address) => write!(out, "{}:{}", address.ip(), address.port()),
         None => write!(out, "unix:1"),
     };
+}
+
+#[cfg(test)]
+mod tests {
+    use haproxy_cfg::{Memory, Options};
+
+    use super::*;
+
+    #[test]
+    fn as_much_waits_for_a_server_as_its_ring_holds() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = server.local_addr().unwrap();
+        let text = format!("ring r\n size 6000000\n server s {address}\nfrontend f\n bind :80\n");
+        let here = Memory::new().with("/cfg", text);
+        let config =
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let logger = Logger::default();
+        logger.configure(&config);
+        let outlet = logger.outlet(&Sink::Tcp(address, false), None);
+        assert!(!outlet.push(&vec![b'x'; 6_000_001]));
+        assert!(outlet.push(&vec![b'x'; 6_000_000]));
+        let all = std::io::Read::take(server.accept().unwrap().0, 6_000_000);
+        assert_eq!(std::io::read_to_string(all).unwrap().len(), 6_000_000);
+    }
 }

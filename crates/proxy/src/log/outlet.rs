@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::stream::Stream;
 
-/// Bytes that may wait for a target.
+/// Bytes that may wait for a target, unless it is the server of a larger ring.
 const ROOM: usize = 4 << 20;
 /// Before it takes lines the thread waits this long for more, so that they leave together.
 const GATHER: Duration = Duration::from_millis(5);
@@ -71,6 +71,8 @@ impl Batch {
 #[derive(Debug, Default)]
 struct Queue {
     batch: Batch,
+    /// The `size` of its ring.
+    room: usize,
     /// The thread sleeps, and wants to be woken.
     idle: bool,
     /// Lines that the thread has taken are not sent yet.
@@ -133,10 +135,16 @@ impl Outlet {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// So many bytes may wait at least.
+    pub(super) fn make_room(&self, size: usize) {
+        let mut queue = self.lock();
+        queue.room = queue.room.max(size);
+    }
+
     /// Queues a line. `false`: it did not fit.
     pub(super) fn push(&self, line: &[u8]) -> bool {
         let mut queue = self.lock();
-        if queue.batch.bytes.len() + line.len() > ROOM {
+        if queue.batch.bytes.len() + line.len() > queue.room.max(ROOM) {
             return false;
         }
         queue.batch.bytes.extend_from_slice(line);
