@@ -2,10 +2,13 @@
 //! users, groups and host names.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::net::{IpAddr, ToSocketAddrs};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use findings::files::{FileSystem, ReadError, RealFiles};
+use sample::raw;
 
 /// What the reader asks of the world. A master can record the answers and a worker replay them.
 pub trait Environment {
@@ -62,14 +65,14 @@ impl Environment for System {
         if path == Path::new("/dev/null") {
             return Ok(Vec::new());
         }
-        RealFiles.read(path)
+        RealFiles.read(&on_disk(path))
     }
 
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>> {
         let mut found: Vec<PathBuf> =
-            std::fs::read_dir(path).ok()?.flatten().map(|entry| entry.path()).collect();
+            std::fs::read_dir(on_disk(path)).ok()?.flatten().map(|entry| entry.path()).collect();
         found.sort();
-        Some(found)
+        Some(found.iter().map(|path| raw::hide(path.as_os_str().as_bytes()).into()).collect())
     }
 
     fn variable(&self, name: &str) -> Option<String> {
@@ -99,6 +102,11 @@ impl Environment for System {
         nix::unistd::gethostname()
             .map_or_else(|_| "localhost".to_owned(), |name| name.to_string_lossy().into_owned())
     }
+}
+
+/// Paths are texts, like the words that name them: bytes that are no UTF-8 are hidden in both.
+fn on_disk(path: &Path) -> PathBuf {
+    OsStr::from_bytes(&raw::show(path.as_os_str().as_bytes())).into()
 }
 
 /// A world in memory: for text that is not in a file, and for tests.

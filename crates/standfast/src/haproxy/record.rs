@@ -290,4 +290,19 @@ mod tests {
         assert_eq!(read(&renewed), [b"old", b"new"]);
         std::fs::remove_dir_all(&folder).unwrap();
     }
+
+    #[test]
+    fn a_worker_gets_a_file_whose_name_is_no_utf8() {
+        use std::os::unix::ffi::OsStrExt as _;
+        let folder = std::env::temp_dir().join(format!("standfast-latin-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join(std::ffi::OsStr::from_bytes(b"m\xfcller.pem")), "text").unwrap();
+        let read =
+            |world: &dyn Environment| world.read(&world.folder(&folder).unwrap()[0]).unwrap();
+        let recorder = Recorder::default();
+        read(&recorder);
+        std::fs::remove_dir_all(&folder).unwrap();
+        let bytes = postcard::to_stdvec(&recorder.into_record()).unwrap();
+        assert_eq!(read(&postcard::from_bytes::<Record>(&bytes).unwrap()), b"text");
+    }
 }
