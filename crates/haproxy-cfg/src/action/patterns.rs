@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use findings::Severity;
 use sample::pattern::{Reference, Which};
+use sample::raw::hide;
 
 use super::edit::edit;
 use super::{Action, Row, action};
@@ -21,7 +22,7 @@ pub(super) static ROWS: &[Row] = &[
         let value = context.format(args.need("a value")?)?;
         edit(move |message| {
             let (key, value) = (message.text(&key), message.text(&value));
-            let (key, value) = (String::from_utf8_lossy(&key), String::from_utf8_lossy(&value));
+            let (key, value) = (hide(&key), hide(&value));
             for list in target.lists() {
                 // What the list's method cannot use is not added.
                 let _ = list.ensure(&key, Some(&value));
@@ -36,7 +37,7 @@ pub(super) static ROWS: &[Row] = &[
         edit(move |message| {
             let key = message.text(&key);
             for list in target.lists() {
-                let _ = list.ensure(&String::from_utf8_lossy(&key), None);
+                let _ = list.ensure(&hide(&key), None);
             }
             Ok(())
         })
@@ -84,7 +85,7 @@ fn delete(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Action, Faul
     edit(move |message| {
         let key = message.text(&key);
         for list in target.lists() {
-            list.remove(Which::Key(&String::from_utf8_lossy(&key)));
+            list.remove(Which::Key(&hide(&key)));
         }
         Ok(())
     })

@@ -119,7 +119,8 @@ impl Entry {
 
     fn set(&self, new: &str) {
         if let Some(value) = &self.value {
-            *value.write().unwrap_or_else(PoisonError::into_inner) = new.as_bytes().into();
+            *value.write().unwrap_or_else(PoisonError::into_inner) =
+                crate::raw::show(new.as_bytes()).into();
         }
     }
 }
