@@ -288,16 +288,9 @@ impl Compiler<'_> {
                 let patterns = patterns.map_err(|(_, entry, error)| {
                     (format!("{error} (entry {} of file '{text}')", entry + 1), None)
                 })?;
-                for (place, entry) in list.entries().iter().enumerate() {
-                    if let Some(value) = entry.value()
-                        && convert::mapped(&value, kind).is_none()
-                    {
-                        let value = String::from_utf8_lossy(&value);
-                        let message =
-                            format!("unable to parse '{value}' (entry {} of '{text}')", place + 1);
-                        return Err((message, None));
-                    }
-                }
+                list.give(kind).map_err(|(entry, value)| {
+                    (format!("unable to parse '{value}' (entry {} of '{text}')", entry + 1), None)
+                })?;
                 Arg::Map(patterns, kind)
             }
             Kind::Mask4 => Arg::Mask4(mask4(text).ok_or_else(|| wrong("an IPv4 mask"))?),

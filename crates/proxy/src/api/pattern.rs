@@ -193,8 +193,10 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
             let found = it.drafts.iter_mut().find(|(number, _)| *number == version);
             let (_, draft) = found.ok_or("Version number out of range.\n")?;
             // One bad pattern in it would keep the whole version from being committed.
-            let added =
-                pairs.into_iter().map(|it| named.list.check(&it.0).map(|()| draft.push(it)));
+            let added = pairs.into_iter().map(|it| {
+                named.list.check(&it.0)?;
+                named.list.check_value(it.1.as_deref()).map(|()| draft.push(it))
+            });
             Ok::<_, &str>(added.filter_map(Result::err).collect())
         })?,
     };
@@ -324,12 +326,11 @@ pub(super) fn set_map(call: &mut Call<'_>) -> Answer {
             "'set map' expects three parameters: map identifier, key and value.\n".to_owned()
         );
     }
-    match find_any(call, true) {
-        Ok(named) => match named.words {
-            [key, value, ..] if named.list.set(value, meant(key)) > 0 => Ok(String::new()),
-            _ => Err("entry not found.\n".to_owned()),
-        },
-        Err(answer) => Err(answer),
+    let Named { list, words, .. } = find_any(call, true)?;
+    list.check_value(words.get(1).map(String::as_str)).map_err(|why| why + ".\n")?;
+    match words {
+        [key, value, ..] if list.set(value, meant(key)) > 0 => Ok(String::new()),
+        _ => Err("entry not found.\n".to_owned()),
     }
 }
 

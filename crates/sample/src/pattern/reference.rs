@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use super::entries::{Entries, Which};
 use super::index::Index;
 use super::{Entry, Method, Regex};
-use crate::value::Value;
+use crate::convert::mapped;
+use crate::value::{Type, Value};
 
 /// One list: a file, or the patterns of an `acl` line. All who name the same file share it.
 #[derive(Debug)]
@@ -33,6 +34,8 @@ struct State {
     entries: Entries,
     next: u64,
     views: Vec<Arc<View>>,
+    /// What converters make of its values.
+    kinds: Vec<Type>,
 }
 
 /// A list as one matching method sees it.
@@ -159,6 +162,21 @@ impl Reference {
         Ok(view)
     }
 
+    /// A converter makes this type of its values from now on. An error names the one that it cannot use, and its place.
+    pub(crate) fn give(&self, kind: Type) -> Result<(), (usize, String)> {
+        let mut state = self.state();
+        if state.kinds.contains(&kind) {
+            return Ok(());
+        }
+        for (place, entry) in state.entries.all().iter().enumerate() {
+            if let Some(value) = entry.value().filter(|it| mapped(it, kind).is_none()) {
+                return Err((place, String::from_utf8_lossy(&value).into_owned()));
+            }
+        }
+        state.kinds.push(kind);
+        Ok(())
+    }
+
     /// Whether each pattern is an address or a network. If so, their index is ready.
     pub(crate) fn has_only_addresses(&self) -> bool {
         self.view(Method::Ip, false).is_ok()
@@ -198,6 +216,14 @@ impl Reference {
         self.state().check(&Arc::new(Entry { id: 0, key: key.to_owned(), value: None }))
     }
 
+    /// Whether an entry could have this value.
+    ///
+    /// # Errors
+    /// A converter that uses the map cannot use it.
+    pub fn check_value(&self, value: Option<&str>) -> Result<(), String> {
+        self.state().check_value(value)
+    }
+
     /// Sees to it that there is such an entry, with this value (`add-acl` and `set-map` in rules, which are run for each
     /// request).
     ///
@@ -210,6 +236,7 @@ impl Reference {
             // Each entry of a map has a value that `set-map` can change.
             return state.add(key, value.or(self.is_map.then_some("")));
         }
+        state.check_value(value)?;
         if let Some(value) = value {
             known.iter().for_each(|entry| entry.set(value));
         }
@@ -274,6 +301,7 @@ impl State {
         let entry = self.entry(key.to_owned(), value.map(str::to_owned));
         // Nobody is to have half of it.
         self.check(&entry)?;
+        self.check_value(value)?;
         for view in &self.views {
             view.change(|index| index.add(view.method, view.fold, &entry))?;
         }
@@ -283,6 +311,12 @@ impl State {
 
     fn check(&self, entry: &Arc<Entry>) -> Result<(), String> {
         self.views.iter().try_for_each(|view| Index::default().add(view.method, view.fold, entry))
+    }
+
+    fn check_value(&self, value: Option<&str>) -> Result<(), String> {
+        let is_bad =
+            |it: &&str| self.kinds.iter().any(|kind| mapped(it.as_bytes(), *kind).is_none());
+        value.filter(is_bad).map_or(Ok(()), |value| Err(format!("unable to parse '{value}'")))
     }
 
     fn entry(&mut self, key: String, value: Option<String>) -> Arc<Entry> {
