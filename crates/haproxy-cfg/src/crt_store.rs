@@ -110,7 +110,8 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     };
     let mut certificates = acme::leave(context, &word, (name, &file), &load.wish, read)?;
     if let (Some(path), [one]) = (&load.response, &mut certificates[..]) {
-        let response = context.file(&word, path)?;
+        let response =
+            context.file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
         one.response = Some(response).filter(|der| !der.is_empty());
     }
     context.stored.push(Stored { names, file, certificates });
@@ -135,8 +136,7 @@ mod tests {
 
     #[test]
     fn a_line_has_the_response_that_the_store_names() {
-        let text =
-            "crt-store\n load crt /a.pem ocsp /a.der\nfrontend f\n bind :443 ssl crt /a.pem\n";
+        let text = "crt-store\n crt-base /\n load crt a.pem ocsp a.der\nfrontend f\n bind :443 ssl crt /a.pem\n";
         let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
         let here = Memory::new().with("/cfg", text).with("/a.pem", pem).with("/a.der", "good");
         let config = crate::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
