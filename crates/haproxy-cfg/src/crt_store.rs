@@ -98,7 +98,9 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
         names.push(word.text.clone());
     }
     names.extend(load.alias.as_deref().map(own));
-    let name = load.alias.as_deref().map_or_else(|| file.clone(), |alias| own(alias).into());
+    // What the runtime API calls it.
+    let name = load.alias.as_ref().or((!store.name.is_empty()).then_some(&word.text));
+    let name = name.map_or_else(|| file.clone(), |name| own(name).into());
     let key = load.key.as_ref().map(|key| based(store.key_base.as_ref(), key));
     let called = name.clone();
     let read = |context: &mut Context<'_>| {

@@ -145,10 +145,10 @@ pub(crate) fn protocols(args: &mut Args<'_>) -> Result<Vec<Vec<u8>>, Fault> {
 }
 
 /// A path that may be relative to `crt-base` and its siblings. It is the file's name in the runtime API too: as with
-/// HAProxy it has two slashes where the base ends with one.
+/// HAProxy it has two slashes where the base ends with one. A name in a `crt-store` (`@web/site`) has no base.
 pub fn based(base: Option<&PathBuf>, path: &str) -> PathBuf {
     match base {
-        Some(base) if !path.starts_with('/') => format!("{}/{path}", base.display()).into(),
+        Some(base) if !path.starts_with(['/', '@']) => format!("{}/{path}", base.display()).into(),
         _ => PathBuf::from(path),
     }
 }
