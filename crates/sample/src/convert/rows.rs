@@ -14,7 +14,7 @@ use super::{
 use crate::args::{Arg, Args, Kind};
 use crate::date::Date;
 use crate::fetch::counters::key_of;
-use crate::fetch::message::parameter;
+use crate::fetch::message::value_in;
 use crate::fetch::state::{clock, set_variable, variable};
 use crate::inputs::Inputs;
 use crate::pattern::Method;
@@ -185,8 +185,9 @@ pub(super) static ROWS: &[Row] = &[
     })
     .args(1, &[Kind::Text, Kind::Text]),
     texts!("param", |it, args| {
-        let delimiter = args.text(1).first().copied().unwrap_or(b'?');
-        parameter(&it, args.text(0), delimiter, false).next()?.to_vec()
+        let delimiter = args.text(1).first().copied().unwrap_or(b'&');
+        let mut parts = it.split(|&byte| byte == delimiter);
+        parts.find_map(|part| value_in(part, args.text(0), false))?.to_vec()
     })
     .args(1, &[Kind::Text, Kind::Text]),
     Row::new(&["rfc7239_is_valid"], Some(Text), Some(Bool), |value, _, _| {

@@ -536,19 +536,21 @@ fn parameters<'a>(
 }
 
 /// The values of a parameter. Without a name, those of all.
-pub(crate) fn parameter<'a>(
+fn parameter<'a>(
     query: &'a [u8],
     name: &'a [u8],
     delimiter: u8,
     any_case: bool,
 ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let parts = query.split(move |&byte| matches!(byte, b'&' | b';') || byte == delimiter);
-    parts.filter_map(move |part| {
-        let equal = part.iter().position(|&byte| byte == b'=')?;
-        let is_named =
-            part[..equal] == *name || any_case && part[..equal].eq_ignore_ascii_case(name);
-        (name.is_empty() || is_named).then(|| &part[equal + 1..])
-    })
+    parts.filter_map(move |part| value_in(part, name, any_case))
+}
+
+/// The value in `name=value`. An empty name stands for any.
+pub(crate) fn value_in<'a>(part: &'a [u8], name: &[u8], any_case: bool) -> Option<&'a [u8]> {
+    let equal = part.iter().position(|&byte| byte == b'=')?;
+    let is_named = part[..equal] == *name || any_case && part[..equal].eq_ignore_ascii_case(name);
+    (name.is_empty() || is_named).then(|| &part[equal + 1..])
 }
 
 fn captured<'a>(slots: Cow<'a, [Option<Vec<u8>>]>, args: &[Arg]) -> Option<Value<'a>> {
