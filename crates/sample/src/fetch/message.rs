@@ -413,10 +413,11 @@ fn each_number<'a>(head: Option<&'a Head>, args: &'a [Arg], visitor: Visitor<'_,
     visit(|| all_headers(head, args), args, |text| Some(whole(text)), visitor)
 }
 
-/// An address, perhaps with a port.
+/// An address, perhaps with a port. One of IPv6 may stand in brackets.
 fn address(text: &[u8]) -> Option<Value<'_>> {
     let text = std::str::from_utf8(text).ok()?;
-    let plain = text.parse().ok();
+    let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let plain = inner.map_or_else(|| text.parse(), |it| it.parse().map(IpAddr::V6)).ok();
     let with_port = || text.parse::<std::net::SocketAddr>().ok().map(|it| it.ip());
     plain.or_else(with_port).map(Value::Address)
 }
