@@ -97,6 +97,28 @@ impl Session {
         Ok(in_time)
     }
 
+    /// Waits for the body, since a rule of `tcp-request content` does.
+    ///
+    /// # Errors
+    /// It cannot be one.
+    pub(crate) async fn gather_for_inspection(
+        &mut self,
+        deadline: Millis,
+        rest: &mut Rest,
+    ) -> Result<(), End> {
+        self.gather(deadline.saturating_sub(clock::now()), None, rest).await?;
+        self.txn.record.request = self.since_request();
+        // A full buffer ends the inspection, and who only tries a configuration does not wait.
+        if (rest.body == Framing::None
+            || headers::is_complete(self.client.input.bytes(), rest.body))
+            && self.txn.trace.is_none()
+            && self.txn.world.config.global.written_for.is_at_least("2.8")
+        {
+            self.txn.opening = Opening::Whole;
+        }
+        Ok(())
+    }
+
     /// `tcp-request content` of a request. Rules that look at its body wait for it, up to `inspect-delay`.
     ///
     /// # Errors

@@ -157,7 +157,7 @@ pub fn run<'a>(
         let is_awaited = match txn.opening {
             Opening::Unread => rule.needs.intersects(Needs::HEAD),
             Opening::Headed => rule.needs.intersects(Needs::BODY),
-            Opening::Settled | Opening::Partial => false,
+            Opening::Settled | Opening::Partial | Opening::Whole => false,
         };
         if is_awaited {
             return Verdict::Wait;

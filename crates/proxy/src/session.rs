@@ -509,10 +509,13 @@ impl Session {
                 Verdict::Wait if self.txn.opening == Opening::Headed => {
                     self.txn.opening = Opening::Settled;
                     if let Some(rest) = rest.take() {
-                        let time = deadline.saturating_sub(clock::now());
-                        self.gather(time, None, rest).await?;
-                        self.txn.record.request = self.since_request();
+                        self.gather_for_inspection(deadline, rest).await?;
                     }
+                }
+                Verdict::Wait if self.txn.opening == Opening::Whole => {
+                    self.txn.opening = Opening::Settled;
+                    self.timer.until(deadline).await;
+                    self.txn.record.request = self.since_request();
                 }
                 // What does not come cannot hold.
                 Verdict::Wait if complete => at += 1,

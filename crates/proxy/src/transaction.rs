@@ -226,6 +226,8 @@ pub enum Opening {
     Partial,
     /// Only its body has not been waited for.
     Headed,
+    /// All of it is there, and `wait_end` waits for the end of `inspect-delay` all the same: since HAProxy 2.8.
+    Whole,
 }
 
 /// Whose addresses `set-src` and its siblings change.
@@ -410,7 +412,7 @@ impl Transaction {
             server_name: self.server.as_ref().map(|server| &*server.config.name),
             request: Some(&self.request).filter(|request| !request.method().is_empty()),
             request_follows: self.opening == Opening::Partial,
-            body_follows: self.opening == Opening::Headed,
+            body_follows: matches!(self.opening, Opening::Headed | Opening::Whole),
             response: Some(&self.response).filter(|response| response.status() != 0),
             body,
             payload,
