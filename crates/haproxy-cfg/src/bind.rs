@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use findings::source::Span;
 
@@ -87,7 +88,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
     option("crt", "<file or folder> [acme <name> domains <domains>]", |context, it, args| {
         let word = args.need("a certificate file")?;
         let wish = acme::behind(context, args)?;
-        it.tls.certificates.extend(tls::certificates(context, word, &[], &wish)?);
+        it.tls
+            .certificates
+            .extend(tls::certificates(context, word, &[], &wish)?.into_iter().map(Arc::new));
         let path = tls::based(context.crt_base.as_ref(), &word.text);
         it.tls.lists.extend(context.environment.folder(&path).map(|_| tls::list_name(&path)));
         Ok(())
@@ -96,12 +99,14 @@ static OPTIONS: &[Keyword<Draft>] = &[
         let word = args.need("a certificate file")?;
         let wish = acme::behind(context, args)?;
         let found = tls::certificates(context, word, &[], &wish)?.into_iter();
-        it.tls.certificates.extend(found.map(|it| Certificate { is_default: true, ..it }));
+        it.tls
+            .certificates
+            .extend(found.map(|it| Arc::new(Certificate { is_default: true, ..it })));
         Ok(())
     }),
     option("crt-list", "<file>", |context, it, args| {
         let word = args.need("a certificate list")?;
-        it.tls.certificates.extend(tls::list(context, word)?);
+        it.tls.certificates.extend(tls::list(context, word)?.into_iter().map(Arc::new));
         it.tls.lists.push(word.text.as_str().into());
         Ok(())
     }),
@@ -243,7 +248,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         bind.quic = Some(quic);
     }
     if ssl {
-        tls.certificates.extend(context.certificates.iter().cloned());
+        tls.certificates.extend(context.certificates.iter().cloned().map(Arc::new));
         if tls.certificates.is_empty() {
             let message = format!("no SSL certificate specified for {what} (use 'crt')");
             if !tls.strict_sni || generates.is_some() {

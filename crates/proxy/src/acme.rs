@@ -73,7 +73,7 @@ pub(crate) fn in_use<'a>(
     let of_servers = servers.chain(peers).chain(rings).filter_map(|tls| tls?.certificate.as_ref());
     let is_it =
         move |it: &&Certificate| it.managed.as_ref().map_or(&it.path, |own| &own.file) == file;
-    of_binds.chain(of_servers).filter(is_it)
+    of_binds.map(|it| &**it).chain(of_servers).filter(is_it)
 }
 
 /// What serves as long as an authority has made no certificate: PEM, with its key.

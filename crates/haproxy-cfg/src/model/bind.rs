@@ -157,7 +157,8 @@ impl Choice for Level {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerTls {
     /// Certificates in the order of `crt` and `crt-list`, read.
-    pub certificates: Vec<Certificate>,
+    /// Configurations share them: each order makes another one, which lasts as long as its clients.
+    pub certificates: Vec<Arc<Certificate>>,
     /// Each `crt-list` and folder, also one that is empty: the runtime API adds to them.
     pub lists: Vec<Arc<str>>,
     /// `strict-sni`

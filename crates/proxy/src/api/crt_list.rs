@@ -24,7 +24,7 @@ fn lists(config: &Config) -> BTreeSet<&str> {
 fn lines(config: &Config) -> Vec<(&Arc<Listed>, &Certificate)> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let all = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
-    let all = all.filter_map(|it| Some((it.listed.as_ref()?, it)));
+    let all = all.filter_map(|it| Some((it.listed.as_ref()?, &**it)));
     // Several `bind` lines may have the same list.
     let mut seen = HashSet::new();
     all.filter(|&(listed, it)| seen.insert((&listed.list, listed.line, &it.path))).collect()
@@ -120,8 +120,9 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     let listed = Listed { list: list.into(), line: last + 1, options };
     let kept = shelves.of(Kind::Certificate).responses.get(&shown).cloned().flatten();
     let response = ocsp::of_file(config, &shown).or(kept);
-    let new = Certificate { listed: Some(Arc::new(listed)), response, ..read.clone() };
-    let mut add = |config: &mut Config| change(config, list, |all| all.push(new.clone()));
+    let new =
+        Arc::new(Certificate { listed: Some(Arc::new(listed)), response, ..(**read).clone() });
+    let mut add = |config: &mut Config| change(config, list, |all| all.push(Arc::clone(&new)));
     if let Err(error) = call.proxy.amend(&mut add) {
         return fails(error);
     }
@@ -129,7 +130,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
 }
 
 /// Changes the certificates of all `bind` lines with this list.
-fn change(config: &mut Config, list: &str, mut change: impl FnMut(&mut Vec<Certificate>)) {
+fn change(config: &mut Config, list: &str, mut change: impl FnMut(&mut Vec<Arc<Certificate>>)) {
     let has = |tls: &ServerTls| tls.list_names().any(|name| name == list);
     for proxy in &mut config.proxies {
         if !proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).any(has) {
@@ -181,7 +182,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
         }
         line => line.unwrap_or(places[0]),
     };
-    let goes = |it: &Certificate| {
+    let goes = |it: &Arc<Certificate>| {
         is_it(it) && it.listed.as_ref().is_some_and(|it| *it.list == *list && it.line == place)
     };
     let is_default = |proxy: &&Arc<Proxy>| {

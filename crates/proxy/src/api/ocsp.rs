@@ -16,7 +16,7 @@ use super::pem_texts::{date, digits};
 
 fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
-    binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates)
+    binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates).map(|it| &**it)
 }
 
 /// The response of the certificate of this file.
@@ -50,12 +50,12 @@ pub(super) fn replace(
 ) {
     for proxy in &mut config.proxies {
         let mut tls = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
-        if !tls.any(|tls| tls.certificates.iter().any(&which)) {
+        if !tls.any(|tls| tls.certificates.iter().any(|it| which(it))) {
             continue;
         }
         let binds = Arc::make_mut(proxy).binds.iter_mut().filter_map(|bind| bind.tls.as_mut());
         let all = binds.flat_map(|tls| &mut tls.certificates);
-        all.filter(|it| which(it)).for_each(|it| it.response = response.cloned());
+        all.filter(|it| which(it)).for_each(|it| Arc::make_mut(it).response = response.cloned());
     }
 }
 

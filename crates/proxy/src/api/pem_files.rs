@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use haproxy_cfg::model::bind::{Certificate, PemFile, ServerTls};
+use haproxy_cfg::model::bind::{Certificate, OwnTls, PemFile, ServerTls};
 use haproxy_cfg::model::section::Peers;
 use haproxy_cfg::model::server::{ClientTls, Server};
 use haproxy_cfg::model::{Config, Global, Proxy};
@@ -210,14 +210,24 @@ fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usiz
     };
     let listening = |tls: &mut ServerTls| {
         match kind {
-            Kind::Certificate => tls.certificates.iter_mut().for_each(certificate),
+            Kind::Certificate => {
+                let named =
+                    tls.certificates.iter_mut().filter(|it| it.path.to_string_lossy() == path);
+                named.map(Arc::make_mut).for_each(certificate);
+            }
             Kind::Authorities => {
                 file(&mut tls.authorities);
                 file(&mut tls.unnamed_authorities);
             }
             Kind::Revocations => file(&mut tls.revoked),
         }
-        for own in tls.certificates.iter_mut().filter_map(|it| it.settings.as_mut()) {
+        let names_it = |own: &OwnTls| {
+            let named = [&own.authorities, &own.unnamed_authorities, &own.revoked];
+            named.into_iter().flatten().any(|file| *file.path == *path)
+        };
+        let lines =
+            tls.certificates.iter_mut().filter(|it| it.settings.as_deref().is_some_and(names_it));
+        for own in lines.filter_map(|it| Arc::make_mut(it).settings.as_mut()) {
             match kind {
                 Kind::Certificate => {}
                 Kind::Authorities => {
@@ -488,5 +498,27 @@ pub(super) fn delete(call: &mut Call<'_>, kind: Kind) -> Answer {
         Some(_) if kind == Kind::Certificate => Ok(format!("Certificate '{name}' deleted!\n")),
         Some(_) => Ok(format!("{plain} '{name}' deleted!\n")),
         None => Err(format!("Can't remove the {plain}: {plain} '{name}' doesn't exist!\n\n")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use haproxy_cfg::Options;
+
+    use super::*;
+
+    #[test]
+    fn an_order_copies_only_the_certificate_that_it_changes() {
+        let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
+        let here =
+            Memory::new().with("/a", pem).with("/b", pem).with("/list", "/a\n/b [alpn h2]\n");
+        let here = here.with("/cfg", "frontend f\n bind :443 ssl crt-list /list\n");
+        let old = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let mut new = old.clone();
+        replace(&mut new, Kind::Certificate, "/a", &Arc::from(*b"new"));
+        crate::api::ocsp::replace(&mut new, None, |it| it.path == Path::new("/a"));
+        let [old, new] =
+            [&old, &new].map(|it| &it.proxies[0].binds[0].tls.as_ref().unwrap().certificates);
+        assert!(old[0] != new[0] && Arc::ptr_eq(&old[1], &new[1]));
     }
 }
