@@ -244,13 +244,14 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
         // SAFETY: no pointers.
         try_step!(Step::Group, errno(unsafe { libc::setpgid(0, 0) }));
     }
-    if let Some(limits) = plan.limits {
-        limits.restore();
-    }
     if plan.gives_way {
         stop_being_spared();
     }
     try_step!(Step::Descriptors, place_descriptors(plan));
+    // Not before: all descriptors below the old limit may be in use until `execve`.
+    if let Some(limits) = plan.limits {
+        limits.restore();
+    }
     if let Some(credentials) = plan.credentials {
         try_step!(Step::Groups, change_groups(credentials));
         try_step!(Step::User, change_user(credentials.uid));
