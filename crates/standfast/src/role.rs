@@ -20,6 +20,8 @@ pub(crate) fn run(kind: Kind) -> u8 {
         sys::process::set_name(&name);
     }
     sys::limits::remember();
+    // Each interface and BFD session needs sockets, and service managers allow 1,024. It cannot fail.
+    let _ = sys::limits::raise_descriptors(u64::MAX);
     let options = &inherited.launch.options;
     crate::logs::start(&options.log, kind.ident, options.detail);
     sys::panics::end_the_process();

@@ -5,7 +5,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, send, text, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_new_key_that_cannot_be_read_refuses_a_reload", new_key),
     ("nobody_waits_for_what_hangs", hanging),
     ("the_end_of_one_query_is_not_that_of_the_next", overlap),
+    ("a_role_takes_all_descriptors_that_it_may_have", descriptors),
 ];
 
 const KEY: &str = "0123456789abcdef0123456789abcdef\n";
@@ -136,4 +137,19 @@ fn overlap(stage: &mut Stage) {
     }
     stage.daemon().signal(Signal::SIGCONT);
     stage.wait_line_since("Reload complete", since);
+}
+
+fn descriptors(stage: &mut Stage) {
+    stage.write(CONFIG_PATH, CONFIG);
+    let node = stage.lab.node(1);
+    let state = lab::daemon::STATE;
+    let start = format!(
+        "env STATE_DIRECTORY={state} prlimit --nofile=100:900 /run/lab/keepalived -f {CONFIG_PATH}"
+    );
+    node.command(&start).expect("it starts");
+    let (daemon, role) = (stage.wait_pid("/run/keepalived.pid"), stage.wait_pid("/run/vrrp.pid"));
+    let limit = node.command(&format!("prlimit --pid {role} --nofile --noheadings -o SOFT"));
+    send(daemon, Signal::SIGTERM);
+    wait_gone(daemon);
+    assert_eq!(limit.expect("it ran").trim(), "900");
 }
