@@ -68,7 +68,7 @@ enum Item {
     Event(Box<(Record, Timestamp, Routers)>),
     Input(Box<Recorded>),
     /// Finding them out may wait for the disk.
-    Webhooks(Box<dyn FnOnce() -> Option<WebhookConfig> + Send>),
+    Webhooks(Box<dyn FnOnce() -> io::Result<Option<WebhookConfig>> + Send>),
 }
 
 /// What all entries of a process have in common.
@@ -115,7 +115,10 @@ impl Journal {
     }
 
     /// Webhooks get the events too, from now on. The thread calls `config`, which may wait.
-    pub fn call_webhooks(&self, config: impl FnOnce() -> Option<WebhookConfig> + Send + 'static) {
+    pub fn call_webhooks(
+        &self,
+        config: impl FnOnce() -> io::Result<Option<WebhookConfig>> + Send + 'static,
+    ) {
         self.put(Item::Webhooks(Box::new(config)));
     }
 
@@ -158,7 +161,7 @@ impl Frame {
     /// Applies the settings of the webhooks.
     pub fn set_up_webhooks(&self, config: Option<WebhookConfig>) {
         if let Some(journal) = &self.journal {
-            journal.call_webhooks(move || config);
+            journal.call_webhooks(move || Ok(config));
         }
     }
 
@@ -402,9 +405,10 @@ impl Writer {
                 self.put(&self.entry(0, up, Routers::default(), 0, What::Input(input)));
             }
             Item::Webhooks(config) => match (config(), &self.webhooks) {
-                (Some(config), Some(webhooks)) => webhooks.reload(config),
-                (Some(config), None) => self.start_webhooks(config),
-                (None, _) => self.webhooks = None,
+                (Ok(Some(config)), Some(webhooks)) => webhooks.reload(config),
+                (Ok(Some(config)), None) => self.start_webhooks(config),
+                (Ok(None), _) => self.webhooks = None,
+                (Err(error), _) => log::warn!("webhooks stay as they are: {error}"),
             },
         }
     }

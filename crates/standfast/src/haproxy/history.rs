@@ -92,8 +92,10 @@ impl History {
         let Some(journal) = &self.journal else { return };
         let options = options.clone();
         // The journal's thread has too small a stack for reading a configuration.
-        let read = move || std::thread::spawn(move || webhooks(&options)).join().ok().flatten();
-        journal.call_webhooks(read);
+        journal.call_webhooks(move || {
+            let reader = std::thread::Builder::new().spawn(move || webhooks(&options))?;
+            Ok(reader.join().ok().flatten())
+        });
     }
 
     fn tell(&mut self, severity: Severity, kind: &str, text: String, cause: Option<String>) {

@@ -29,6 +29,8 @@ const LOOK: u64 = 20_000_000;
 const CONCLUSION: u64 = 1_000_000_000;
 /// Descriptors that a reload needs beside one for each new listener.
 const SPARE: usize = 16;
+/// Threads that a reload may start: for the runtime API, tasks in Lua, a target of logs.
+const SPARE_THREADS: usize = 3;
 /// The worker's message when it serves a new configuration.
 pub(super) const SERVING: &[u8] = b"serving";
 /// The worker's message when it cannot, and keeps the previous one.
@@ -154,15 +156,16 @@ impl Server {
     }
 
     /// Tells the master what is known of the servers: if this process dies, the next one goes on with it.
-    pub(super) fn keep_states(&self, master: Channel) {
+    ///
+    /// # Errors
+    /// Out of threads.
+    pub(super) fn keep_states(&self, master: Channel) -> std::io::Result<()> {
         let keep = move |text: &str| {
             // Without a master this process ends.
             let _ = sys::memfd::sealed("haproxy-states", text.as_bytes())
                 .and_then(|file| send(&master, STATES, &[file.as_fd()]));
         };
-        if let Err(error) = self.proxy.keep_states(keep) {
-            log::warn!("the master does not know the states of servers: {error}");
-        }
+        self.proxy.keep_states(keep)
     }
 
     /// Serves until stopped; returns the exit status.
@@ -358,6 +361,9 @@ impl Server {
         let spare =
             (0..SPARE + sent.iter().count()).map(|_| self.signals.as_fd().try_clone_to_owned());
         spare.collect::<Result<Vec<_>, _>>().map_err(|_| super::passing::NO_ROOM)?;
+        try_threads(SPARE_THREADS).map_err(|error| {
+            format!("the worker has no threads left (TasksMax=, pids.max): {error}")
+        })?;
         let config = start::load_again(&generation.options, &generation.record)?;
         if config.administers_network
             && !self.proxy.world().config.administers_network
@@ -379,6 +385,12 @@ impl Server {
         self.listeners = listeners;
         Ok(())
     }
+}
+
+/// Has so many more threads for a moment.
+fn try_threads(count: usize) -> std::io::Result<()> {
+    let Some(rest) = count.checked_sub(1) else { return Ok(()) };
+    std::thread::Builder::new().spawn(move || try_threads(rest))?.join().unwrap_or(Ok(()))
 }
 
 fn nanos(time: Duration) -> u64 {

@@ -84,7 +84,8 @@ fn begin() -> Result<Server, String> {
         server.be_watched(watched.into());
     }
     server.keep_events(events_to);
-    server.keep_states(states_to);
+    // The last thread. A worker that lacks it may lack those of the checks too, and must not take another one's place.
+    server.keep_states(states_to).map_err(|error| format!("cannot start a thread: {error}"))?;
     server.obey(channel, inbox).map_err(failed)?;
     Ok(server)
 }
