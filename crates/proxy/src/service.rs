@@ -85,7 +85,7 @@ async fn aside<T: Send + 'static>(
     }
     let _turn = PAGES.acquire().await.ok()?;
     let world = Arc::clone(world);
-    tokio::task::spawn_blocking(move || write(&world)).await.ok()
+    sys::blocking::call(move || Ok(write(&world))).await.ok()
 }
 
 fn take(txn: &mut Transaction, answer: stats::Answer) -> answer::Body {

@@ -17,7 +17,7 @@
 //! | read and write kernel settings | [`sysctl`] |
 //! | have interfaces that vanish with us | [`tun`] |
 //! | ask a driver for its link | [`link_state`] |
-//! | wait for descriptors in a tokio runtime | [`readiness`] |
+//! | wait for descriptors, or for calls that block, in a tokio runtime | [`readiness`], [`blocking`] |
 //! | hear of other processes | [`proc_events`] |
 //! | draw on a terminal | [`terminal`] |
 //! | write files and logs safely | [`pidfile`], [`fsafe`], [`logging`], [`disk`], [`null`] |
@@ -25,6 +25,7 @@
 pub mod accept;
 pub mod arp;
 pub mod bfd_socket;
+pub mod blocking;
 pub mod caps;
 pub mod channel;
 pub mod clock;

@@ -145,8 +145,8 @@ async fn greet(
 }
 
 /// Tries the addresses of the name one after the other.
-async fn dial(server: (&str, u16), limit: Duration) -> Result<TcpStream, String> {
-    let addresses = match tokio::time::timeout(limit, tokio::net::lookup_host(server)).await {
+async fn dial((host, port): (&str, u16), limit: Duration) -> Result<TcpStream, String> {
+    let addresses = match tokio::time::timeout(limit, sys::blocking::look_up(host, port)).await {
         Ok(Ok(addresses)) => addresses,
         Ok(Err(error)) => return Err(format!("its name: {}", one_line(&error.to_string()))),
         Err(_) => return Err("its name was not resolved in time".to_owned()),

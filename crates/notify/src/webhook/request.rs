@@ -31,7 +31,7 @@ fn later(why: impl ToString) -> Failure {
 pub(super) async fn send(common: &Common, url: &Url, post: &Post) -> Result<(), Failure> {
     let settings = common.config.borrow().settings.clone();
     let request = request(&settings, url, post)?;
-    let lookup = tokio::net::lookup_host((url.host.as_str(), url.port));
+    let lookup = sys::blocking::look_up(&url.host, url.port);
     let addresses = match tokio::time::timeout(STEP, lookup).await {
         Ok(Ok(addresses)) => addresses,
         Ok(Err(error)) => return Err(later(format!("its name: {error}"))),

@@ -18,13 +18,13 @@ const MOST: usize = 252;
 pub(super) async fn give(stream: UnixStream, proxy: &dyn Running) -> io::Result<()> {
     let listeners: Vec<Listener> = proxy.listeners().iter().cloned().collect();
     let stream = stream.into_std()?;
-    let sent = tokio::task::spawn_blocking(move || {
+    let sent = sys::blocking::call(move || {
         stream.set_nonblocking(false)?;
         stream.set_write_timeout(Some(Duration::from_secs(1)))?;
         stream.set_read_timeout(Some(Duration::from_secs(1)))?;
         send(&stream, &listeners)
     });
-    sent.await.map_err(io::Error::other)?
+    sent.await
 }
 
 fn send(stream: &std::os::unix::net::UnixStream, listeners: &[Listener]) -> io::Result<()> {

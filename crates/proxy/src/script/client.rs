@@ -133,8 +133,7 @@ async fn reach(
     port: u16,
     tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
 ) -> io::Result<Stream> {
-    let mut addresses: Vec<SocketAddr> =
-        tokio::net::lookup_host((host, port)).await.into_iter().flatten().collect();
+    let mut addresses = sys::blocking::look_up(host, port).await.unwrap_or_default();
     let resolvers = RESOLVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
     if let Some(resolvers) = resolvers.filter(|_| addresses.is_empty()) {
         let found = look_up_host(&resolvers, true, host).await;
