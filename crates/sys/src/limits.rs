@@ -62,7 +62,10 @@ impl Remembered {
         unsafe {
             libc::sched_setscheduler(0, libc::SCHED_OTHER, &raw const other);
             libc::setpriority(libc::PRIO_PROCESS, 0, self.nice);
-            libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const self.affinity);
+            // The kernel keeps what was asked for: the program would not get processors that its cpuset gains.
+            if crate::sched::has_set_affinity() {
+                libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const self.affinity);
+            }
         }
         for (resource, limit) in RESOURCES.into_iter().zip(self.limits) {
             if let (Some((soft, hard)), Ok(present)) = (limit, getrlimit(resource))

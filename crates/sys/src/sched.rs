@@ -4,12 +4,15 @@
 //! niceness and processors, but not the real-time class.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::unistd::Pid;
 
 use crate::ffi::{check, zeroed};
+
+static HAS_SET_AFFINITY: AtomicBool = AtomicBool::new(false);
 
 /// Sets real-time scheduling (SCHED_RR) with this priority, 1 to 99, for the calling thread. Forked
 /// processes do not inherit it.
@@ -51,7 +54,13 @@ pub fn set_affinity(processors: &[usize]) -> io::Result<()> {
     for processor in processors {
         set.set(*processor)?;
     }
+    HAS_SET_AFFINITY.store(true, Ordering::Relaxed);
     Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
+}
+
+/// Whether any thread has called [`set_affinity`].
+pub(crate) fn has_set_affinity() -> bool {
+    HAS_SET_AFFINITY.load(Ordering::Relaxed)
 }
 
 /// The processors that the calling thread may run on.

@@ -323,6 +323,10 @@ fn limits_and_scheduling_are_given_back() {
         let report = "ulimit -n; ulimit -c; nice; taskset -p $$ | sed 's/.*: //'; \
                       ulimit -Hn";
         let before = output(shell(report));
+        // What others do to our processors holds for programs too.
+        let (thread, first) = (nix::unistd::gettid(), sys::sched::affinity().unwrap()[0]);
+        output(shell(&format!("taskset -pc {first} {thread}")));
+        assert_eq!(output(shell("taskset -pc $$ | sed 's/.*: //'")), format!("{first}\n"));
         let soft = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE);
         sys::limits::raise_descriptors(soft.unwrap().0 + 1).unwrap();
         sys::limits::allow_core_dumps().unwrap();
