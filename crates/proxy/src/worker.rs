@@ -100,12 +100,14 @@ pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
 
 /// Whether one of these threads takes no order within this time.
 pub(crate) fn any_hangs(workers: &[Worker], patience: Duration) -> bool {
+    /// A pause of the whole machine uses up only one of them.
+    const STEPS: u32 = 10;
     let (token, dropped) = channel();
     for worker in workers {
         let _ = worker.orders.send(Order::Respond(token.clone()));
     }
     drop(token);
-    dropped.recv_timeout(patience) == Err(RecvTimeoutError::Timeout)
+    (0..STEPS).all(|_| dropped.recv_timeout(patience / STEPS) == Err(RecvTimeoutError::Timeout))
 }
 
 /// What takes clients of a socket.

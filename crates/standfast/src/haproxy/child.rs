@@ -8,6 +8,7 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
 
 use super::PROCESS_NAME;
+use super::relief::Wait;
 use super::watched::WatchSocket;
 use super::worker::{self, CHANNEL, WORKER_WORD};
 use crate::supervisor::ROLE_WORD;
@@ -27,8 +28,8 @@ pub(super) struct Worker {
     pub(super) since: u64,
     /// It has not yet said what came of the last configuration.
     pub(super) is_loading: bool,
-    /// Since when we wait for that. `None`: without a limit.
-    pub(super) awaited: Option<u64>,
+    /// How long we have waited for that. `None`: without a limit.
+    pub(super) awaited: Option<Wait>,
 }
 
 impl Worker {
@@ -59,7 +60,13 @@ impl Worker {
         }
         let child = command.spawn().map_err(io::Error::other)?;
         log::info!("New worker ({}) forked", child.id());
-        Ok(Self { child, channel: ours, files, since: now, is_loading: true, awaited: Some(now) })
+        let awaited = Some(Wait::begin(now));
+        Ok(Self { child, channel: ours, files, since: now, is_loading: true, awaited })
+    }
+
+    /// The wait for an answer that it owes, if that has a limit.
+    pub(super) fn silence(&self) -> Option<Wait> {
+        self.awaited.filter(|_| self.is_loading)
     }
 
     /// Of its process and channels.

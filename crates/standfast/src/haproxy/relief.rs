@@ -13,6 +13,31 @@ use super::watched::WatchSocket;
 /// Time for a worker to answer a reload, beside [`READINGS`] times as long as we took to read the files.
 const PATIENCE: u64 = 10_000_000_000;
 const READINGS: u64 = 4;
+/// Meanwhile we look at the clock so often.
+const LOOK: u64 = 500_000_000;
+
+/// How long we have waited for a worker. Time in which we did not run either, as in a paused machine, does not count.
+#[derive(Clone, Copy)]
+pub(super) struct Wait {
+    counted: u64,
+    looked: u64,
+}
+
+impl Wait {
+    pub(super) fn begin(now: u64) -> Self {
+        Self { counted: 0, looked: now }
+    }
+
+    fn look(&mut self, now: u64) {
+        self.counted += (now - self.looked).min(2 * LOOK);
+        self.looked = now;
+    }
+
+    /// `reading`: how long we took to read the files.
+    fn is_over(self, reading: u64) -> bool {
+        self.counted >= PATIENCE + READINGS * reading
+    }
+}
 
 /// A new worker has not begun to serve yet.
 pub(super) struct Relief {
@@ -55,13 +80,19 @@ impl Master {
 
     /// When [`Self::end_silence`] is due.
     pub(super) fn silence_timeout(&self) -> Option<u64> {
-        self.awaited_worker().into_iter().chain(&self.former).filter_map(|it| self.limit(it)).min()
+        let waits = self.worker.iter().chain(&self.former).filter_map(Worker::silence);
+        waits.map(|wait| wait.looked + LOOK).min()
     }
 
     /// Deals with workers that have not answered a reload in time.
     pub(super) fn end_silence(&mut self) {
         let now = self.events.now();
-        let is_late = |it: &Worker| self.limit(it).is_some_and(|limit| limit <= now);
+        for wait in
+            self.worker.iter_mut().chain(&mut self.former).filter_map(|it| it.awaited.as_mut())
+        {
+            wait.look(now);
+        }
+        let is_late = |it: &Worker| it.silence().is_some_and(|wait| wait.is_over(self.reading));
         if let Some(place) = self.former.iter().position(is_late) {
             let former = &mut self.former[place];
             former.awaited = None;
@@ -81,11 +112,6 @@ impl Master {
     fn awaited_worker(&self) -> Option<&Worker> {
         let is_urgent = self.relief.is_none() || self.is_reload_due;
         self.worker.as_ref().filter(|_| self.before.is_some() && self.ending.is_none() && is_urgent)
-    }
-
-    fn limit(&self, worker: &Worker) -> Option<u64> {
-        let since = worker.awaited.filter(|_| worker.is_loading)?;
-        Some(since + PATIENCE + READINGS * self.reading)
     }
 
     fn set_worker_aside(&mut self) {
@@ -110,7 +136,7 @@ impl Master {
             self.former.first_mut().filter(|it| it.child.id() == pid && self.ending.is_none());
         if let Some(old) = old {
             let _ = old.child.signal(Signal::DumpData.number());
-            old.awaited = Some(self.events.now());
+            old.awaited = Some(Wait::begin(self.events.now()));
         }
     }
 
@@ -131,4 +157,23 @@ fn kill(worker: &mut Worker) {
     log::error!("worker {} hangs and is killed", worker.child.id());
     worker.awaited = None;
     let _ = worker.child.signal(SIGKILL);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_has_ten_seconds_in_which_the_master_runs() {
+        let looks = |pause, reading| {
+            let mut wait = Wait::begin(0);
+            (1..100).find(|number| {
+                wait.look(pause + number * LOOK);
+                wait.is_over(reading)
+            })
+        };
+        assert_eq!(looks(0, 0), Some(20));
+        assert_eq!(looks(0, LOOK), Some(24));
+        assert_eq!(looks(100 * PATIENCE, 0), Some(19));
+    }
 }

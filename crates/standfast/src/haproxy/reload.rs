@@ -11,6 +11,7 @@ use sys::signals::Signal;
 use super::master::{Master, TRIED};
 use super::passing::{self, Generation};
 use super::record::{Record, Recorder, Renewed};
+use super::relief::Wait;
 use super::virtual_ips::VirtualIps;
 use super::{PROCESS_NAME, orders, start};
 use crate::cli::haproxy::Options;
@@ -200,7 +201,7 @@ impl Master {
             {
                 return Err(format!("the worker does not respond: {error}"));
             }
-            (worker.is_loading, worker.awaited) = (true, Some(now));
+            (worker.is_loading, worker.awaited) = (true, Some(Wait::begin(now)));
         }
         let last = std::mem::replace(&mut self.generation, generation);
         let held = std::mem::replace(&mut self.listeners, listeners);
