@@ -131,7 +131,7 @@ pub(super) fn run(
     if let Some(predecessor) = predecessor {
         states = predecessor.states();
         programs.adopt(predecessor.programs(), &events, PROGRAM);
-        former = predecessor.workers();
+        former = predecessor.workers(events.now());
         undone = predecessor.refusal;
     }
     for worker in &former {

@@ -29,6 +29,7 @@ use super::child::Worker;
 use super::master::Master;
 use super::passing::Place;
 use super::record::{Record, Recorder};
+use super::relief::Wait;
 use super::reload;
 use super::start::Read;
 use crate::cli::haproxy::Options;
@@ -46,6 +47,9 @@ pub(super) struct Predecessor {
     /// The worker that serves, and older ones. Of each: pid, and the descriptors of process, channel and
     /// the channel for files.
     workers: Vec<(u32, RawFd, RawFd, RawFd)>,
+    /// Those of them that are killed unless they answer their last reload soon.
+    #[serde(default)]
+    silent: Vec<u32>,
     /// Sections `program`: name, pid, descriptor of the process.
     programs: Vec<(String, u32, RawFd)>,
     /// What the worker knew of its servers.
@@ -103,19 +107,14 @@ impl Predecessor {
     }
 
     /// Its workers: the first still serves.
-    pub(super) fn workers(&self) -> Vec<Worker> {
+    pub(super) fn workers(&self, now: u64) -> Vec<Worker> {
         let inherited = |number| sys::inherited::take(number).and_then(Channel::from_fd);
         let worker = |&(pid, process, channel, files)| {
             let child = Child::inherited(pid, sys::inherited::take(process)?);
             let (channel, files) = (inherited(channel)?, inherited(files)?);
-            io::Result::Ok(Worker {
-                child,
-                channel,
-                files,
-                since: 0,
-                is_loading: false,
-                awaited: None,
-            })
+            let is_loading = self.silent.contains(&pid);
+            let awaited = is_loading.then(|| Wait::begin(now));
+            io::Result::Ok(Worker { child, channel, files, since: 0, is_loading, awaited })
         };
         let complain = |error: &io::Error| log::error!("a worker before: {error}");
         self.workers.iter().filter_map(|it| worker(it).inspect_err(complain).ok()).collect()
@@ -155,10 +154,12 @@ impl Master {
             Err(error) => return error.to_string(),
         };
         self.programs.retire(Signal::DumpData.number());
+        let silent = self.former.iter().filter(|it| it.silence().is_some());
         let predecessor = Predecessor {
             directory: self.directory.clone(),
             sockets: self.listeners.iter().map(socket).collect(),
             workers,
+            silent: silent.map(|it| it.child.id()).collect(),
             programs: self.programs.inheritance(),
             states: self.states.as_ref().map(AsRawFd::as_raw_fd),
             record: Some(record.as_raw_fd()),
