@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{setsockopt, sockopt};
 use nix::unistd::write;
 
 use crate::clock::unix_now;
@@ -39,6 +40,8 @@ const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 const FILE_MODE: u32 = 0o640;
 /// Prefix of the project's crate names.
 const OURS: &str = "standfast";
+/// Room for lines that the receiver has not read yet. The usual buffer is full long before its queue is.
+const UNREAD: usize = 4 << 20;
 /// LOG_DAEMON.
 const DEFAULT_FACILITY: u8 = 3;
 
@@ -248,6 +251,9 @@ impl Datagrams {
     fn open(to: Protocol) -> io::Result<Self> {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
+        // Without the privilege the system's maximum holds.
+        let _ = setsockopt(&socket, sockopt::SndBufForce, &UNREAD)
+            .or_else(|_| setsockopt(&socket, sockopt::SndBuf, &UNREAD));
         Ok(Self { socket, to })
     }
 }
