@@ -173,6 +173,7 @@ pub(super) fn run(
     master.start_programs(&config, is_upgrade);
     // Its maps and lists may take hundreds of megabytes.
     drop(config);
+    sys::memory::give_back();
     master.run().unwrap_or_else(|error| {
         log::error!("[haproxy.main()] {error}");
         1

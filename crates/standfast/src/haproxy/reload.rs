@@ -125,6 +125,8 @@ impl Master {
         // Who orders one from now on may have changed a file that is read already.
         let waiting = std::mem::take(&mut orders::lock(&self.overview).waiting);
         let renewed = self.renew();
+        // What we needed for reading, the worker needs now, beside its old configuration.
+        sys::memory::give_back();
         {
             let mut overview = orders::lock(&self.overview);
             let counts = &mut overview.reloads;
