@@ -190,13 +190,12 @@ function TXN:set_priority_offset(offset) return call("set priority offset", offs
 
 function TXN:reply(fields)
     fields = fields or {}
-    local headers = {}
+    local new = reply { status = fields.status or 200, reason = fields.reason, headers = {}, body = fields.body }
+    -- Copies: the script may make the replies to other clients of the same table.
     for name, values in pairs(fields.headers or {}) do
-        headers[name:lower()] = type(values) == "table" and values or { values }
+        for _, value in pairs(type(values) == "table" and values or { values }) do new:add_header(name, value) end
     end
-    return reply {
-        status = fields.status or 200, reason = fields.reason, headers = headers, body = fields.body,
-    }
+    return new
 end
 
 function TXN:done(fields)
