@@ -136,6 +136,7 @@ fn server(config: &Config, proxy: &str, name: &str) -> Option<Datum> {
         ("svname", name.into()),
         ("addr", address.into()),
         ("weight", Datum::Int(server.weight.into())),
+        ("uweight", Datum::Int(server.weight.into())),
     ];
     Some(Datum::Table(all.into_iter().map(|(key, value)| (key.into(), value)).collect()))
 }

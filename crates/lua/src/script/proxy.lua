@@ -74,13 +74,14 @@ end
 
 local function id(self) return self.proxy .. "/" .. self.name end
 
-function Server:get_weight() return self:get_stats().weight end
+function Server:get_weight() return self:get_stats().uweight end
 function Server:get_maxconn() return self:get_stats().slim or 0 end
 -- Always a text, and IPv6 without brackets: scripts make URLs of it, and take those apart.
 function Server:get_addr() return ((self:get_stats().addr or "<unknown>"):gsub("[%[%]]", "")) end
 -- A number, as HAProxy says it.
 function Server:is_draining()
-    return (self:get_stats().status or ""):find("DRAIN", 1, true) and 1 or 0
+    local stats = self:get_stats()
+    return (stats.uweight == 0 or (stats.status or ""):find("DRAIN", 1, true)) and 1 or 0
 end
 function Server:set_weight(weight) return order("set", "server", id(self), "weight", weight) end
 function Server:set_maxconn(most) return order("set", "maxconn", "server", id(self), most) end
