@@ -22,46 +22,51 @@ use crate::clock;
 use crate::state::{ProxyState, World, lock};
 
 impl World {
+    /// What expressions can look at where there is no client.
+    pub(crate) fn without_connection<T>(
+        &self,
+        variables: &RefCell<Variables>,
+        look: impl FnOnce(&inputs::Inputs<'_>) -> T,
+    ) -> T {
+        look(&inputs::Inputs {
+            world: self,
+            client: &Connection::default(),
+            server: None,
+            frontend: "",
+            backend: None,
+            server_name: None,
+            request: None,
+            request_follows: false,
+            body_follows: false,
+            response: None,
+            body: Bytes::default(),
+            payload: Bytes::default(),
+            variables,
+            tracked: &[],
+            record: &Record::new("".into(), SystemTime::now(), false),
+            captured_request: &[],
+            captured_response: &[],
+            first_request: true,
+            overrides: &Overrides::default(),
+            private: &RefCell::default(),
+            looks: None,
+        })
+    }
+
     /// `set-var` and `set-var-fmt` of `global`. Returns those that got a value.
     pub fn set_variables<'a>(&self, variables: &'a [(Name, Set)]) -> Vec<&'a Name> {
         let mut done = Vec::new();
-        let connection = Connection::default();
-        let record = Record::new("".into(), SystemTime::now(), false);
         for (name, set) in variables {
-            let own = RefCell::default();
-            let inputs = inputs::Inputs {
-                world: self,
-                client: &connection,
-                server: None,
-                frontend: "",
-                backend: None,
-                server_name: None,
-                request: None,
-                request_follows: false,
-                body_follows: false,
-                response: None,
-                body: Bytes::default(),
-                payload: Bytes::default(),
-                variables: &own,
-                tracked: &[],
-                record: &record,
-                captured_request: &[],
-                captured_response: &[],
-                first_request: true,
-                overrides: &Overrides::default(),
-                private: &RefCell::default(),
-                looks: None,
-            };
-            let value = match set {
+            let value = self.without_connection(&RefCell::default(), |inputs| match set {
                 Set::Expression(expression) => {
-                    expression.eval(&inputs).value().map(Value::into_owned)
+                    expression.eval(inputs).value().map(Value::into_owned)
                 }
                 Set::Format(format) => {
                     let mut text = Vec::new();
-                    format.render(&inputs, &mut text);
+                    format.render(inputs, &mut text);
                     Some(Value::Text(text.into()))
                 }
-            };
+            });
             if let Some(value) = value {
                 lock(&self.process.variables).set(name, value);
                 done.push(name);

@@ -1,5 +1,6 @@
 //! `core.register_cli`: commands of the runtime API that a script answers.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use lua::{Datum, Kind, Step};
@@ -37,8 +38,11 @@ pub(crate) async fn run(world: &Arc<World>, name: &str, words: &[String]) -> Str
     let (mut waits, mut own, mut out) = (Waits::default(), None, Vec::new());
     let said = words.iter().map(|word| word.as_str().into());
     let mut answers: Vec<Datum> = ["command".into(), name.into()].into_iter().chain(said).collect();
+    let variables = RefCell::default();
     while out.len() < LARGEST {
-        let step = run.go(&mut Stage::new(world, About::Nothing), &mut own, answers);
+        let step = world.without_connection(&variables, |inputs| {
+            run.go(&mut Stage::new(world, About::Look(inputs)), &mut own, answers)
+        });
         answers = match step {
             Step::Done(_) => break,
             Step::Failed(why) => {

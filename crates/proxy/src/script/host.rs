@@ -20,6 +20,8 @@ use crate::transaction::Transaction;
 
 /// So many compiled expressions are kept by each thread.
 const KEPT: usize = 1024;
+/// What a task is told that uses the `txn` of an action.
+const NO_REQUEST: &str = "a task cannot use a request: read what it needs before 'register_task'";
 
 type Answer = Result<Vec<Datum>, String>;
 
@@ -141,7 +143,12 @@ impl Host for Stage<'_> {
             }
             "fetch" | "converter" | "variable" | "set variable" | "unset variable" | "headers"
             | "start line" => match &mut self.about {
-                About::Nothing => Err(format!("there is no connection for '{name}'")),
+                About::Nothing if name == "converter" => {
+                    self.world.without_connection(&RefCell::default(), |inputs| {
+                        look(self.world, inputs, name, &args)
+                    })
+                }
+                About::Nothing => Err(NO_REQUEST.to_owned()),
                 About::Look(inputs) => look(self.world, inputs, name, &args),
                 About::Rule(txn, received) => {
                     let mut inputs = received.inputs(txn);
@@ -156,7 +163,7 @@ impl Host for Stage<'_> {
                     Private::edit(inputs, |it| it.changes.push((name.to_owned(), args.0)));
                     Ok(Vec::new())
                 }
-                About::Nothing => Err(format!("there is no connection for '{name}'")),
+                About::Nothing => Err(NO_REQUEST.to_owned()),
             },
         }
     }
