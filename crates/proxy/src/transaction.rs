@@ -173,6 +173,11 @@ impl TrackedEntries {
         Self { all: self.all.clone(), of_session: self.of_session, shares: true }
     }
 
+    /// The same for a copy of the transaction, with which none of them ends.
+    pub(crate) fn lend(&self) -> Self {
+        Self { all: self.all.clone(), of_session: u128::MAX, shares: true }
+    }
+
     /// Ends what belongs to the request.
     fn end_request(&mut self) {
         self.end(!self.of_session);

@@ -242,6 +242,16 @@ impl Variables {
         }
     }
 
+    /// Takes over what was set or forgotten in a copy since it was like `before`.
+    pub fn take_changes(&mut self, before: &Self, copy: &Self) {
+        for (name, value) in copy.iter().filter(|(name, value)| before.get(name) != Some(*value)) {
+            self.set(name, value.clone());
+        }
+        for (name, _) in before.iter().filter(|(name, _)| copy.get(name).is_none()) {
+            self.unset(name);
+        }
+    }
+
     /// Forgets all variables of a scope, at its end.
     pub fn end(&mut self, scope: Scope) {
         self.list.retain(|(found, _)| found.scope != scope);

@@ -8,10 +8,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use http::h1::{Body, Framing, write_chunk_size};
-use lua::{Datum, Run, Step};
+use lua::{Datum, Kept, Run, Step};
+use sample::variables::Variables;
 
 use super::host::{About, Stage};
-use super::{action, complain, keep, kept};
+use super::{action, complain};
 use crate::cache::Copying;
 use crate::clock::{self, Millis};
 use crate::compress::{BodyCompressor, after_last_chunk};
@@ -32,8 +33,8 @@ pub(crate) struct Filters {
     all: Vec<Filter>,
     /// What they see of the stream while data go through.
     txn: Option<Box<Transaction>>,
-    /// Its variables are newer than those of the stream.
-    is_lent: bool,
+    /// Its variables when the stream last heard of them.
+    known: Variables,
     /// The response has begun.
     responds: bool,
 }
@@ -42,6 +43,8 @@ pub(crate) struct Filters {
 struct Filter {
     name: Arc<str>,
     run: Run,
+    /// `set_priv`: as in HAProxy, not what actions and fetches keep.
+    kept: Option<Kept>,
     /// Whether it wants the data of the request and of the response.
     wants: [bool; 2],
     over: bool,
@@ -82,12 +85,10 @@ impl Filter {
             return told;
         }
         let world = Arc::clone(&txn.world);
-        let mut own = kept(&txn.plain());
         let mut stage = Stage::new(&world, About::Rule(txn, Received::default()));
         self.run.renew();
-        let step = self.run.go(&mut stage, &mut own, args);
+        let step = self.run.go(&mut stage, &mut self.kept, args);
         told.wakes = stage.wakes;
-        keep(&txn.plain(), own);
         let why = match step {
             Step::Wait(what, values) if what == "event" => {
                 let mut values = values.into_iter();
@@ -145,14 +146,14 @@ impl Session {
             Rc::new(RefCell::new(Filters {
                 all: Vec::new(),
                 txn: None,
-                is_lent: false,
+                known: Variables::default(),
                 responds: false,
             }))
         });
         for line in &proxy.config.script_filters {
             let Some(run) = scripts.filter(line, here()) else { continue };
             let name = Arc::clone(&line.name);
-            let mut filter = Filter { name, run, wants: [false; 2], over: false };
+            let mut filter = Filter { name, run, kept: None, wants: [false; 2], over: false };
             let http = txn.record.http;
             filter.go(txn, vec![line.number.into(), http.into()]);
             filter.tell(txn, "start_analyze", false, None, false);
@@ -167,7 +168,7 @@ impl Session {
     pub(crate) fn begin_filtered_response(&mut self) {
         let Some(filters) = self.txn.filters.clone() else { return };
         let filters = &mut *filters.borrow_mut();
-        filters.give_back(&mut self.txn);
+        filters.give_back(&self.txn);
         filters.responds = true;
         for filter in &mut filters.all {
             filter.tell(&mut self.txn, "start_analyze", true, None, false);
@@ -211,6 +212,7 @@ impl Session {
 impl Filters {
     /// Data go through from now on.
     fn lend(&mut self, txn: &Transaction) {
+        self.give_back(txn);
         let own = self.txn.get_or_insert_with(|| {
             let (world, front) = (Arc::clone(&txn.world), Arc::clone(&txn.front));
             Box::new(Transaction::new(world, front, txn.client.clone(), txn.record.http))
@@ -222,21 +224,17 @@ impl Filters {
         own.captured_response.clone_from(&txn.captured_response);
         own.request.clone_from(&txn.request);
         own.response.clone_from(&txn.response);
-        own.variables.replace(txn.variables.borrow().clone());
-        own.private.replace(txn.private.take());
-        self.is_lent = true;
+        own.tracked = txn.tracked.lend();
+        self.known.clone_from(&txn.variables.borrow());
+        own.variables.replace(self.known.clone());
     }
 
-    /// What filters have set meanwhile counts for the stream.
-    fn give_back(&mut self, txn: &mut Transaction) {
-        if let Some(own) = &self.txn
-            && std::mem::take(&mut self.is_lent)
-        {
-            txn.variables.replace(own.variables.borrow().clone());
-            if let Some(private) = own.private.take() {
-                txn.private.replace(Some(private));
-            }
-        }
+    /// What filters have set meanwhile counts for the stream, beside what its rules have set.
+    fn give_back(&mut self, txn: &Transaction) {
+        let Some(own) = &self.txn else { return };
+        let now = own.variables.borrow();
+        txn.variables.borrow_mut().take_changes(&self.known, &now);
+        self.known.clone_from(&now);
     }
 
     fn want(&self, response: bool) -> bool {

@@ -33,6 +33,8 @@ pub(crate) struct Service {
     name: Arc<str>,
     /// The script, once it runs, and the variables that it leaves.
     runs: Option<(JoinHandle<()>, Told)>,
+    /// Its variables when the request last heard of them.
+    known: Variables,
 }
 
 type Told = Rc<RefCell<Option<Variables>>>;
@@ -48,7 +50,7 @@ impl Drop for Service {
 impl Service {
     /// A rule asked for it.
     pub(crate) fn new(name: &Arc<str>) -> Box<Self> {
-        Box::new(Self { name: Arc::clone(name), runs: None })
+        Box::new(Self { name: Arc::clone(name), runs: None, known: Variables::default() })
     }
 
     /// Request and answer are whole, and the script may go on to store or to tell something. Its session waits for that,
@@ -78,6 +80,7 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     own.request = txn.request.clone();
     own.record.unique_id.clone_from(&txn.record.unique_id);
     own.variables = txn.variables.clone();
+    own.tracked = txn.tracked.lend();
     let told = Told::default();
     let applet = Applet {
         name: Arc::clone(&name),
@@ -93,15 +96,17 @@ pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
     txn.record.server = Some(format!("<lua.{name}>").into());
     if let Some(service) = &mut txn.service {
         service.runs = Some((task, told));
+        service.known.clone_from(txn.variables.get_mut());
     }
     Some(Link::inside(Side::new(Stream::Plain(Socket::from(ours)))))
 }
 
 /// What the script has set until now counts for the request, too.
 pub(crate) fn learn(txn: &mut Transaction) {
-    let runs = txn.service.as_ref().and_then(|service| service.runs.as_ref());
-    if let Some(variables) = runs.and_then(|(_, told)| told.borrow_mut().take()) {
-        txn.variables.replace(variables);
+    let Some(service) = &mut txn.service else { return };
+    if let Some(now) = service.runs.as_ref().and_then(|(_, told)| told.borrow_mut().take()) {
+        txn.variables.get_mut().take_changes(&service.known, &now);
+        service.known = now;
     }
 }
 
