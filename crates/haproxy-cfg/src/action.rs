@@ -112,6 +112,8 @@ pub enum Action {
         name: Arc<str>,
         /// What follows it.
         arguments: Vec<String>,
+        /// The proxy that has the rule; `None` in `defaults`.
+        proxy: Option<Arc<str>>,
     },
     /// `use-service lua.name`
     Service(Arc<str>),

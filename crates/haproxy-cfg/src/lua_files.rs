@@ -223,7 +223,8 @@ pub(crate) fn action(
     let function = function(&context.global, word, &name, Kind::Action, stands)?;
     let what = format!("{} arguments", function.arguments);
     let arguments = (0..function.arguments).map(|_| args.text(&what)).collect::<Result<_, _>>()?;
-    Ok(Action::Script { name: Arc::clone(&function.name), arguments })
+    let proxy = (context.section != "defaults").then(|| context.name.as_str().into());
+    Ok(Action::Script { name: Arc::clone(&function.name), arguments, proxy })
 }
 
 /// `filter lua.name <argument>…`

@@ -83,7 +83,7 @@ pub(crate) async fn run(
     said: &mut Said,
     mut inspection: Inspection<'_>,
 ) -> Verdict<'static> {
-    let Action::Script { name, arguments } = action else { return Verdict::Go };
+    let Action::Script { name, arguments, proxy } = action else { return Verdict::Go };
     loop {
         let Some(scripts) = txn.world.config.global.scripts.clone() else { return Verdict::Go };
         let Some(run) = scripts.begin(Kind::Action, name, here()) else { return Verdict::Go };
@@ -91,7 +91,8 @@ pub(crate) async fn run(
         let about = (&mut *txn, received);
         let results = (&mut wakes, &mut *said);
         let going = run.drive(async |run| {
-            go(run, (name, arguments), about, timer, results, &mut inspection).await
+            go(run, (name, arguments, proxy.as_deref()), about, timer, results, &mut inspection)
+                .await
         });
         let code = match going.await {
             Ended::Code(code) => code,
@@ -142,7 +143,7 @@ enum Ended {
 
 async fn go(
     mut run: Driven<'_>,
-    (name, arguments): (&str, &[String]),
+    (name, arguments, proxy): (&str, &[String], Option<&str>),
     (txn, received): (&mut Transaction, Received<'_>),
     timer: &mut Timer,
     (wakes, said): (&mut Option<clock::Millis>, &mut Said),
@@ -157,6 +158,7 @@ async fn go(
         let about = About::Rule(txn, received);
         let mut stage = Stage::new(&world, about);
         stage.of_response = name.starts_with("tcp-res") || name.starts_with("http-res");
+        stage.proxy = proxy;
         stage.said = std::mem::take(said);
         let step = run.go(&mut stage, &mut own, answers);
         *wakes = stage.wakes.or(*wakes);

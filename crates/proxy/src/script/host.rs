@@ -34,6 +34,8 @@ thread_local! {
 pub(super) struct Stage<'s> {
     pub(super) world: &'s World,
     pub(super) about: About<'s>,
+    /// Whose table and servers fetches mean that name none. `None`: those of the proxy that has the stream now.
+    pub(super) proxy: Option<&'s str>,
     /// `act:wake_time`: when an action wants to be run again, in milliseconds.
     pub(super) wakes: Option<u64>,
     /// It looks at what a server said, not at what the client did.
@@ -44,7 +46,7 @@ pub(super) struct Stage<'s> {
 
 impl<'s> Stage<'s> {
     pub(super) fn new(world: &'s World, about: About<'s>) -> Self {
-        Self { world, about, wakes: None, of_response: false, said: Said::default() }
+        Self { world, about, proxy: None, wakes: None, of_response: false, said: Said::default() }
     }
 }
 
@@ -145,16 +147,16 @@ impl Host for Stage<'_> {
             | "start line" => match &mut self.about {
                 About::Nothing if name == "converter" => {
                     self.world.without_connection(&RefCell::default(), |inputs| {
-                        look(self.world, inputs, name, &args)
+                        look(self.world, self.proxy, inputs, name, &args)
                     })
                 }
                 About::Nothing => Err(NO_REQUEST.to_owned()),
-                About::Look(inputs) => look(self.world, inputs, name, &args),
+                About::Look(inputs) => look(self.world, self.proxy, inputs, name, &args),
                 About::Rule(txn, received) => {
                     let mut inputs = received.inputs(txn);
                     inputs.payload.data =
                         self.said.edited.as_deref().unwrap_or(inputs.payload.data);
-                    look(self.world, &inputs, name, &args)
+                    look(self.world, self.proxy, &inputs, name, &args)
                 }
             },
             _ => match &mut self.about {
@@ -330,8 +332,14 @@ fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, Stri
 }
 
 /// Questions about a connection.
-fn look(world: &World, inputs: &Inputs<'_>, name: &str, args: &Args) -> Answer {
-    let proxy = inputs.backend.unwrap_or(inputs.frontend);
+fn look(
+    world: &World,
+    proxy: Option<&str>,
+    inputs: &Inputs<'_>,
+    name: &str,
+    args: &Args,
+) -> Answer {
+    let proxy = proxy.or(inputs.backend).unwrap_or(inputs.frontend);
     let found = |found: Option<Value<'_>>, as_text: bool| match found {
         Some(value) if as_text => Datum::Text(value.into_bytes().into_owned()),
         Some(Value::Bool(yes)) if world.config.global.lua_booleans => Datum::Bool(yes),
