@@ -61,7 +61,10 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
     let args = [word.into(), call.name.into(), first].into_iter();
     let args = args.chain(call.args.into_iter().map(Datum::from)).collect();
     let mut kept = kept(inputs);
-    let step = run.go(&mut Stage::new(world, About::Look(inputs)), &mut kept, args);
+    let mut stage = Stage::new(world, About::Look(inputs));
+    // Once there is a server, what is inspected comes from there.
+    stage.of_response = inputs.record.connect >= 0;
+    let step = run.go(&mut stage, &mut kept, args);
     keep(inputs, kept);
     let why = match step {
         // As in HAProxy the last of several results counts.
