@@ -378,9 +378,7 @@ impl State {
                 Ok(())
             })?;
             inner.raw_set("nest", nest)?;
-            let trace = |lua: &Lua, (text, level): (Option<String>, Option<usize>)| {
-                lua.traceback(text.as_deref(), level.unwrap_or(1))
-            };
+            let trace = |lua: &Lua, level: usize| lua.traceback(None, level);
             inner.raw_set("traceback", lua.create_function(trace)?)?;
             inner.raw_set("getinfo", lua.create_function(caller)?)?;
             let seen = Arc::clone(&watch);

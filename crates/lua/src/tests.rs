@@ -300,3 +300,18 @@ fn a_short_script_keeps_its_turn_through_the_work_of_our_classes() {
     scripts.load(true, "test.lua", text.as_bytes(), &mut Echo).unwrap();
     assert_eq!(run(&scripts, "splits"), (Step::Done(vec![Datum::Int(400)]), 0));
 }
+
+#[test]
+fn a_traceback_passes_on_whatever_was_thrown() {
+    let scripts = load(
+        "core.register_action('it', { 'http-req' }, function()
+            local _, thrown = xpcall(error, debug.traceback, { status = 403 })
+            local first = debug.traceback(string.char(255)):match('traceback:%s*([%a.]+)')
+            return thrown.status, first, debug.traceback(coroutine.running(), 'why')
+        end)",
+    );
+    assert_eq!(
+        run(&scripts, "it").0,
+        Step::Done(vec![Datum::Int(403), "test.lua".into(), "why".into()])
+    );
+}

@@ -80,7 +80,16 @@ function coroutine.wrap(func)
     return function(...) return unwrapped(coroutine.resume(thread, ...)) end
 end
 
-debug = { traceback = inner.traceback, getinfo = inner.getinfo }
+debug = {}
+
+-- As the handler of `xpcall` it gets whatever was thrown. The stack of another coroutine is not shown.
+function debug.traceback(message, level)
+    if type(message) == "thread" then return level or "" end
+    if message ~= nil and type(message) ~= "string" and type(message) ~= "number" then return message end
+    return (message and message .. "\n" or "") .. inner.traceback((level or 1) + 1)
+end
+
+debug.getinfo = inner.getinfo
 package.loaded.debug = debug
 
 -- Modules are files of Lua, found as all files that scripts read.
