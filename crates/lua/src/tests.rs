@@ -315,3 +315,9 @@ fn a_traceback_passes_on_whatever_was_thrown() {
         Step::Done(vec![Datum::Int(403), "test.lua".into(), "why".into()])
     );
 }
+
+#[test]
+fn done_does_nothing_before_the_proxy_runs() {
+    let scripts = load("core.register_init(function() core.done() error('goes on') end)");
+    assert!(scripts.initialize(1, &mut Echo).unwrap_err().contains("goes on"));
+}

@@ -72,8 +72,13 @@ end
 function core.sleep(seconds) await("sleep", math.floor(seconds * 1000)) end
 function core.msleep(milliseconds) await("sleep", math.floor(milliseconds)) end
 function core.yield() await("sleep", 0) end
-function core.done(value) inner.finish("done", value) end
 function core.set_nice() end
+
+-- As in HAProxy it does nothing before the proxy runs.
+function core.done(value)
+    local _, is_starting = coroutine.running()
+    if not is_starting then inner.finish("done", value) end
+end
 
 function core.now()
     local seconds, microseconds = call("now")
