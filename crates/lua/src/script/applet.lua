@@ -11,16 +11,21 @@ for _, class in ipairs { HTTP, TCP } do
     function class:getline() return await("line") end
 end
 
-function TCP:send(text) return await("send", text) end
+-- A number as Lua writes it: the script has taken `content-length` from that.
+local function send(text) return await("send", type(text) == "number" and tostring(text) or text) end
+
+function TCP:send(text) return send(text) end
 
 -- As in HAProxy these two do nothing once the response has begun.
 function HTTP:set_status(status, reason)
     if not tonumber(status) then error("bad argument #1 to 'set_status' (number expected)", 2) end
     self.response.status, self.response.reason = status, reason
+    return true
 end
 
 function HTTP:add_header(name, value)
     table.insert(self.response.headers, { tostring(name), tostring(value) })
+    return true
 end
 
 function HTTP:start_response()
@@ -32,7 +37,7 @@ end
 
 function HTTP:send(text)
     if not self.response.begun then error("'start_response' comes before 'send'", 2) end
-    return await("send", text)
+    return send(text)
 end
 
 function inner.begin.service(func, mode, about)

@@ -225,10 +225,10 @@ function act.wake_time(first, second) return call("wake time", second or first) 
 
 local map
 Map, map = inner.class("Map")
-for number, method in ipairs { "int", "ip", "str", "beg", "sub", "dir", "dom", "end", "reg" } do
+local METHODS = { "int", "ip", "str", "beg", "sub", "dir", "dom", "end", "reg" }
+for number, method in ipairs(METHODS) do
     Map["_" .. method], Map[method] = number, number
 end
-local METHODS = { "int", "ip", "str", "beg", "sub", "dir", "dom", "end", "reg" }
 
 function Map.new(file, method)
     local name = METHODS[method or Map._str]
