@@ -40,6 +40,9 @@ impl Scripts {
         Ok(())
     }
 
+    /// There is no garbage.
+    pub fn collect(&self) {}
+
     /// No.
     pub fn have_used_system(&self) -> bool {
         false

@@ -1,5 +1,8 @@
 //! Values that go between a script and the proxy.
 
+use std::any::Any;
+use std::sync::Arc;
+
 /// A value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Datum {
@@ -16,6 +19,18 @@ pub enum Datum {
     Text(Vec<u8>),
     /// A table: keys and values.
     Table(Vec<(Datum, Datum)>),
+    /// Something of the proxy's that a script can only keep and give back.
+    Handle(Handle),
+}
+
+/// A share in something. That of a script ends when its garbage is collected.
+#[derive(Clone, Debug)]
+pub struct Handle(pub Arc<dyn Any + Send + Sync>);
+
+impl PartialEq for Handle {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
 }
 
 impl Datum {
@@ -30,7 +45,7 @@ impl Datum {
             Self::Text(text) => Some(text.clone()),
             Self::Int(number) => Some(number.to_string().into_bytes()),
             Self::Number(number) => Some(number.to_string().into_bytes()),
-            Self::Nil | Self::Bool(_) | Self::Table(_) => None,
+            Self::Nil | Self::Bool(_) | Self::Table(_) | Self::Handle(_) => None,
         }
     }
 
@@ -40,7 +55,7 @@ impl Datum {
             Self::Int(number) => Some(*number),
             Self::Number(number) => Some(*number as i64),
             Self::Text(text) => std::str::from_utf8(text).ok()?.trim().parse().ok(),
-            Self::Nil | Self::Bool(_) | Self::Table(_) => None,
+            Self::Nil | Self::Bool(_) | Self::Table(_) | Self::Handle(_) => None,
         }
     }
 
@@ -111,7 +126,7 @@ impl<T: Into<Datum>> From<Option<T>> for Datum {
 mod engine {
     use mlua::{FromLua, IntoLua, Lua, Result, Value};
 
-    use super::Datum;
+    use super::{Datum, Handle};
 
     /// Tables in tables, at most: a table may contain itself.
     const DEEPEST: u32 = 8;
@@ -130,6 +145,9 @@ mod engine {
                         .map(|(key, value)| (Self::of(key, 0), Self::of(value, left - 1)))
                         .collect(),
                 ),
+                Value::UserData(data) => {
+                    data.borrow::<Handle>().map_or(Self::Nil, |it| Self::Handle(it.clone()))
+                }
                 _ => Self::Nil,
             }
         }
@@ -150,6 +168,7 @@ mod engine {
                 Self::Number(number) => Value::Number(number),
                 Self::Text(text) => Value::String(lua.create_string(text)?),
                 Self::Table(all) => Value::Table(lua.create_table_from(all)?),
+                Self::Handle(handle) => Value::UserData(lua.create_any_userdata(handle)?),
             })
         }
     }

@@ -55,6 +55,15 @@ impl Drop for Running {
     }
 }
 
+/// What a script's `__gc` asks while no script runs.
+struct Nobody;
+
+impl Host for Nobody {
+    fn call(&mut self, _: &str, _: Vec<Datum>) -> Result<Vec<Datum>, String> {
+        Ok(Vec::new())
+    }
+}
+
 /// Everything that was loaded.
 #[derive(Debug, Default)]
 pub struct Scripts {
@@ -263,6 +272,19 @@ impl Scripts {
         };
         let call = may_wait.then(|| Arc::clone(&self.calls));
         Some(Run { _call: call, ..state.run(thread, limit, may_wait) })
+    }
+
+    /// Collects all garbage: the [`crate::Handle`]s that no script has any more are dropped.
+    pub fn collect(&self) {
+        for state in self.states() {
+            // A script's `__gc` that fails has nobody to tell.
+            let _ = state.enter(&Turn::new(state), &mut Nobody, || {
+                let until = self.settings.session.map(|limit| Instant::now() + limit);
+                state.watch.begin(until, false, 0);
+                state.inner.raw_set("own", Value::Nil)?;
+                state.lua.gc_collect()
+            });
+        }
     }
 
     /// Whether an action, a service or a command is under way: it may be waiting for a task.

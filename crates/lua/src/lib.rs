@@ -30,7 +30,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use datum::Datum;
+pub use datum::{Datum, Handle};
 pub use engine::{Driven, Kept, Run, Scripts};
 
 /// Whether the program was built with the interpreter.

@@ -10,6 +10,7 @@
 //! | `service` | `use-service lua.name`: a server inside of the proxy |
 //! | `command` | commands of the runtime API that scripts answer |
 //! | `wait` | what scripts wait for: time, sockets, answers of other servers |
+//! | `socket` | connections that scripts make, keep and share |
 //! | `task` | scripts that belong to no connection |
 
 pub(crate) mod action;
@@ -18,6 +19,7 @@ pub(crate) mod command;
 pub(crate) mod filter;
 mod host;
 pub(crate) mod service;
+mod socket;
 mod table;
 pub(crate) mod task;
 mod wait;
@@ -139,7 +141,7 @@ fn complain(world: &World, text: &str) {
 /// A value of a script for expressions. As in HAProxy `nil` is false.
 fn value(datum: Datum) -> Value<'static> {
     match datum {
-        Datum::Nil | Datum::Table(_) => Value::Bool(false),
+        Datum::Nil | Datum::Table(_) | Datum::Handle(_) => Value::Bool(false),
         Datum::Bool(yes) => Value::Bool(yes),
         Datum::Int(number) => Value::Int(number),
         Datum::Number(number) => Value::Int(number as i64),

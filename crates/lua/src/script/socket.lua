@@ -6,25 +6,13 @@ local Socket, socket = inner.class("Socket")
 
 function core.tcp() return socket { timeout = 0 } end
 
--- Those that a script still has, by their numbers.
-local held = setmetatable({}, { __mode = "v" })
-
--- A task that never closes its sockets must not use up all descriptors.
-local function close_forgotten(ids)
-    if #ids < 16 then return end
-    -- To the collector a socket is a small table: it is told that there is more behind it.
-    collectgarbage("step", 256)
-    for _, id in ipairs(ids) do
-        if not held[id] then await("disconnect", id) end
-    end
-end
-
 local function connect(self, address, port, tls)
     local id, more = await("connect", address, port, tls, self.timeout)
     self.id = id
     if not id then return nil, more end
-    held[id] = self
-    close_forgotten(more)
+    -- A task that never closes its sockets must not use up all descriptors. To the collector each is a small
+    -- value: it is told that there is more behind it.
+    if more >= 16 then collectgarbage("step", 256) end
     return 1
 end
 
@@ -48,20 +36,15 @@ function Socket:getsockname()
     if self.id then return await("ends", self.id, false) end
 end
 
+-- How many bytes were sent, or -1: so HAProxy does, whatever its manual says.
 function Socket:send(text, from, to)
-    if not self.id then return nil, "connection closed.", 0 end
-    text = tostring(text)
-    local sent, why = await("write", self.id, text:sub(from or 1, to or -1), self.timeout)
-    sent = (from or 1) - 1 + sent
-    if why then return nil, why, sent end
-    return sent
+    return await("write", self.id, tostring(text):sub(from or 1, to or -1), self.timeout) or -1
 end
 
 -- `*l`, `*a` or a number of bytes.
 function Socket:receive(pattern, prefix)
-    if not self.id then return nil, "connection closed." end
-    local text, why = await("read", self.id, pattern or "*l", self.timeout)
-    if why then return nil, why end
+    local text = await("read", self.id, pattern or "*l", self.timeout)
+    if not text then return nil, "connection closed." end
     return (prefix or "") .. text
 end
 

@@ -8,7 +8,7 @@ use lua::{Datum, Driven, Scripts, Step};
 
 use super::host::{About, Stage};
 use super::wait::Waits;
-use super::{complain, have_same_scripts};
+use super::{complain, have_same_scripts, socket};
 use crate::state::World;
 
 /// Begins the tasks of a configuration.
@@ -17,7 +17,17 @@ pub(crate) fn begin(world: &Arc<World>) {
     let world = Arc::clone(world);
     let thread = std::thread::Builder::new().name("lua".to_owned());
     let begun = thread.spawn(move || match crate::worker::runtime() {
-        Ok(runtime) => runtime.block_on(tasks(world, &scripts)),
+        Ok(runtime) => {
+            runtime.block_on(async {
+                tokio::select! {
+                    () = tasks(world, &scripts) => {}
+                    () = socket::end_forgotten(&scripts) => {}
+                }
+            });
+            // The tasks end with it, and then their sockets.
+            drop(runtime);
+            scripts.collect();
+        }
         Err(error) => log::error!("no Lua tasks: {error}"),
     });
     if let Err(error) = begun {

@@ -1,9 +1,7 @@
 //! What scripts wait for: time, sockets, answers of other servers.
 
-use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,7 +11,7 @@ use lua::Datum;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::client;
-use crate::flow::Side;
+use super::socket::{self, Opened};
 use crate::stream::{Socket, Stream};
 use crate::tls;
 
@@ -22,17 +20,16 @@ const CONNECT: Duration = Duration::from_secs(5);
 /// The most that a script reads at once.
 pub(super) const LARGEST: usize = 64 << 20;
 
-/// What one run of a script waits for, and its sockets, which end with it.
+/// What one run of a script waits for.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    sockets: HashMap<i64, Side>,
+    sockets: Opened,
 }
 
 impl Waits {
     /// Waits, and says what came of it.
     pub(super) async fn answer(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
         let int = |at: usize| args.get(at).and_then(Datum::int);
-        let id = int(0).unwrap_or_default();
         match what {
             "sleep" => {
                 let time = Duration::from_millis(int(0).unwrap_or(0).max(0) as u64);
@@ -55,58 +52,13 @@ impl Waits {
                 let connecting = async { connect(&address, port, tls?).await };
                 match within(int(3).filter(|it| *it > 0), CONNECT, connecting).await {
                     Ok(stream) => {
-                        static NEXT: AtomicI64 = AtomicI64::new(1);
-                        let id = NEXT.fetch_add(1, Ordering::Relaxed);
-                        // The class closes those of them that the script has forgotten.
-                        let others = Datum::list(self.sockets.keys().map(|&id| id.into()));
-                        self.sockets.insert(id, Side::new(stream));
-                        vec![id.into(), others]
+                        vec![self.sockets.add(stream), Datum::Int(self.sockets.count() as i64)]
                     }
                     Err(_) => vec![Datum::Nil, "Can't connect".into()],
                 }
             }
-            "disconnect" => {
-                if let Some(mut side) = self.sockets.remove(&id) {
-                    let _ = side.stream.close().await;
-                }
-                Vec::new()
-            }
-            "ends" => {
-                let remote = args.get(1).is_some_and(Datum::is_true);
-                let socket = self.sockets.get(&id).and_then(|side| side.stream.options());
-                let end = socket.and_then(|it| {
-                    if remote { it.peer_addr() } else { it.local_addr() }.ok()?.as_socket()
-                });
-                vec![end.map(|end| end.to_string()).into()]
-            }
-            "write" => {
-                let Some(side) = self.sockets.get_mut(&id) else {
-                    return vec![Datum::Int(0), "connection closed.".into()];
-                };
-                let text = args.get(1).and_then(Datum::text).unwrap_or_default();
-                match within(int(2).filter(|it| *it > 0), FOREVER, side.stream.send(&text)).await {
-                    Ok(()) => vec![Datum::Int(text.len() as i64)],
-                    Err(why) => {
-                        self.sockets.remove(&id);
-                        vec![Datum::Int(0), why.into()]
-                    }
-                }
-            }
-            "read" => {
-                let Some(side) = self.sockets.get_mut(&id) else {
-                    return vec!["".into(), "connection closed.".into()];
-                };
-                let mut text = Vec::new();
-                let pattern = args.get(1).cloned().unwrap_or_default();
-                if read(side, &pattern, int(2).filter(|it| *it > 0), &mut text).await.is_none() {
-                    // An answer that comes late must not be taken for the next one.
-                    self.sockets.remove(&id);
-                    // What came before the end or the time-out is an answer too.
-                    if text.is_empty() {
-                        return vec!["".into(), "connection closed.".into()];
-                    }
-                }
-                vec![text.into()]
+            "disconnect" | "ends" | "write" | "read" => {
+                vec![socket::answer(what, args).await.into()]
             }
             "http" => client::ask(args).await,
             _ => vec![Datum::Nil],
@@ -172,47 +124,4 @@ fn client_tls() -> io::Result<&'static Arc<tls::Connector>> {
         tls::connecting(&settings)
     });
     made.as_ref().map_err(|error| io::Error::other(error.clone()))
-}
-
-/// Reads a line (`*l`), all (`*a`) or so many bytes into `text`, which keeps what came if not all does. Half a
-/// line waits for its end in the buffer. `None`: the connection has ended, or was silent for `time` milliseconds.
-async fn read(
-    side: &mut Side,
-    pattern: &Datum,
-    time: Option<i64>,
-    text: &mut Vec<u8>,
-) -> Option<()> {
-    let size = pattern.int().map(|size| size.max(0) as usize);
-    let all = matches!(pattern, Datum::Text(text) if text.starts_with(b"*a"));
-    loop {
-        let bytes = side.input.bytes();
-        let (taken, done) = match size {
-            Some(size) => {
-                let taken = bytes.len().min(size - text.len());
-                (taken, text.len() + taken == size)
-            }
-            None if all => (bytes.len(), false),
-            None => match bytes.iter().position(|&byte| byte == b'\n') {
-                Some(end) => (end + 1, true),
-                None if side.input.is_full() => (bytes.len(), false),
-                None => (0, false),
-            },
-        };
-        text.extend_from_slice(&bytes[..taken]);
-        side.input.consume(taken);
-        if done {
-            if size.is_none() {
-                text.pop();
-                text.pop_if(|byte| *byte == b'\r');
-            }
-            return Some(());
-        }
-        if text.len() >= LARGEST {
-            return None;
-        }
-        if within(time, FOREVER, side.input.fill(&mut side.stream)).await.ok()? == 0 {
-            text.extend_from_slice(side.input.bytes());
-            return None;
-        }
-    }
 }

@@ -1,0 +1,198 @@
+//! The class `Socket`. A connection belongs to its value in the script, which may keep it for other requests, on any
+//! thread. One that is neither closed nor kept ends when garbage is collected.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::{Arc, LazyLock, Mutex, Weak};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use lua::{Datum, Handle, Scripts};
+use tokio::sync::{Mutex as Turns, Notify, watch};
+
+use super::wait::{FOREVER, LARGEST, within};
+use crate::flow::Side;
+use crate::state::lock;
+use crate::stream::Stream;
+
+/// The pause before garbage is collected is ten times what that took the last time, but within these bounds.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+
+/// Changes when a script ends and leaves a connection open.
+static LEFT_OPEN: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::new(()));
+
+/// Does something with the connection in the first argument. `None`: it has ended.
+pub(super) async fn answer(what: &str, args: &[Datum]) -> Option<Datum> {
+    let Datum::Handle(Handle(handle)) = args.first()? else { return None };
+    let connection: &Connection = handle.downcast_ref()?;
+    let time = args.get(2).and_then(Datum::int).filter(|it| *it > 0);
+    match what {
+        "ends" => connection.address(args.get(1)?.is_true()).map(Datum::from),
+        "write" => {
+            let text = args.get(1)?.text()?;
+            connection.or_end(within(time, FOREVER, connection.write(&text))).await.ok()?;
+            Some(Datum::Int(text.len() as i64))
+        }
+        "read" => {
+            let mut text = Vec::new();
+            let read = connection.or_end(connection.read(args.get(1)?, time, &mut text)).await;
+            // What came before the end or the time-out is an answer too.
+            (read.is_ok() || !text.is_empty()).then(|| text.into())
+        }
+        _ => {
+            let _ = connection.end()?.stream.close().await;
+            None
+        }
+    }
+}
+
+/// Collects garbage whenever scripts may have forgotten connections, for ever.
+pub(super) async fn end_forgotten(scripts: &Scripts) {
+    let mut left_open = LEFT_OPEN.subscribe();
+    let mut took = Duration::ZERO;
+    // Requests may have come before this thread ran.
+    left_open.mark_changed();
+    while left_open.changed().await.is_ok() {
+        tokio::time::sleep((took * 10).clamp(PAUSE.0, PAUSE.1)).await;
+        let began = Instant::now();
+        scripts.collect();
+        took = began.elapsed();
+    }
+}
+
+/// The connections that one run of a script has made.
+#[derive(Debug, Default)]
+pub(super) struct Opened(Vec<Weak<Connection>>);
+
+impl Opened {
+    /// One more; returns what the script holds it by.
+    pub(super) fn add(&mut self, stream: Stream) -> Datum {
+        let side = Mutex::new(Some(Side::new(stream)));
+        let connection = Arc::new(Connection { side, ..Connection::default() });
+        self.0.push(Arc::downgrade(&connection));
+        Datum::Handle(Handle(connection))
+    }
+
+    /// How many of them are still open.
+    pub(super) fn count(&mut self) -> usize {
+        self.0.retain(|it| it.upgrade().is_some_and(|it| lock(&it.side).is_some()));
+        self.0.len()
+    }
+}
+
+impl Drop for Opened {
+    fn drop(&mut self) {
+        if self.count() > 0 {
+            LEFT_OPEN.send_replace(());
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Connection {
+    /// `None`: it has ended.
+    side: Mutex<Option<Side>>,
+    /// Scripts that share it read one after the other, and write so.
+    reading: Turns<()>,
+    writing: Turns<()>,
+    ended: Notify,
+}
+
+impl Connection {
+    fn address(&self, remote: bool) -> Option<String> {
+        let side = lock(&self.side);
+        let socket = side.as_ref()?.stream.options()?;
+        let address = if remote { socket.peer_addr() } else { socket.local_addr() };
+        Some(address.ok()?.as_socket()?.to_string())
+    }
+
+    async fn write(&self, mut text: &[u8]) -> io::Result<()> {
+        let _turn = self.writing.lock().await;
+        while !text.is_empty() {
+            let sent = self.wait(|side, context| side.stream.poll_send(context, text, b"")).await?;
+            text = &text[sent..];
+        }
+        self.wait(|side, context| side.stream.poll_flush(context)).await
+    }
+
+    /// Reads a line (`*l`), all (`*a`) or so many bytes into `text`, which keeps what came if not all does. Fails when
+    /// the connection ends, or is silent for `time` milliseconds.
+    async fn read(&self, pattern: &Datum, time: Option<i64>, text: &mut Vec<u8>) -> Result<(), ()> {
+        let _turn = self.reading.lock().await;
+        while text.len() < LARGEST {
+            if take(lock(&self.side).as_mut().ok_or(())?, pattern, text) {
+                return Ok(());
+            }
+            let more = self.wait(|side, context| side.input.poll_fill(context, &mut side.stream));
+            if within(time, FOREVER, more).await.map_err(drop)? == 0 {
+                text.extend_from_slice(self.end().ok_or(())?.input.bytes());
+                break;
+            }
+        }
+        Err(())
+    }
+
+    /// Waits for `poll`, unless another script ends the connection.
+    async fn wait<T>(
+        &self,
+        mut poll: impl FnMut(&mut Side, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> io::Result<T> {
+        let gone = || Err(io::ErrorKind::NotConnected.into());
+        let ended = self.ended.notified();
+        let polling = poll_fn(|context| match lock(&self.side).as_mut() {
+            Some(side) => poll(side, context),
+            None => Poll::Ready(gone()),
+        });
+        tokio::select! {
+            biased;
+            done = polling => done,
+            () = ended => gone(),
+        }
+    }
+
+    /// Ends the connection if `work` fails or is given up: an answer that comes late must not be taken for the next one.
+    async fn or_end<E>(&self, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+        struct Ending<'c>(&'c Connection);
+        impl Drop for Ending<'_> {
+            fn drop(&mut self) {
+                self.0.end();
+            }
+        }
+        let ending = Ending(self);
+        work.await?;
+        std::mem::forget(ending);
+        Ok(())
+    }
+
+    fn end(&self) -> Option<Side> {
+        let side = lock(&self.side).take();
+        self.ended.notify_waiters();
+        side
+    }
+}
+
+/// Moves to `text` what has come of `pattern`; half a line waits for its end in the buffer. `true`: that was all.
+fn take(side: &mut Side, pattern: &Datum, text: &mut Vec<u8>) -> bool {
+    let size = pattern.int().map(|size| size.max(0) as usize);
+    let all = matches!(pattern, Datum::Text(text) if text.starts_with(b"*a"));
+    let bytes = side.input.bytes();
+    let (taken, done) = match size {
+        Some(size) => {
+            let taken = bytes.len().min(size - text.len());
+            (taken, text.len() + taken == size)
+        }
+        None if all => (bytes.len(), false),
+        None => match bytes.iter().position(|&byte| byte == b'\n') {
+            Some(end) => (end + 1, true),
+            None if side.input.is_full() => (bytes.len(), false),
+            None => (0, false),
+        },
+    };
+    text.extend_from_slice(&bytes[..taken]);
+    side.input.consume(taken);
+    if done && size.is_none() {
+        text.pop();
+        text.pop_if(|byte| *byte == b'\r');
+    }
+    done
+}
