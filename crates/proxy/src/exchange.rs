@@ -264,7 +264,7 @@ impl Session {
             && up.is_whole()
             && down.is_whole()
         {
-            service.finish().await;
+            service.finish(&mut self.timer).await;
         }
         Ok(())
     }

@@ -16,10 +16,12 @@ use super::complain;
 use super::host::{About, Stage, headers};
 use super::wait::{LARGEST, Waits};
 use crate::answer;
+use crate::clock;
 use crate::flow::Side;
 use crate::link::{Held, Link};
 use crate::rules::Received;
 use crate::stream::{Socket, Stream};
+use crate::timer::Timer;
 use crate::transaction::Transaction;
 use crate::worker::here;
 
@@ -54,10 +56,10 @@ impl Service {
     }
 
     /// Request and answer are whole, and the script may go on to store or to tell something. Its session waits for that,
-    /// so that `maxconn` and a soft stop count it.
-    pub(crate) async fn finish(&mut self) {
-        if let Some((task, _)) = self.runs.take() {
-            let _ = task.await;
+    /// so that `maxconn` and a soft stop count it; `shutdown session` ends both.
+    pub(crate) async fn finish(&mut self, timer: &mut Timer) {
+        if let Some((task, _)) = &mut self.runs {
+            let _ = timer.within(clock::NEVER, task).await;
         }
     }
 
