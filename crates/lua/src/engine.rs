@@ -20,6 +20,8 @@ pub use turn::Driven;
 use turn::Turn;
 use watch::Watch;
 
+/// How the name of a chunk of [`CLASSES`] begins. Of a frame of the stack nothing else tells whose code it runs.
+const CLASS: &str = "(HAProxy ";
 /// The classes that scripts see, in this order.
 const CLASSES: &[(&str, &str)] = &[
     ("base", include_str!("script/base.lua")),
@@ -418,7 +420,7 @@ impl State {
             let paths = settings.paths.iter().map(|(path, is_c)| [path.clone(), is_c.to_string()]);
             inner.raw_set("paths", paths.collect::<Vec<_>>())?;
             for (name, text) in CLASSES {
-                lua.load(*text).set_name(format!("=(HAProxy {name})")).call::<()>(inner.clone())?;
+                lua.load(*text).set_name(format!("={CLASS}{name})")).call::<()>(inner.clone())?;
             }
             Ok((lua, inner))
         };
@@ -629,7 +631,7 @@ fn describe(error: &mlua::Error) -> String {
 /// Where a script was, of a text that ends with a traceback.
 fn trace(text: &str) -> String {
     let Some((_, lines)) = text.split_once("stack traceback:") else { return String::new() };
-    let own = |line: &str| line.starts_with("(HAProxy ") || line == "(...tail calls...)";
+    let own = |line: &str| line.starts_with(CLASS) || line == "(...tail calls...)";
     let lines = lines.lines().map(str::trim).filter(|line| !line.is_empty() && !own(line));
     let lines: Vec<_> = lines.collect();
     if lines.is_empty() { String::new() } else { format!(" from {}", lines.join(", ")) }

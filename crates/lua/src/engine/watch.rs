@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
 
+use super::CLASS;
+
 /// What others wait for takes no longer, also where a script may compute without limit.
 const LONGEST: Duration = Duration::from_secs(4);
 /// So many instructions of our classes count as one of a script. In HAProxy they are C, and do not count at all; here
@@ -38,7 +40,7 @@ impl Watch {
                 watch.expired.store(true, Ordering::Relaxed);
                 return Err(mlua::Error::runtime("execution timeout"));
             }
-            let is_ours = frame.source().source.is_some_and(|it| it.starts_with("=(HAProxy "));
+            let is_ours = frame.source().short_src.is_some_and(|it| it.starts_with(CLASS));
             let weight = if is_ours { 1 } else { WEIGHT };
             let yields = watch.seen.fetch_add(weight, Ordering::Relaxed) >= 2 * WEIGHT - weight
                 && watch.may_yield.load(Ordering::Relaxed)
