@@ -36,7 +36,7 @@ for _, name in ipairs {
     HTTPMessage[name] = function(self, ...) return self.channel[name](self.channel, ...) end
 end
 function HTTPMessage:body(...) return self.channel:data(...) end
-function HTTPMessage:eom() return self.channel.window.ended end
+function HTTPMessage:eom() return self.channel.window ~= nil and self.channel.window.ended end
 function HTTPMessage:set_eom() self.channel.window.ended = true end
 function HTTPMessage:unset_eom() self.channel.window.ended = false end
 
