@@ -83,12 +83,16 @@ function inner.filter(number, is_http)
     local own = wanted
     if not class.new then return end
     local how, self = at_once(class.new, class)
-    if how ~= "ends" then return how, self end
+    local value, sent, left, refusal
+    if how == "fails" then
+        self, value, refusal = {}, self, {}
+    elseif how ~= "ends" then
+        return how, self
+    end
     if type(self) ~= "table" then return end
     local channels = { [false] = txn.req, [true] = txn.res }
     local messages = { [false] = message { channel = txn.req }, [true] = message { channel = txn.res } }
     if is_http then txn.http_req, txn.http_res = messages[false], messages[true] end
-    local value, sent, left, refusal
     while true do
         local event, response, text, ended = await("event", how, value, own[false], own[true], sent, left)
         local channel = channels[response]
@@ -105,8 +109,8 @@ function inner.filter(number, is_http)
         -- `filter.ERROR`; a script may have a global of that name itself.
         if how == "ends" and tonumber(value) == -1 then how, value = "refuses", nil end
         -- Nothing goes on at this moment: the head or the data that come next are refused.
-        if how == "refuses" and event == "start_analyze" then
-            refusal, own[false], own[true] = { reply = value }, true, true
+        if (how == "refuses" or how == "fails") and event == "start_analyze" then
+            refusal, own[false], own[true] = { reply = how == "refuses" and value or nil }, true, true
         end
         if text then
             left = window.text
