@@ -154,29 +154,29 @@ impl Talk<'_> {
                 }
             });
             tokio::select! {
-                            exchanged = exchange => match exchanged {
-                                Ok(None) => {}
-                                Ok(Some(0)) | Err(_) => return Ended::Closed,
-                                Ok(Some(_)) => {
-                                    heard = true;
-            if let Err(fault) = session.handle(input.bytes(), time()) {
-                                        return Ended::Fault(fault);
-                                    }
-                                    input.clear();
-                                }
-                            },
-                            () = &mut news => {
-                                sleep_until(told + GATHER).await;
-                                told = Instant::now();
-                            }
-                            () = &mut turn => {}
-                            () = sleep(session.poll_timeout().since(time())) => {
-                                crate::clock::tick();
-                                if let Err(fault) = session.handle_timeout(time(), &mut out) {
-                                    return Ended::Fault(fault);
-                                }
-                            }
+                exchanged = exchange => match exchanged {
+                    Ok(None) => {}
+                    Ok(Some(0)) | Err(_) => return Ended::Closed,
+                    Ok(Some(_)) => {
+                        heard = true;
+                        if let Err(fault) = session.handle(input.bytes(), time()) {
+                            return Ended::Fault(fault);
                         }
+                        input.clear();
+                    }
+                },
+                () = &mut news => {
+                    sleep_until(told + GATHER).await;
+                    told = Instant::now();
+                }
+                () = &mut turn => {}
+                () = sleep(session.poll_timeout().since(time())) => {
+                    crate::clock::tick();
+                    if let Err(fault) = session.handle_timeout(time(), &mut out) {
+                        return Ended::Fault(fault);
+                    }
+                }
+            }
         }
     }
 
