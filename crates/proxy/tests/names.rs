@@ -451,3 +451,14 @@ fn a_server_that_gets_its_address_is_checked_without_waiting_for_downinter() {
         std::thread::sleep(Duration::from_millis(5));
     }
 }
+
+#[test]
+fn an_srv_record_that_comes_back_gets_its_server_again() {
+    let stage = Stage::start(" server-template s 2 _http._tcp.example\n");
+    stage.expect(&["203.0.113.1:81", "-"]);
+    stage.say("set server be/s1 state maint");
+    *stage.zone.lock().expect("not poisoned") = None;
+    stage.expect(&["-", "-"]);
+    *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
+    stage.expect(&["203.0.113.2:81", "-"]);
+}

@@ -275,7 +275,8 @@ fn state_line(out: &mut String, proxy: &ProxyState, server: &ServerState, weight
     let check = check | if health.is_maintained() && health.admin() & 4 != 0 { 8 } else { 0 };
     let (ip, port) = place(server);
     // `_http._tcp.example.com` stands for the servers of an SRV record.
-    let target = lock(&server.target).clone().filter(|host| !host.is_empty());
+    let target = lock(&server.target).clone();
+    let target = target.filter(|host| !host.is_empty() && server.address().is_some());
     let (name, record) = match &config.address.host {
         Host::Name(name, _) if is_service(name) => (target.as_deref().unwrap_or("-"), &**name),
         Host::Name(name, _) => (&**name, "-"),

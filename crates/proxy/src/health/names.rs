@@ -342,10 +342,14 @@ impl Group {
         let now: Vec<_> =
             servers.iter().zip(&taken).map(|(it, at)| at.or_else(|| former(it))).collect();
         let both = Families::of(&servers, &self.section).both;
-        let hosts: Vec<_> = servers.iter().map(|it| lock(&it.target).clone()).collect();
+        let records: Vec<_> =
+            servers.iter().map(|it| (it.port(), lock(&it.target).clone())).collect();
         let wishes: Vec<_> = match is_service(&self.name) {
             // Each record is one server, whatever address it has.
-            true => hosts.iter().map(|host| Wish::for_host(host.as_deref())).collect(),
+            true => records
+                .iter()
+                .map(|(port, host)| Wish::for_record(host.as_deref(), *port))
+                .collect(),
             false => servers.iter().map(|server| Wish::of(&server.config, both)).collect(),
         };
         for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
@@ -398,7 +402,6 @@ impl Group {
 
     fn lose(&self, server: &ServerState, reason: &str) {
         server.last_port.store(server.port(), Ordering::Relaxed);
-        *lock(&server.target) = None;
         *server.address.write().unwrap_or_else(PoisonError::into_inner) = None;
         let reason = Some(reason);
         tell(&self.world, &self.proxy, server, Event::Resolved(false), reason);

@@ -10,8 +10,8 @@ use super::Answer;
 /// What a server wants of an address.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Wish<'a> {
-    /// That of the SRV record which it has.
-    host: Option<&'a str>,
+    /// Host and port of the SRV record that it has, or had last.
+    record: Option<(&'a str, u16)>,
     /// `resolve-net`
     nets: &'a [Net],
     /// `resolve-opts allow-dup-ip`: where none is left, it takes that of another server.
@@ -23,11 +23,11 @@ pub(super) struct Wish<'a> {
 impl<'a> Wish<'a> {
     pub(super) fn of(server: &'a Server, both_families: bool) -> Self {
         let ipv4 = both_families.then_some(server.prefer_ipv4);
-        Self { host: None, nets: &server.prefer_nets, shares: server.shares_address, ipv4 }
+        Self { record: None, nets: &server.prefer_nets, shares: server.shares_address, ipv4 }
     }
 
-    pub(super) fn for_host(host: Option<&'a str>) -> Self {
-        Self { host, ..Self::default() }
+    pub(super) fn for_record(host: Option<&'a str>, port: u16) -> Self {
+        Self { record: host.map(|host| (host, port)), ..Self::default() }
     }
 
     fn prefers(&self, answer: &Answer) -> bool {
@@ -45,12 +45,12 @@ pub(super) fn share<'a>(
 ) -> Vec<Option<&'a Answer>> {
     let mut free: Vec<_> = answers.iter().collect();
     // A server follows the host of its SRV record, whoever had that address before.
-    let own_record = |(at, wish): (&Option<SocketAddr>, &Wish<'_>)| {
-        let (at, host) = at.zip(wish.host)?;
-        let place = free.iter().position(|it| it.is_record(Some(host), at.port()))?;
+    let own_record = |wish: &Wish<'_>| {
+        let (host, port) = wish.record?;
+        let place = free.iter().position(|it| it.is_record(Some(host), port))?;
         Some(free.remove(place))
     };
-    let mut given: Vec<_> = now.iter().zip(wishes).map(own_record).collect();
+    let mut given: Vec<_> = wishes.iter().map(own_record).collect();
     // Those who can share go last. First as each prefers it, then anyhow.
     for (shares, preferred) in [(false, true), (false, false), (true, true), (true, false)] {
         // What they have; what nobody has; what they have with others; anything.
