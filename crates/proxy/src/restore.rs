@@ -116,6 +116,7 @@ fn number(fields: &[&str], place: usize) -> Option<u32> {
 fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
     set_state(server, fields)?;
     put_back(server, fields);
+    set_target(server, fields);
     proxy.follow_address(server);
     follow_health(proxy, server)?;
     set_weight(proxy, server, fields)
@@ -127,6 +128,17 @@ fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
     let [check, agent, own] = [13, 14, OWN].map(|place| number(place).unwrap_or(0));
     lock(&server.health).restore_sources(check, agent, own, time());
     Some(())
+}
+
+/// The host of its SRV record, which may have another address by now.
+fn set_target(server: &ServerState, fields: &[&str]) {
+    if let Host::Name(name, _) = &server.config.address.host
+        && let Some(&[host, _, service]) = fields.get(17..20)
+        && service == name
+        && host != "-"
+    {
+        *lock(&server.target) = Some(host.into());
+    }
 }
 
 /// Tells the pool what a server can be used for.
