@@ -311,8 +311,8 @@ impl Supervisor {
         if self.stopping || role.retiring {
             match ended {
                 Some(status) if status.success() => self.stopped(kind),
-                // It reported that it cannot work here, and it never did.
-                _ if role.hopeless && !role.ready => self.stopped(kind),
+                // It reported that it cannot work here, and it never did, nor before an upgrade.
+                _ if role.hopeless && !role.ready && !role.continues => self.stopped(kind),
                 _ => {
                     // It was killed while stopping.
                     log::error!(

@@ -8,7 +8,7 @@ use crate::Test;
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, send, text};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("another_program_takes_over_without_a_failover", takes_over),
@@ -16,6 +16,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
     ("a_program_that_misses_more_does_not_take_over", missing),
+    ("a_new_role_that_cannot_work_leaves_no_address", unable),
 ];
 
 fn takes_over(stage: &mut Stage) {
@@ -81,6 +82,18 @@ exec /run/lab/keepalived \"$@\"
     stage.write("/run/knows", "");
     let told = stage.run("client", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
+}
+
+fn unable(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/sh
+exec setpriv --bounding-set -net_raw --inh-caps -net_raw /run/lab/keepalived \"$@\"
+";
+    stage.start(CONFIG);
+    install(stage, PROGRAM);
+    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    stage.wait_line("the failover role cannot work here");
+    assert_ne!(stage.exit_status(), 0);
+    stage.wait_no_vip();
 }
 
 /// The configuration changes at the last moment before the installed program reads it.
