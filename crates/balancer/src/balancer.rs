@@ -144,7 +144,7 @@ impl Balancer {
         }
         balancer.frame.backlog = found.backlog;
         let made = &balancer.store.kept().fifos;
-        balancer.frame.start_worker(worker, KnownTrackers::new(), made);
+        balancer.frame.start_worker(worker, KnownTrackers::new(), made)?;
         balancer.frame.set_up_mail(MailConfig::of(&balancer.global), true);
         balancer.frame.listen();
         for notice in &balancer.notices {

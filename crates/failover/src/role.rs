@@ -223,7 +223,7 @@ impl Role {
     /// Runs until the role stops.
     ///
     /// # Errors
-    /// The event loop failed.
+    /// The event loop failed, or there is no thread for scripts and trackers.
     pub fn run(mut self) -> io::Result<()> {
         if self.frame.launch.release {
             self.start_journal();
@@ -232,7 +232,7 @@ impl Role {
             self.sync_daemons.await_end();
             return Ok(());
         }
-        self.begin();
+        self.begin().map_err(io::Error::other)?;
         let mut ready = Vec::new();
         let serves = |role: &Self| !role.timers.lingering.is_empty() || role.anycast.is_draining();
         while !self.stopped || serves(&self) {

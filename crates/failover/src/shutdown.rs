@@ -96,7 +96,10 @@ impl Role {
         if !untold.is_empty() {
             let WorkerConfig { channels, limits, .. } = self.plan.worker.clone();
             let config = WorkerConfig { channels, limits, ..WorkerConfig::default() };
-            self.frame.start_worker(config, KnownTrackers::new(), &self.store.kept().fifos);
+            let made = &self.store.kept().fifos;
+            if let Err(error) = self.frame.start_worker(config, KnownTrackers::new(), made) {
+                log::error!("{error}");
+            }
             self.frame.begin_stop(self.model.global.child_wait_time.min(LAST_SCRIPTS));
             untold.iter().for_each(|stop| self.notify(stop));
         }

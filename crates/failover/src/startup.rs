@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use notify::webhook::WebhookConfig;
-use role::timestamp;
+use role::{StartError, timestamp};
 use status::Severity;
 use vrrp::{Input, Output, State, TrackKind, TrackerState};
 
@@ -56,17 +56,18 @@ impl Machine for KernelState {
 }
 
 impl Role {
-    pub(crate) fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) -> Result<(), StartError> {
         self.advertise_first();
         self.frame.resume_records(self.store.records());
         self.forget_the_removed();
         self.start_journal();
         let (worker, known) = (self.plan.worker.clone(), self.trackers.known_to_the_worker());
-        self.frame.start_worker(worker, known, &self.store.kept().fifos);
+        self.frame.start_worker(worker, known, &self.store.kept().fifos)?;
         self.set_up_mail();
         self.frame.listen();
         self.configure_sessions(!self.frame.launch.goes_on());
         self.keeping_sessions(Self::set_up_machine);
+        Ok(())
     }
 
     /// Brings the kernel in line with the configuration, and starts the engine.

@@ -8,7 +8,7 @@ use notify::mail::{Mail, MailConfig, MailReport, Mailer};
 use notify::settings::{Occasion, WorkerConfig};
 use status::Severity;
 
-use crate::{Bell, Frame};
+use crate::{Bell, Frame, StartError, failed};
 
 /// Maximum time for the last mails; the supervisor's timeout is not for them alone.
 const LAST_MAILS: Duration = Duration::from_secs(2);
@@ -16,12 +16,15 @@ const LAST_MAILS: Duration = Duration::from_secs(2);
 impl Frame {
     /// Starts the worker. `known`: the trackers' last states in an earlier process; `made`: the
     /// FIFOs that earlier processes created.
+    ///
+    /// # Errors
+    /// Out of threads or descriptors. The role must not go on: it would notice no failure that is tracked.
     pub fn start_worker(
         &mut self,
         mut config: WorkerConfig,
         known: KnownTrackers,
         made: &[String],
-    ) {
+    ) -> Result<(), StartError> {
         if self.launch.goes_on() {
             config.occasion = Occasion::Succession;
         } else if self.launch.generation > 1 {
@@ -32,13 +35,12 @@ impl Frame {
         for fifo in &mut config.channels.fifos {
             fifo.ours = made.iter().any(|path| fifo.path.to_str() == Some(path));
         }
-        match Worker::resume(config, known, ring(&self.bell)) {
-            Ok(worker) => self.worker = Some(worker),
-            Err(error) => log::error!("scripts, FIFOs and trackers cannot run: {error}"),
-        }
+        let worker = Worker::resume(config, known, ring(&self.bell));
+        self.worker = Some(worker.map_err(failed("thread for scripts, FIFOs and trackers"))?);
         for notification in self.backlog.take_left() {
             self.notify(notification);
         }
+        Ok(())
     }
 
     /// Passes a new configuration to the worker.
