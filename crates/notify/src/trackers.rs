@@ -45,12 +45,13 @@ impl Trackers {
         outbox: &mut Outbox,
         now: Instant,
     ) {
-        self.files.configure(&config.files, config.occasion, earlier, outbox);
+        self.files.configure(&config.files, config.occasion, earlier, outbox, now);
         self.processes.configure(config, earlier, outbox, now);
         self.proxies.configure(&config.proxies, earlier, outbox, now);
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant, outbox: &mut Outbox) {
+        self.files.handle_timeout(now, outbox);
         self.processes.handle_timeout(now, outbox);
         self.proxies.handle_timeout(outbox, now);
     }
@@ -87,7 +88,7 @@ impl Trackers {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let all = [self.processes.deadline(), self.proxies.deadline()];
+        let all = [self.files.deadline(), self.processes.deadline(), self.proxies.deadline()];
         all.into_iter().flatten().min()
     }
 

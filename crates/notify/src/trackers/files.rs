@@ -34,6 +34,8 @@ type Order = (Vec<TrackFile>, Occasion, KnownTrackers);
 #[derive(Debug, Default)]
 pub(super) struct Files {
     thread: Option<Thread>,
+    /// What waits for a thread that could not be started, and when that is tried again.
+    waiting: Option<(Order, Instant)>,
 }
 
 #[derive(Debug)]
@@ -61,20 +63,41 @@ impl Files {
         occasion: Occasion,
         earlier: &KnownTrackers,
         outbox: &Outbox,
+        now: Instant,
     ) {
         if configs.is_empty() {
-            self.thread = None;
-            return;
+            *self = Self::default();
+        } else if let Err(error) =
+            self.send((configs.to_vec(), occasion, earlier.clone()), outbox, now)
+        {
+            log::error!("track_file: {error}; it is tried again");
         }
-        if self.thread.is_none() {
-            self.thread = Thread::start(outbox.another())
-                .inspect_err(|error| log::error!("track_file: {error}"))
-                .ok();
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.waiting.as_ref().map(|(_, at)| *at)
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant, outbox: &Outbox) {
+        if let Some((order, _)) = self.waiting.take_if(|(_, at)| *at <= now) {
+            // The first failure is in the log.
+            let _ = self.send(order, outbox, now);
         }
-        if let Some(thread) = &self.thread {
-            // Both fail only if the thread has ended.
-            let _ = thread.orders.send((configs.to_vec(), occasion, earlier.clone()));
-            let _ = thread.bell.0.write(1);
+    }
+
+    fn send(&mut self, order: Order, outbox: &Outbox, now: Instant) -> io::Result<()> {
+        match self.thread.take().map_or_else(|| Thread::start(outbox.another()), Ok) {
+            Ok(thread) => {
+                // Both fail only if the thread has ended.
+                let _ = thread.orders.send(order);
+                let _ = thread.bell.0.write(1);
+                *self = Self { thread: Some(thread), waiting: None };
+                Ok(())
+            }
+            Err(error) => {
+                self.waiting = Some((order, now + POLL_INTERVAL));
+                Err(error)
+            }
         }
     }
 }

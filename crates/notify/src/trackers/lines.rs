@@ -39,8 +39,10 @@ struct Reader {
 
 impl Default for Lines {
     fn default() -> Self {
-        let read =
-            |pid| std::fs::read(format!("/proc/{pid}/cmdline")).map_or(Line::Gone, Line::Read);
+        let read = |pid| match super::scan::found(std::fs::read(format!("/proc/{pid}/cmdline"))) {
+            Ok(line) => line.map_or(Line::Gone, Line::Read),
+            Err(_) => Line::Unread,
+        };
         Self { read, patience: PATIENCE, thread: None, hanging: Vec::new() }
     }
 }

@@ -41,6 +41,8 @@ pub(super) struct Processes {
     ends: Vec<OwnedFd>,
     scanned: Option<Instant>,
     next_scan: Option<Instant>,
+    /// The last scan has failed: nothing is judged until one succeeds.
+    is_blind: bool,
 }
 
 impl Processes {
@@ -105,7 +107,8 @@ impl Processes {
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         let next = self.next_scan.into_iter().chain(self.next_read);
-        self.trackers.iter().filter_map(ProcessTracker::deadline).chain(next).min()
+        let delays = self.trackers.iter().filter_map(ProcessTracker::deadline);
+        delays.filter(|_| !self.is_blind).chain(next).min()
     }
 
     /// What a script that only asks for a process would find now; `None`: it has to be run.
@@ -121,7 +124,7 @@ impl Processes {
             self.scan(now, outbox);
         }
         let answers = &self.answers[place];
-        answers.is_certain().then(|| answers.run(scan::may_signal))
+        (answers.is_certain() && !self.is_blind).then(|| answers.run(scan::may_signal))
     }
 
     /// The scripts that ask for a process that has ended since the last call.
@@ -179,7 +182,18 @@ impl Processes {
     /// Scans all processes.
     fn scan(&mut self, now: Instant, outbox: &mut Outbox) {
         self.scanned = Some(now);
-        let all = scan::all(&mut self.lines);
+        self.ends.clear();
+        let all = match scan::all(&mut self.lines) {
+            Ok(all) => all,
+            Err(error) => {
+                if !std::mem::replace(&mut self.is_blind, true) {
+                    log::error!("tracked processes stay as they are: /proc: {error}");
+                }
+                self.next_scan = Some(now + POLL_INTERVAL);
+                return;
+            }
+        };
+        self.is_blind = false;
         let has_events = self.events.is_some();
         let interval = if has_events { RESCAN_INTERVAL } else { POLL_INTERVAL };
         // Without events, scripts have a scan of their own when they are due.
@@ -198,7 +212,6 @@ impl Processes {
 
     /// Without events: has the end of each process reported that anybody counts.
     fn await_ends(&mut self) {
-        self.ends.clear();
         if self.events.is_none() {
             let counted = self.trackers.iter().flat_map(ProcessTracker::pids);
             let counted: BTreeSet<u32> =
@@ -226,8 +239,11 @@ impl Processes {
     }
 
     fn look_at(&mut self, pid: u32) {
-        let seen = scan::one(pid, &mut self.lines);
-        self.update(pid, seen.as_ref());
+        if let Ok(seen) = scan::one(pid, &mut self.lines) {
+            self.update(pid, seen.as_ref());
+        } else {
+            self.unread.insert(pid);
+        }
     }
 
     fn update(&mut self, pid: u32, seen: Option<&ProcessNames>) {
@@ -243,6 +259,9 @@ impl Processes {
     fn settle(&mut self, now: Instant, outbox: &mut Outbox) {
         let next = self.next_read.filter(|at| *at > now).unwrap_or(now + POLL_INTERVAL);
         self.next_read = (!self.unread.is_empty()).then_some(next);
+        if self.is_blind {
+            return;
+        }
         let events = self.events.is_some();
         for tracker in &mut self.trackers {
             if let Some(report) = tracker.settle(now, events) {
@@ -291,7 +310,7 @@ mod tests {
     fn a_daemon_counts_whose_parent_has_ended_before_its_events_are_read() {
         let (parent, child) = (u32::MAX, std::process::id());
         let mut processes = Processes::default();
-        let process = scan::one(child, &mut processes.lines).unwrap().comm;
+        let process = scan::one(child, &mut processes.lines).unwrap().unwrap().comm;
         let config = TrackProcess { process, ..TrackProcess::new("p".into()) };
         processes.trackers.push(ProcessTracker::new(config, None));
         processes.apply(ProcessEvent::Executed { pid: parent });

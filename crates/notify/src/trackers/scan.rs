@@ -1,31 +1,45 @@
 //! Reads processes from `/proc`.
 
+use std::io;
+
 use super::lines::{Line, Lines};
 use super::process::ProcessNames;
 
-/// All processes with their pids. Those that end meanwhile are left out.
-pub(crate) fn all(lines: &mut Lines) -> Vec<(u32, ProcessNames)> {
-    let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
-    let (pids, names): (Vec<u32>, Vec<String>) = entries
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .filter_map(|pid| Some((pid, name(pid)?)))
-        .unzip();
+/// All processes with their pids. Those that end meanwhile are left out. Fails as [`found`] does.
+pub(crate) fn all(lines: &mut Lines) -> io::Result<Vec<(u32, ProcessNames)>> {
+    let entries = found(std::fs::read_dir("/proc"))?.into_iter().flatten().flatten();
+    let (mut pids, mut names) = (Vec::new(), Vec::new());
+    for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()) {
+        if let Some(name) = name(pid)? {
+            pids.push(pid);
+            names.push(name);
+        }
+    }
     let known = lines.of(&pids).into_iter().zip(names).zip(pids);
-    known.filter_map(|((line, comm), pid)| Some((pid, names_of(comm, line)?))).collect()
+    Ok(known.filter_map(|((line, comm), pid)| Some((pid, names_of(comm, line)?))).collect())
 }
 
-/// One process; `None` if it does not exist or is a zombie.
-pub(crate) fn one(pid: u32, lines: &mut Lines) -> Option<ProcessNames> {
-    let comm = name(pid)?;
-    names_of(comm, lines.of(&[pid]).pop()?)
+/// One process; `None` if it does not exist or is a zombie. Fails as [`found`] does.
+pub(crate) fn one(pid: u32, lines: &mut Lines) -> io::Result<Option<ProcessNames>> {
+    Ok(name(pid)?.and_then(|comm| names_of(comm, lines.of(&[pid]).pop()?)))
+}
+
+/// What was read, if it is there. Fails for want of descriptors or memory, which says nothing of a process.
+pub(super) fn found<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if sys::script::is_shortage(&error) => Err(error),
+        read => Ok(read.ok()),
+    }
 }
 
 /// Its name in the kernel.
-fn name(pid: u32) -> Option<String> {
+fn name(pid: u32) -> io::Result<Option<String>> {
+    let stat = found(std::fs::read(format!("/proc/{pid}/stat")))?;
+    Ok(stat.and_then(|stat| name_in(&String::from_utf8_lossy(&stat))))
+}
+
+fn name_in(stat: &str) -> Option<String> {
     // `PID (comm) STATE …`; the name may contain any character, so search for the last parenthesis.
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
     let (before, after) = stat.rsplit_once(')')?;
     if matches!(after.trim_start().chars().next(), Some('Z' | 'X')) {
         return None;
@@ -54,7 +68,11 @@ pub(crate) fn may_signal(user: Option<u32>, pid: u32) -> bool {
     if user == 0 {
         return true;
     }
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    // In doubt it is enough that the process runs.
+    let Ok(status) = found(std::fs::read_to_string(format!("/proc/{pid}/status"))) else {
+        return true;
+    };
+    let status = status.unwrap_or_default();
     // Real, effective, saved and file system user.
     let ids = status.lines().find_map(|line| line.strip_prefix("Uid:")).unwrap_or_default();
     let ids: Vec<u32> = ids.split_whitespace().filter_map(|id| id.parse().ok()).collect();
@@ -79,20 +97,20 @@ mod tests {
     #[test]
     fn this_test_is_among_all_processes() {
         let (own, mut lines) = (std::process::id(), Lines::default());
-        let seen = one(own, &mut lines).unwrap();
+        let seen = one(own, &mut lines).unwrap().unwrap();
         assert_eq!(seen.argv, std::env::args().collect::<Vec<_>>());
         assert!(!seen.comm.is_empty() && seen.comm.len() <= 15);
-        assert!(all(&mut lines).contains(&(own, seen)));
+        assert!(all(&mut lines).unwrap().contains(&(own, seen)));
     }
 
     #[test]
     fn the_dead_are_not_seen() {
         let mut child = std::process::Command::new("/bin/true").spawn().unwrap();
         let (pid, mut lines) = (child.id(), Lines::default());
-        while one(pid, &mut lines).is_some() {
+        while one(pid, &mut lines).unwrap().is_some() {
             std::thread::yield_now();
         }
         child.wait().unwrap();
-        assert_eq!(one(pid, &mut lines), None);
+        assert_eq!(one(pid, &mut lines).unwrap(), None);
     }
 }

@@ -1,0 +1,36 @@
+//! Trackers without descriptors. The limit holds for the whole process, so this test has its own.
+
+mod support;
+
+use std::fs;
+use std::process::Command;
+
+use keepalived_conf::model::{TrackFile, TrackProcess};
+use standfast_notify::event::{NotifyKind, Report, TrackKind, TrackerState};
+use standfast_notify::settings::{ScriptCommand, WorkerConfig};
+use support::{Harness, entered, instance, script};
+
+#[test]
+fn trackers_outlast_a_want_of_descriptors() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "1").unwrap();
+    let process = fs::read_to_string("/proc/self/comm").unwrap().trim().to_owned();
+    let processes = vec![TrackProcess { process, ..TrackProcess::new("p".into()) }];
+    let mut config = WorkerConfig { processes, ..WorkerConfig::default() };
+    let harness = Harness::start(config.clone());
+    assert_eq!(harness.tracker().state, TrackerState::Up);
+
+    let own = format!("--pid={}", std::process::id());
+    assert!(Command::new("prlimit").args([&own, "--nofile=3:"]).status().unwrap().success());
+    config.files.push(TrackFile { path: file.path().into(), ..TrackFile::new("f".into()) });
+    config.limits.queue = 1;
+    harness.worker.reload(config);
+    // A dropped script shows that the reload, which scans the processes, is over.
+    let scripts = vec![script(ScriptCommand::new("/bin/true")); 3];
+    harness.worker.notify(entered(&instance("a"), NotifyKind::Master, scripts));
+    let report = harness.report();
+    assert!(matches!(report, Report::ScriptDropped { .. }), "{report:?}");
+
+    sys::limits::raise_descriptors(u64::MAX).unwrap();
+    assert_eq!(harness.tracker().id.kind, TrackKind::File);
+}
