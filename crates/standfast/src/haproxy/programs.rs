@@ -150,6 +150,8 @@ fn spawn(program: &Program) -> Result<Child, String> {
         .name(name)
         .args(arguments)
         .group(Group::Inherit)
+        // An agent or a server may get as many connections as we have.
+        .keeps_limits()
         .stdin(Stdio::Inherit)
         .stdout(Stdio::Inherit)
         .stderr(Stdio::Inherit)

@@ -382,7 +382,7 @@ fn warn_untold(told: io::Result<()>, pid: u32, signal: Signal) {
     }
 }
 
-/// Raises the soft limit of descriptors to the hard one; programs that we start get the old one. Listeners come before
+/// Raises the soft limit of descriptors to the hard one; external checks get the old one. Listeners come before
 /// `maxconn` is known, a reload may bring more of them and of checks, and connections to servers wait beyond `maxconn`.
 pub(super) fn allow_descriptors() {
     sys::limits::remember();

@@ -114,6 +114,7 @@ pub struct Command {
     is_deaf: bool,
     shell_fallback: bool,
     gives_way: bool,
+    keeps_limits: bool,
 }
 
 impl Command {
@@ -139,6 +140,7 @@ impl Command {
             is_deaf: false,
             shell_fallback: false,
             gives_way: false,
+            keeps_limits: false,
         }
     }
 
@@ -250,6 +252,13 @@ impl Command {
     #[must_use]
     pub fn gives_way(mut self) -> Self {
         self.gives_way = true;
+        self
+    }
+
+    /// It gets our limits and scheduling as they are now, not those of our start.
+    #[must_use]
+    pub fn keeps_limits(mut self) -> Self {
+        self.keeps_limits = true;
         self
     }
 

@@ -128,7 +128,7 @@ fn try_spawn(command: &Command, birth: &Birth) -> Result<Option<Child>, SpawnErr
         floor: kept.last().map_or(3, |last| last + 1),
         kept: &kept,
         credentials: command.credentials.as_ref(),
-        limits: limits::remembered(),
+        limits: limits::remembered().filter(|_| !command.keeps_limits),
         gives_way: command.gives_way && limits::remembered().is_some_and(|it| it.is_spared),
         group: command.group,
         death_signal: command.death_signal,
