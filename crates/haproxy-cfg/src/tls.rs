@@ -316,6 +316,13 @@ fn all_certificates(
             stored =
                 acme::leave(context, word, (name.clone(), &file), wish, |_| Ok(stored.clone()))?;
         }
+        // A line that names the file has it by that name in the runtime API, and with the response beside it.
+        if let [Certificate { managed: None, path: name, .. }] = &mut stored[..]
+            && name.to_string_lossy().starts_with('@')
+            && !word.text.starts_with('@')
+        {
+            *name = file;
+        }
         let here = |it| Certificate { names: names.to_vec(), place: word.place, ..it };
         return Ok(stored.into_iter().map(here).collect());
     }
