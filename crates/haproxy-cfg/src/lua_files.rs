@@ -101,7 +101,7 @@ pub fn change_list(lists: &[Arc<Reference>], args: &[Datum]) -> Result<(), Strin
     let text = |at: usize| {
         let text = args.get(at).and_then(Datum::text);
         let text = text.ok_or_else(|| format!("bad argument #{at}: string expected"));
-        text.map(|text| String::from_utf8_lossy(&text).into_owned())
+        text.map(|text| sample::raw::hide(&text))
     };
     let (what, file, key) = (text(0)?, text(1)?, text(2)?);
     let mut found = lists.iter().filter(|list| list.is_from(&file)).peekable();
