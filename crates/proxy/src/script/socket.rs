@@ -4,7 +4,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use lua::{Datum, Handle, Scripts};
@@ -92,8 +92,8 @@ impl Drop for Opened {
 struct Connection {
     /// `None`: it has ended.
     side: Mutex<Option<Side>>,
-    /// Scripts that share it read one after the other, and write so.
-    reading: Turns<()>,
+    /// Scripts that share it read one after the other, and write so. `true`: one has read.
+    reading: Turns<bool>,
     writing: Turns<()>,
     ended: Notify,
 }
@@ -106,8 +106,22 @@ impl Connection {
         Some(address.ok()?.as_socket()?.to_string())
     }
 
+    /// Whether the server has closed it since its last answer. The system would take one more question, but scripts
+    /// connect again only when `send` fails. A server that is never read may have closed just its own half.
+    fn answers_no_more(&self) -> bool {
+        let Ok(has_read) = self.reading.try_lock() else { return false };
+        let mut side = lock(&self.side);
+        side.as_mut().filter(|side| *has_read && side.input.is_empty()).is_some_and(|side| {
+            let context = &mut Context::from_waker(Waker::noop());
+            matches!(side.input.poll_fill(context, &mut side.stream), Poll::Ready(Ok(0) | Err(_)))
+        })
+    }
+
     async fn write(&self, mut text: &[u8]) -> io::Result<()> {
         let _turn = self.writing.lock().await;
+        if self.answers_no_more() {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
         while !text.is_empty() {
             let sent = self.wait(|side, context| side.stream.poll_send(context, text, b"")).await?;
             text = &text[sent..];
@@ -118,7 +132,8 @@ impl Connection {
     /// Reads a line (`*l`), all (`*a`) or so many bytes into `text`, which keeps what came if not all does. Fails when
     /// the connection ends, or is silent for `time` milliseconds.
     async fn read(&self, pattern: &Datum, time: Option<i64>, text: &mut Vec<u8>) -> Result<(), ()> {
-        let _turn = self.reading.lock().await;
+        let mut has_read = self.reading.lock().await;
+        *has_read = true;
         while text.len() < LARGEST {
             if take(lock(&self.side).as_mut().ok_or(())?, pattern, text) {
                 return Ok(());
