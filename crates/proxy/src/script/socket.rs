@@ -15,11 +15,13 @@ use crate::flow::Side;
 use crate::state::lock;
 use crate::stream::Stream;
 
-/// The pause before garbage is collected is ten times what that took the last time, but within these bounds.
+/// The pause before garbage is collected is ten times what that took the last time: no script runs during it. It is at
+/// least the first of these, and at most the second once [`MANY`] descriptors may be waiting for it.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+const MANY: u64 = 64;
 
-/// Changes when a script ends and leaves a connection open.
-static LEFT_OPEN: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::new(()));
+/// How many connections scripts have left open at their end.
+static LEFT_OPEN: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
 
 /// Does something with the connection in the first argument. `None`: it has ended.
 pub(super) async fn answer(what: &str, args: &[Datum]) -> Option<Datum> {
@@ -49,14 +51,16 @@ pub(super) async fn answer(what: &str, args: &[Datum]) -> Option<Datum> {
 /// Collects garbage whenever scripts may have forgotten connections, for ever.
 pub(super) async fn end_forgotten(scripts: &Scripts) {
     let mut left_open = LEFT_OPEN.subscribe();
-    let mut took = Duration::ZERO;
-    // Requests may have come before this thread ran.
-    left_open.mark_changed();
-    while left_open.changed().await.is_ok() {
-        tokio::time::sleep((took * 10).clamp(PAUSE.0, PAUSE.1)).await;
+    let (mut seen, mut pause) = (0, Duration::ZERO);
+    while left_open.wait_for(|&all| all > seen).await.is_ok() {
+        let many = left_open.wait_for(|&all| all >= seen + MANY);
+        let _ = tokio::time::timeout(pause.saturating_sub(PAUSE.1), many).await;
+        // Those that come later may belong to a run that has not let go of its values yet.
+        seen = *left_open.borrow();
+        tokio::time::sleep(pause.clamp(PAUSE.0, PAUSE.1)).await;
         let began = Instant::now();
         scripts.collect();
-        took = began.elapsed();
+        pause = began.elapsed() * 10;
     }
 }
 
@@ -82,8 +86,9 @@ impl Opened {
 
 impl Drop for Opened {
     fn drop(&mut self) {
-        if self.count() > 0 {
-            LEFT_OPEN.send_replace(());
+        let open = self.count() as u64;
+        if open > 0 {
+            LEFT_OPEN.send_modify(|all| *all += open);
         }
     }
 }
