@@ -1,6 +1,7 @@
 //! Findings quote what they are about. What is blotted out in the line must not stand in their sentences.
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 
 use crate::source::{SourceMap, Span};
 use crate::{Finding, Language};
@@ -13,12 +14,13 @@ pub(crate) fn without_secrets<'f, L: Language>(
     finding: &'f Finding<L>,
     sources: &SourceMap,
 ) -> Cow<'f, Finding<L>> {
-    let secrets = finding.primary.as_ref().and_then(|it| secret_words::<L>(it.span, sources));
+    let Some(place) = &finding.primary else { return Cow::Borrowed(finding) };
+    let (written, secrets) = (sources.text(place.span), secret_words(finding, place.span, sources));
     let Some(secrets) = secrets.filter(|it| !it.is_empty()) else { return Cow::Borrowed(finding) };
     let mut shown = finding.clone();
     let labels = shown.primary.iter_mut().chain(&mut shown.secondary).map(|it| &mut it.text);
     for text in labels.chain(&mut shown.help).chain([&mut shown.message]) {
-        *text = blotted(text, &secrets);
+        *text = blotted_in_quotes(text, &secrets, written);
     }
     // An editor would write the stars.
     let mut replacements = finding.suggestion.iter().chain(&finding.further);
@@ -28,14 +30,46 @@ pub(crate) fn without_secrets<'f, L: Language>(
     Cow::Owned(shown)
 }
 
-/// The words of a place that its line does not show. Other lines are not asked: there may be a finding for each.
-fn secret_words<L: Language>(span: Span, sources: &SourceMap) -> Option<Vec<&str>> {
+/// The words of a place that the finding says and the line does not show. Other lines are not asked: there may be a
+/// finding for each.
+fn secret_words<'s, L: Language>(
+    finding: &Finding<L>,
+    span: Span,
+    sources: &'s SourceMap,
+) -> Option<Vec<&'s str>> {
     let file = sources.file(span.file);
     let line = file.line_range(sources.location(span).line)?;
     let written = file.text().get(span.start as usize..line.end.min(span.end as usize))?;
-    let masked = L::masked(&file.text()[line]);
-    let is_secret = |word: &&str| word.len() >= SHORTEST && !masked.contains(word);
+    // A long list may have a finding for each of its values.
+    let masked = LazyCell::new(|| L::masked(&file.text()[line]));
+    let is_shown = |word: &str| masked.split(is_border).any(|it| it == word);
+    let is_secret = |word: &&str| word.len() >= SHORTEST && says(finding, word) && !is_shown(word);
     Some(written.split(is_border).filter(is_secret).collect())
+}
+
+fn says<L: Language>(finding: &Finding<L>, word: &str) -> bool {
+    let labels = finding.primary.iter().chain(&finding.secondary).map(|it| &it.text);
+    let replacements = finding.suggestion.iter().chain(&finding.further).map(|it| &it.replacement);
+    let mut texts = labels.chain(replacements).chain(&finding.help).chain([&finding.message]);
+    texts.any(|text| text.contains(word))
+}
+
+/// The sentence's own words stay: stars in their place would tell the secret to all who know the sentence.
+fn blotted_in_quotes(mut text: &str, secrets: &[&str], written: &str) -> String {
+    let mut shown = String::new();
+    // An apostrophe opens no quotation.
+    let opens = |before: &str| !before.ends_with(char::is_alphanumeric);
+    while let Some((at, sign)) =
+        text.match_indices(['`', '\'', '"']).find(|it| opens(&text[..it.0]))
+    {
+        let (own, rest) = text.split_at(at + 1);
+        // The sign may be part of what is quoted.
+        let end = if written.contains(sign) { rest.rfind(sign) } else { rest.find(sign) };
+        let (quoted, rest) = rest.split_at(end.map_or(rest.len(), |at| at + 1));
+        shown.extend([own, &blotted(quoted, secrets)]);
+        text = rest;
+    }
+    shown + text
 }
 
 fn blotted(text: &str, secrets: &[&str]) -> String {

@@ -192,6 +192,15 @@ fn no_finding_quotes_a_secret() {
 }
 
 #[test]
+fn stars_do_not_tell_which_word_is_the_secret() {
+    let told = |word: &str| shown(&format!("auth_pass a${word}\n"));
+    for word in ["defined", "not", "line", "pass"] {
+        assert!(told(word).contains("*` is not defined"), "{}", told(word));
+        assert_eq!(told(word), told(&"x".repeat(word.len())));
+    }
+}
+
+#[test]
 fn a_vertical_tab_is_shown_as_the_space_that_it_is() {
     check(
         "a\x0bb#c\n",
