@@ -339,6 +339,32 @@ fn who_reads_nothing_is_not_read_either() {
 }
 
 #[test]
+fn no_frames_pile_up_answers_behind_a_download() {
+    let requests = [(HEADERS, block(&GET)), (HEADERS, block(&GET[..1]))];
+    let others = [(PING, vec![0; 8]), (SETTINGS, vec![]), (DATA, vec![0])];
+    for (kind, payload) in requests.into_iter().chain(others) {
+        let mut server = Server::new();
+        server.says(&frame(WINDOW_UPDATE, 0, 0, &[0x70, 0, 0, 0]));
+        server.asks(1, WHOLE, &GET);
+        let Server(mut server) = server;
+        server.send(1, &vec![0; 65_535], true);
+        for id in (3..60_000).step_by(2) {
+            let (flags, id) =
+                if kind == HEADERS { (WHOLE, id) } else { (0, (kind == DATA).into()) };
+            server.calm_down();
+            server.receive(&frame(kind, flags, id, &payload));
+            // Short answers as long as they have room, then empty ones.
+            while let Some(id) = server.accept() {
+                let room = server.room_for(id, 100).unwrap_or(0);
+                server.send(id, &vec![0; room.min(100)], true);
+                server.leave(id);
+            }
+        }
+        assert!(server.is_full() && server.output().len() < 200_000, "{kind}");
+    }
+}
+
+#[test]
 fn large_answers_take_turns() {
     let ids = [1, 3, 5];
     let mut server = Connection::<u32>::new(Role::Server, Settings::default());
@@ -381,6 +407,11 @@ fn short_answers_need_not_wait_for_their_turn() {
         }
         assert!(waiting.contains(&server.0.output().len()));
     }
+    (1..40).for_each(|id| server.0.leave(id));
+    assert!(
+        format!("{:?}", server.0).contains("crowded: [], hungry: 0"),
+        "who has gone is forgotten"
+    );
 }
 
 #[test]

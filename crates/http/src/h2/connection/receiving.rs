@@ -9,8 +9,8 @@ use crate::h1::{self, Framing, Limits, Parsed};
 use crate::{Head, Version};
 
 impl<W: Default> Connection<W> {
-    /// Takes what came from the socket, in whole frames; returns how many bytes that were. Before the
-    /// output is sent nothing more is taken.
+    /// Takes what came from the socket, in whole frames; returns how many bytes that were. Nothing is taken
+    /// while it [is full](Self::is_full).
     pub fn receive(&mut self, input: &[u8]) -> usize {
         let mut at = 0;
         while !self.ended && !self.is_full() {

@@ -269,6 +269,10 @@ impl<W: Default> Connection<W> {
             None => self.reset(id, Reason::Cancel),
             Some(_) => {}
         }
+        if let Some(at) = self.crowded.iter().position(|it| *it == id) {
+            self.crowded.remove(at);
+            self.hungry -= usize::from(at < self.hungry);
+        }
         spare::give_back(self.streams.remove(place).data);
         self.owe(unread);
     }
