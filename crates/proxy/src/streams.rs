@@ -53,9 +53,10 @@ impl Session {
                 if let Poll::Ready(news) = news {
                     return Poll::Ready(Some(news));
                 }
-                // Streams that are served have their own time-outs.
-                let is_stuck = streams.is_empty() && carrier.is_stuck();
+                // Streams that are served have their own time-outs, but a new one does not begin the wait anew.
+                let is_stuck = (streams.is_empty() || stuck.is_some()) && carrier.is_stuck();
                 stuck = is_stuck.then(|| stuck.unwrap_or_else(clock::now));
+                let stuck = stuck.filter(|_| streams.is_empty());
                 if stuck.is_some() {
                     quiet = clock::now();
                 }

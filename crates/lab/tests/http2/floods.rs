@@ -202,6 +202,23 @@ fn who_reads_nothing_is_sent_away() {
 }
 
 #[test]
+fn who_reads_nothing_gains_no_time_by_talking() {
+    if crate::subject::is_other() {
+        return;
+    }
+    let config = CONFIG.replace("client 20s", "client 300ms");
+    let subject = Subject::start("talks", &config.replace("SERVER", &origin().to_string()));
+    let windows = [setting(4, 1 << 30), number(WINDOW_UPDATE, 0, 1 << 30)].concat();
+    let mut peer = Peer::client(subject.port, &windows);
+    peer.say((0..20).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
+    let is_closed = (20..220).any(|at| {
+        thread::sleep(Duration::from_millis(100));
+        !peer.can_say([frame(PING, 0, 0, &[0; 8]), get(at * 2 + 1, "/hello")].concat())
+    });
+    assert!(is_closed);
+}
+
+#[test]
 fn a_connection_is_not_idle_while_the_system_sends_the_rest_of_an_answer() {
     if crate::subject::is_other() {
         return;

@@ -203,7 +203,12 @@ impl Peer {
 
     /// Says something. Who has gone does not hear it, which is noticed by listening.
     pub(crate) fn say(&mut self, bytes: impl AsRef<[u8]>) {
-        let _ = self.stream.write_all(bytes.as_ref());
+        self.can_say(bytes);
+    }
+
+    /// Likewise; `false`: the other side has closed.
+    pub(crate) fn can_say(&mut self, bytes: impl AsRef<[u8]>) -> bool {
+        self.stream.write_all(bytes.as_ref()).is_ok()
     }
 
     /// Says nothing more, and goes on listening.

@@ -21,7 +21,7 @@ use std::task::{Context, Poll, Waker};
 
 use haproxy_cfg::model::global::Tune;
 use http::h1::{Limits, Parsed};
-use http::h2::{Connection, Reason, Role, Settings};
+use http::h2::{Connection, MOST_OUTPUT, Reason, Role, Settings};
 use http::{Head, Version};
 
 pub(crate) use codec::Codec;
@@ -60,7 +60,7 @@ struct Shared {
     dropped: Option<Disconnect>,
     /// When the other side said something last.
     heard: Millis,
-    /// When there was room for data of some stream last.
+    /// When there was room for data of some stream last, or some of a full output went.
     took: Millis,
     /// The carrier reads nothing more until somebody has taken what came.
     held: bool,
@@ -75,6 +75,11 @@ impl Shared {
     /// Somebody uses it or is about to.
     fn is_used(&self) -> bool {
         self.reserved > 0 || self.connection.streams() > 0
+    }
+
+    /// So much waits to be sent that only short answers are added.
+    fn is_backed_up(&self) -> bool {
+        self.connection.output().len() >= MOST_OUTPUT
     }
 
     /// There may be something to send.
@@ -243,7 +248,7 @@ impl Carrier {
         lock(&self.shared).connection.streams()
     }
 
-    /// When bytes came or went last.
+    /// When bytes went last, or came while the output had room.
     pub(crate) fn last(&self) -> Millis {
         self.side.last
     }
@@ -331,6 +336,9 @@ impl Carrier {
                 let output = shared.connection.output();
                 match self.side.stream.poll_send(context, output, b"") {
                     Poll::Ready(Ok(length)) => {
+                        if shared.is_backed_up() {
+                            shared.took = clock::now();
+                        }
                         shared.connection.sent(length);
                         self.side.last = clock::now();
                         moved = true;
@@ -369,7 +377,10 @@ impl Carrier {
             if listens && !shared.held {
                 match self.side.input.poll_fill(context, &mut self.side.stream) {
                     Poll::Ready(Ok(1..)) => {
-                        self.side.last = clock::now();
+                        // Who leaves a full output waiting gains no time by talking.
+                        if !shared.is_backed_up() {
+                            self.side.last = clock::now();
+                        }
                         continue;
                     }
                     // Who has said everything may still listen.

@@ -323,7 +323,7 @@ impl Stream {
                 };
                 let piece = sends.advance(&input[..input.len().min(most)]);
                 let piece = piece.map_err(|_| io::Error::from(ErrorKind::InvalidData))?;
-                if !piece.data.is_empty() {
+                if !piece.data.is_empty() && !shared.is_backed_up() {
                     shared.took = clock::now();
                 }
                 match &piece.instead {
