@@ -512,8 +512,10 @@ impl Session {
         if service::is_asked(config, &self.txn.request) {
             self.body(clock::span(config.timeouts.request), None, rest).await?;
             self.answer_here();
-            let body = headers::payload(self.client.input.bytes(), rest.body);
-            return Err(Box::pin(service::statistics(proxy, &mut self.txn, &body)).await);
+            let input = self.client.input.bytes();
+            let body = headers::is_complete(input, rest.body)
+                .then(|| headers::payload(input, rest.body).into_owned());
+            return Err(Box::pin(service::statistics(proxy, &mut self.txn, body)).await);
         }
         for (redirect, when) in &config.redirects {
             if rules::applies(when, &self.txn, Received::default())

@@ -25,8 +25,12 @@ pub(crate) fn is_asked(config: &Proxy, request: &Head) -> bool {
     config.stats.as_ref().is_some_and(|settings| stats::is_wanted(settings, request))
 }
 
-/// Answers it. `body`: that of the request, complete.
-pub(crate) async fn statistics(proxy: &ProxyState, txn: &mut Transaction, body: &[u8]) -> End {
+/// Answers it. `body`: that of the request, if all of it came.
+pub(crate) async fn statistics(
+    proxy: &ProxyState,
+    txn: &mut Transaction,
+    body: Option<Vec<u8>>,
+) -> End {
     let Some(settings) = &proxy.config.stats else { return End::Close };
     txn.record.server = Some("<STATS>".into());
     let mut at = 0;
@@ -51,8 +55,9 @@ pub(crate) async fn statistics(proxy: &ProxyState, txn: &mut Transaction, body: 
     }
     let admin =
         settings.admin.iter().any(|when| rules::holds(when.as_ref(), txn, Received::default()));
-    let (config, request, body) = (Arc::clone(&proxy.config), txn.request.clone(), body.to_vec());
-    let write = move |world: &World| stats::answer(world, &config, &request, &body, admin);
+    let (config, request) = (Arc::clone(&proxy.config), txn.request.clone());
+    let write =
+        move |world: &World| stats::answer(world, &config, &request, body.as_deref(), admin);
     let answer = aside(&txn.world, write).await.flatten();
     (txn.record.queue, txn.record.connect, txn.record.response) = (0, 0, 0);
     match answer {

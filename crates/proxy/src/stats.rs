@@ -76,13 +76,13 @@ pub fn is_authorized(settings: &Stats, head: &Head) -> bool {
     settings.users.is_empty() || settings.users.iter().any(is_given)
 }
 
-/// Answers a request for which [`is_wanted`] holds. `body` is that of a POST, whole; `admin` says
+/// Answers a request for which [`is_wanted`] holds. `body` is that of a POST, if it is whole; `admin` says
 /// whether one of the conditions of `stats admin` holds.
 pub fn answer(
     world: &World,
     proxy: &Proxy,
     head: &Head,
-    body: &[u8],
+    body: Option<&[u8]>,
     admin: bool,
 ) -> Option<Answer> {
     let settings = proxy.stats.as_ref()?;
@@ -97,7 +97,12 @@ pub fn answer(
     if head.method() == b"POST" {
         // A browser brings its user's address and password to the forms of any page.
         let is_allowed = admin && !http::url::is_foreign(head);
-        let outcome = if is_allowed { orders(world, settings, proxy, body) } else { "DENY" };
+        let outcome = match body {
+            _ if !is_allowed => "DENY",
+            Some(form) => orders(world, settings, proxy, form),
+            // A part of a form is no order: `s=web1` may be the begin of `s=web10`.
+            None => "EXCD",
+        };
         let place = format!("{};st={outcome}{}", settings.uri, wanted.suffix());
         return Some(Answer::new(303, "text/plain", "").with("location", place));
     }

@@ -75,7 +75,7 @@ fn ask(world: &World, request: &Head, body: &str, admin: bool) -> Answer {
         legends: false,
         scope: Vec::new(),
     });
-    answer(world, &proxy, request, body.as_bytes(), admin).expect("statistics are on")
+    answer(world, &proxy, request, Some(body.as_bytes()), admin).expect("statistics are on")
 }
 
 fn request(method: &str, target: &str) -> Head {
