@@ -56,6 +56,13 @@ struct Named<'a> {
     drafts: &'a Drafts,
 }
 
+impl Named<'_> {
+    /// For commands that know no versions: what is meant for a prepared one must not reach the one in force.
+    fn in_force(self, map: bool) -> Result<Self, String> {
+        if self.version.is_none() { Ok(self) } else { Err(unknown(map)) }
+    }
+}
+
 fn unknown(map: bool) -> String {
     let kind = if map { "map" } else { "ACL" };
     format!("Unknown {kind} identifier. Please use #<id> or <file>.\n")
@@ -216,12 +223,10 @@ fn delete(call: &Call<'_>, map: bool) -> Answer {
         let kind = if map { "map" } else { "ACL" };
         return Err(format!("This command expects two parameters: {kind} identifier and key.\n"));
     }
-    match find(call, map) {
-        Ok(named) => match named.words {
-            [key, ..] if named.list.remove(meant(key)) > 0 => Ok(String::new()),
-            _ => Err("Key not found.\n".to_owned()),
-        },
-        Err(answer) => Err(answer),
+    let Named { list, words, .. } = find(call, map)?.in_force(map)?;
+    match words {
+        [key, ..] if list.remove(meant(key)) > 0 => Ok(String::new()),
+        _ => Err("Key not found.\n".to_owned()),
     }
 }
 
@@ -291,7 +296,7 @@ fn get(call: &Call<'_>, map: bool) -> Answer {
     if call.words.len() < 2 {
         return Err(format!("Missing {kind} identifier and/or key.\n"));
     }
-    let named = find_any(call, map)?;
+    let named = find_any(call, map)?.in_force(map)?;
     let text = named.words.first().map_or("", String::as_str);
     let mut out = String::new();
     for (method, ignores_case, entry) in named.list.look(text) {
@@ -326,7 +331,7 @@ pub(super) fn set_map(call: &mut Call<'_>) -> Answer {
             "'set map' expects three parameters: map identifier, key and value.\n".to_owned()
         );
     }
-    let Named { list, words, .. } = find_any(call, true)?;
+    let Named { list, words, .. } = find_any(call, true)?.in_force(true)?;
     list.check_value(words.get(1).map(String::as_str)).map_err(|why| why + ".\n")?;
     match words {
         [key, value, ..] if list.set(value, meant(key)) > 0 => Ok(String::new()),
