@@ -213,7 +213,7 @@ fn who_reads_nothing_gains_no_time_by_talking() {
     peer.say((0..20).flat_map(|at| get(at * 2 + 1, "/large")).collect::<Vec<_>>());
     let is_closed = (20..220).any(|at| {
         thread::sleep(Duration::from_millis(100));
-        !peer.can_say([frame(PING, 0, 0, &[0; 8]), get(at * 2 + 1, "/hello")].concat())
+        !peer.can_say([frame(PING, 0, 0, [0; 8]), get(at * 2 + 1, "/hello")].concat())
     });
     assert!(is_closed);
 }
