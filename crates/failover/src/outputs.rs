@@ -248,7 +248,9 @@ impl Role {
             self.kernel.flush(now);
             self.follow_addresses();
         }
-        self.frame.defer_notifications(self.kernel.is_sending());
+        // Scripts of a BACKUP must not find the addresses and routes of a MASTER.
+        let is_settled = !self.kernel.is_sending() && self.timers.lingering.is_empty();
+        self.frame.defer_notifications(!is_settled);
         if let Some(unmarked) = self.kernel.unmarked() {
             self.store.update(|kept| kept.unmarked = unmarked);
         }

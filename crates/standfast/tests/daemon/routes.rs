@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("one_over_two_uplinks_has_those_that_can_be_used", usable_uplinks),
     ("a_gateway_behind_a_route_counts_as_an_uplink", routed_gateway),
     ("those_of_others_stay_when_a_reload_removes_a_static_address", static_address),
+    ("one_of_notify_backup_finds_its_place_free", after_giving_way),
 ];
 
 /// [`CONFIG`] with more lines in its instance.
@@ -226,4 +227,19 @@ fn static_address(stage: &mut Stage) {
     assert!(wait_until(LIMIT, || is_gone().then_some(())).is_some());
     let routes = shell(stage, "ip route");
     assert!(routes.contains("203.0.113.128/25"), "{routes}");
+}
+
+/// A BACKUP has another default route than a MASTER, whose routes stay a moment for its successor.
+fn after_giving_way(stage: &mut Stage) {
+    // Each address makes the moment longer.
+    let more: String = (1..=250).map(|last| format!("203.0.113.{last}/32\n")).collect();
+    stage.start(&with(&format!(
+        "virtual_ipaddress_excluded {{\n{more}}}\nvirtual_routes {{\n default via 198.51.100.254\n}}\n\
+         notify_backup \"/bin/sh /run/backup\" root"
+    )));
+    wait_routes(stage, |routes| routes.contains("default"));
+    stage.write("/run/backup", "ip route add default via 198.51.100.253; echo $? > /run/status");
+    stage.start_second(&CONFIG.replace("priority 200", "priority 250"));
+    let status = || Some(stage.lab.read(1, "/run/status")).filter(|it| !it.is_empty());
+    assert_eq!(wait_until(LIMIT, status).as_deref(), Some("0\n"));
 }
