@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::cell::LazyCell;
 
-use crate::source::{SourceMap, Span};
+use crate::source::{Expander, Expansion, SourceMap, Span};
 use crate::{Finding, Language};
 
 /// Shorter words tell nothing, and any sentence may have them by chance.
@@ -30,8 +30,8 @@ pub(crate) fn without_secrets<'f, L: Language>(
     Cow::Owned(shown)
 }
 
-/// The words of a place that the finding says and the line does not show. Other lines are not asked: there may be a
-/// finding for each.
+/// The words of a place that the finding says and the line does not show; all of them in a definition that is used as
+/// a secret. Other lines are not asked: there may be a finding for each.
 fn secret_words<'s, L: Language>(
     finding: &Finding<L>,
     span: Span,
@@ -42,9 +42,23 @@ fn secret_words<'s, L: Language>(
     let written = file.text().get(span.start as usize..line.end.min(span.end as usize))?;
     // A long list may have a finding for each of its values.
     let masked = LazyCell::new(|| L::masked(&file.text()[line]));
-    let is_shown = |word: &str| masked.split(is_border).any(|it| it == word);
+    let is_in_secret =
+        LazyCell::new(|| sources.trail(span).any(|step| is_secret_use::<L>(step, sources)));
+    let is_shown = |word: &str| masked.split(is_border).any(|it| it == word) && !*is_in_secret;
     let is_secret = |word: &&str| word.len() >= SHORTEST && says(finding, word) && !is_shown(word);
     Some(written.split(is_border).filter(is_secret).collect())
+}
+
+/// Whether a definition is used where its line has a secret.
+fn is_secret_use<L: Language>(step: &Expansion, sources: &SourceMap) -> bool {
+    let (used_at, file) = (step.used_at, sources.file(step.used_at.file));
+    let line = file.line_range(sources.location(used_at).line);
+    matches!(step.expander, Expander::Definition(_))
+        && line.is_some_and(|line| {
+            let at = |place: u32| (place as usize).saturating_sub(line.start);
+            let place = at(used_at.start)..at(used_at.end);
+            L::masked(&file.text()[line]).get(place).is_some_and(|it| it != sources.text(used_at))
+        })
 }
 
 fn says<L: Language>(finding: &Finding<L>, word: &str) -> bool {

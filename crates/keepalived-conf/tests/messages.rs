@@ -177,6 +177,8 @@ fn no_finding_quotes_a_secret() {
         "~LST(p, geheim1234) auth_pass $p",
         "auth_pass a}geheim",
         "$PASS=a$geheim\nauth_pass $PASS",
+        "$A=a$geheim\nauth_pass $A",
+        "$A=a$geheim\n$B=b${A}\nauth_pass ${B}",
     ] {
         let input = format!("vrrp_instance A {{\nauthentication {{\n{line}\n}}\n}}\n");
         let loaded = load_text(&input, &Options::default());
