@@ -20,11 +20,10 @@ fn trackers_outlast_a_want_of_descriptors() {
     let harness = Harness::start(config.clone());
     assert_eq!(harness.tracker().state, TrackerState::Up);
 
-    let own = format!("--pid={}", std::process::id());
-    assert!(Command::new("prlimit").args([&own, "--nofile=3:"]).status().unwrap().success());
+    take_descriptors_away();
     config.files.push(TrackFile { path: file.path().into(), ..TrackFile::new("f".into()) });
     config.limits.queue = 1;
-    harness.worker.reload(config);
+    harness.worker.reload(config.clone());
     // A dropped script shows that the reload, which scans the processes, is over.
     let scripts = vec![script(ScriptCommand::new("/bin/true")); 3];
     harness.worker.notify(entered(&instance("a"), NotifyKind::Master, scripts));
@@ -33,4 +32,21 @@ fn trackers_outlast_a_want_of_descriptors() {
 
     sys::limits::raise_descriptors(u64::MAX).unwrap();
     assert_eq!(harness.tracker().id.kind, TrackKind::File);
+
+    // A file that cannot be opened is not taken for 0, which would end a maintenance. A changed definition has it
+    // read; one with an impossible path needs no descriptor, and shows that this is over.
+    take_descriptors_away();
+    config.files[0].weight.value += 1;
+    config.files.push(TrackFile { path: "\0".into(), ..TrackFile::new("next".into()) });
+    harness.worker.reload(config);
+    let told = harness.tracker();
+    sys::limits::raise_descriptors(u64::MAX).unwrap();
+    assert_eq!(told.id.name, "next");
+    fs::write(&file, "2").unwrap();
+    harness.until_tracker("f", TrackerState::Value(2));
+}
+
+fn take_descriptors_away() {
+    let own = format!("--pid={}", std::process::id());
+    assert!(Command::new("prlimit").args([&own, "--nofile=3:"]).status().unwrap().success());
 }

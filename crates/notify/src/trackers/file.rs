@@ -101,7 +101,14 @@ impl FileTracker {
     /// A file that has become empty is probably being written (`echo 5 > FILE` truncates it first):
     /// this counts only if it is [`Reading::Confirmed`].
     pub(crate) fn read(&mut self, reading: Reading) -> ReadResult {
-        let (found, content) = read_value(&self.config.path);
+        let (found, content) = match read_start(&self.config.path) {
+            // It says nothing of the file, which is read again like any that could not be read.
+            Err(error) if sys::script::is_shortage(&error) => {
+                self.content = Some(FileContent::Unreadable(error.to_string()));
+                return ReadResult::Unchanged;
+            }
+            read => value_of(read),
+        };
         if content == FileContent::Empty
             && reading == Reading::Fresh
             && self.value.is_some_and(|value| value != 0)
@@ -126,9 +133,9 @@ impl FileTracker {
     }
 }
 
-/// Reads the value of a file; `None`: it does not change.
-fn read_value(path: &Path) -> (Option<i64>, FileContent) {
-    match read_start(path) {
+/// The value of a file; `None`: it does not change.
+fn value_of(read: io::Result<Vec<u8>>) -> (Option<i64>, FileContent) {
+    match read {
         Ok(bytes) => parse(&bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => (Some(0), FileContent::Missing),
         Err(error) => (Some(0), FileContent::Unreadable(error.to_string())),
