@@ -36,8 +36,6 @@ fn keep_off(program: Option<&str>) -> &'static str {
 
 /// Maximum number of netlink events per turn, so that timers are not delayed.
 const EVENTS_AT_ONCE: usize = 4096;
-/// More events than a monitor's buffer holds.
-const OLD_EVENTS: usize = 1 << 20;
 
 impl Role {
     // ---- orders -----------------------------------------------------------------------------
@@ -125,8 +123,6 @@ impl Role {
                 }
                 MonitorEvent::Overrun => {
                     log::debug!("netlink events were lost; reading everything anew");
-                    // The queued events are older than the dump that follows.
-                    self.monitor.by_ref().take(OLD_EVENTS).for_each(drop);
                     self.read_kernel_again();
                     break;
                 }

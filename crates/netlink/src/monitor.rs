@@ -56,7 +56,7 @@ pub enum MonitorEvent {
     RuleAdded(Rule),
     /// A rule was removed.
     RuleRemoved(Rule),
-    /// Events were lost: dump and compare.
+    /// Events were lost: dump and compare. Those that follow are newer than this one.
     Overrun,
 }
 
@@ -119,6 +119,19 @@ impl Monitor {
         self.author
     }
 
+    /// Drops the events that wait. They are older than the dump that follows, and until they are gone the kernel
+    /// drops further ones without saying so again.
+    fn overrun(&mut self) -> MonitorEvent {
+        /// More than a buffer holds.
+        const OLD_EVENTS: usize = 1 << 20;
+        for _ in 0..OLD_EVENTS {
+            if matches!(self.socket.receive(&mut self.buffer), Ok(Received::Empty) | Err(_)) {
+                break;
+            }
+        }
+        MonitorEvent::Overrun
+    }
+
     fn unread_event(&mut self) -> Option<MonitorEvent> {
         while !self.unread.is_empty() {
             let rest = &self.buffer[self.unread.clone()];
@@ -153,12 +166,12 @@ impl Iterator for Monitor {
                 }
                 Ok(Received::Junk) => {}
                 Ok(Received::Empty) => return None,
-                Ok(Received::Overrun) => return Some(MonitorEvent::Overrun),
+                Ok(Received::Overrun) => return Some(self.overrun()),
                 // After any error events may be missing. Report this once.
                 Err(_) if self.failed => return None,
                 Err(_) => {
                     self.failed = true;
-                    return Some(MonitorEvent::Overrun);
+                    return Some(self.overrun());
                 }
             }
         }

@@ -574,7 +574,7 @@ fn an_overrun_is_reported_and_a_dump_tells_everything() {
         assert!(kernel.apply(&adds).iter().all(Result::is_ok));
         let overrun = monitor.by_ref().any(|event| event == MonitorEvent::Overrun);
         assert!(overrun, "500 events cannot fit into 8 KiB");
-        let _rest = monitor.by_ref().count();
+        assert_eq!(monitor.next(), None, "it is older than the dump");
         let addresses = kernel.addresses().expect("addresses");
         assert_eq!(addresses.iter().filter(|address| address.is_ours()).count(), 500);
     });
