@@ -124,8 +124,9 @@ impl Role {
     /// Goes on with what the program before this one left: its state, and its process, which another
     /// one replaces at once.
     pub(super) fn take_over(&mut self, store: File, process: Option<Process>) {
+        // One that had no work has its first start when a reload brings some.
+        self.continues = process.is_some() || store.metadata().is_ok_and(|it| it.len() > 0);
         self.store = store;
-        self.continues = true;
         // The old process is the last one that holds its interfaces. Its sockets are free when it is gone.
         let interfaces = self.addresses.iter().filter(|it| matches!(it, Address::Interface(_)));
         let interfaces: Vec<Address> = interfaces.cloned().collect();

@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("nobody_waits_for_a_program_that_hangs", hanging),
     ("a_program_that_misses_more_does_not_take_over", missing),
     ("a_new_role_that_cannot_work_leaves_no_address", unable),
+    ("a_role_that_had_no_work_begins_anew", idle),
 ];
 
 fn takes_over(stage: &mut Stage) {
@@ -147,4 +148,18 @@ exec /run/lab/keepalived \"$@\"
     assert_eq!(stage.lines("Takes over from version"), 1);
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
+}
+
+/// The first instance comes after the upgrade, and is to begin in maintenance.
+fn idle(stage: &mut Stage) {
+    stage.launch("global_defs {\n router_id one\n}\n", &[]);
+    let answers = || stage.run("standfast", &["reload"]).status.success().then_some(());
+    assert!(wait_until(LIMIT, answers).is_some(), "nobody answers");
+    let told = stage.run("standfast", &["upgrade"]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
+    let file = "track_file f {\n file /run/maintenance\n weight 0\n init_file 1\n}\n";
+    let tracking = CONFIG.replace("version 3", "version 3\n track_file {\n f\n }");
+    stage.reload(&format!("{file}{tracking}"));
+    stage.wait_line("(A) Entering ");
+    assert_eq!(stage.lab.read(1, "/run/maintenance"), "1\n");
 }
