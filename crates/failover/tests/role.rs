@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 36] = [
+    let tests: [(&str, fn()); 37] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -75,6 +75,7 @@ fn main() -> ExitCode {
         ("adverts_are_heard_after_a_small_mtu", kernel::adverts_are_heard_after_a_small_mtu),
         ("a_half_applied_reload_leaves_nothing", kernel::a_half_applied_reload_leaves_nothing),
         ("a_half_made_vmac_is_made_anew", kernel::a_half_made_vmac_is_made_anew),
+        ("it_does_not_go_on_without_trackers", kernel::without_threads),
         ("a_new_mac_is_announced", kernel::a_new_mac_is_announced),
         ("routes_of_scripts_come_back", kernel::routes_of_scripts_come_back),
         ("scripts_find_all_addresses", kernel::scripts_find_all_addresses),
@@ -120,6 +121,10 @@ fn be_the_role(directory: &Path) -> ExitCode {
     let configuration = std::fs::read(directory.join("configuration")).unwrap();
     let configuration = sys::memfd::sealed("configuration", &configuration).unwrap();
     let channel = Channel::from_fd(std::io::stdin().as_fd().try_clone_to_owned().unwrap()).unwrap();
+    if directory.join("no-threads").exists() {
+        // The kernel gives no thread to a process whose children are in another namespace.
+        unshare(CloneFlags::CLONE_NEWPID).unwrap();
+    }
     // SIGKILL of the tests' process must not leave roles behind: the channel's end tells them.
     Role::new(Inherited { launch, configuration, channel, store }).unwrap().run().unwrap();
     ExitCode::SUCCESS

@@ -9,6 +9,7 @@ use netlink::Kernel as _;
 use netlink::nftables::Watch;
 use nix::sched::{CloneFlags, unshare};
 use status::control::{FromRole, ToRole};
+use sys::channel::Incoming;
 
 use crate::{Ear, Node, PATIENCE, instance, ip, passed, wait};
 
@@ -445,4 +446,17 @@ pub(crate) fn routes_are_watched_once_there_is_one() {
     node.await_that(|node| node.has_route("203.0.113.0/24"));
     assert!(!node.has_route("203.0.113.0/25"), "with `no_track` it waits for a reload");
     reload(&mut node, 3);
+}
+
+/// A MASTER that went on without its trackers would notice no failure.
+pub(crate) fn without_threads() {
+    let text = instance("A", 51, "198.51.100.100/24");
+    let mut node = Node::start(&text);
+    node.await_address("198.51.100.100", true);
+    std::fs::write(node.directory.path().join("no-threads"), "").unwrap();
+    node.crash(&text);
+    let channel = node.channel.take().unwrap();
+    wait(channel.as_fd(), Instant::now() + PATIENCE);
+    assert!(matches!(channel.receive().unwrap(), Incoming::Closed), "it goes on");
+    assert!(!node.role.wait().unwrap().success());
 }
