@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use keepalived_conf::model::Model;
 use netlink::ReceiveBuffer;
-use netlink::ipvs::{Ipvs, IpvsKernel, OpenError, Request, SyncDaemon, SyncRole, plan_daemons};
+use netlink::ipvs::{
+    Ipvs, IpvsKernel, OpenError, Request, SyncDaemon, SyncInterface, SyncRole, plan_daemons,
+};
 
 use crate::role::Role;
 
-/// Interval for checking a running daemon, which others may stop.
+/// Interval for checking a running daemon, which others may stop, and its interface.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Retry interval when the kernel refuses.
 const RETRY: Duration = Duration::from_secs(5);
@@ -185,13 +187,14 @@ fn start_thread(namespace: Option<String>) -> Option<Thread> {
 struct Keeper<K, O> {
     open: O,
     kernel: Option<K>,
+    interface: SyncInterface,
     /// The last error, so that it is logged once.
     complaint: Option<String>,
 }
 
 impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Keeper<K, O> {
     fn new(open: O) -> Self {
-        Self { open, kernel: None, complaint: None }
+        Self { open, kernel: None, interface: SyncInterface::default(), complaint: None }
     }
 
     /// Carries out orders until the channel closes.
@@ -236,7 +239,7 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Keeper<K, O> {
                 }
             },
         };
-        match adjust(&mut kernel, wanted) {
+        match adjust(&mut kernel, &mut self.interface, wanted) {
             Ok(done) => {
                 self.kernel = Some(kernel);
                 self.complaint = None;
@@ -266,10 +269,11 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Keeper<K, O> {
 /// Stops and starts daemons as needed; returns what was done, or an error.
 fn adjust(
     kernel: &mut impl IpvsKernel,
+    interface: &mut SyncInterface,
     wanted: Option<&SyncDaemon>,
 ) -> Result<Vec<Request>, String> {
-    let running = kernel.daemons().map_err(|error| error.to_string())?;
     let wanted = wanted.map(std::slice::from_ref).unwrap_or_default();
+    let running = interface.working(kernel, wanted).map_err(|error| error.to_string())?;
     let requests = plan_daemons(&running, wanted);
     let results = kernel.apply(&requests);
     for (request, result) in requests.iter().zip(results) {

@@ -59,6 +59,11 @@ impl CommandSocket {
         })
     }
 
+    /// The index of an interface in its network namespace.
+    pub(crate) fn interface_index(&self, name: &str) -> Option<u32> {
+        self.socket.interface_index(name)
+    }
+
     /// Requests room for a large datagram; returns the room in bytes.
     pub(crate) fn make_room(&self, bytes: usize) -> Result<usize, KernelError> {
         self.socket.set_send_buffer(bytes).map_err(KernelError::Socket)

@@ -26,7 +26,7 @@ mod table;
 
 use std::collections::BTreeSet;
 
-pub use daemon::{Counters, Info, SyncDaemon, SyncRole, Timeouts, plan_daemons};
+pub use daemon::{Counters, Info, SyncDaemon, SyncInterface, SyncRole, Timeouts, plan_daemons};
 pub use destination::{Destination, DestinationState, Forwarding, Tunnel, TunnelChecksum};
 pub use drift::{Drift, drift};
 pub use fake::{FakeCounts, FakeIpvs};
@@ -74,6 +74,9 @@ pub trait IpvsKernel {
     /// # Errors
     /// The kernel's error, or a timeout.
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError>;
+
+    /// The index of an interface where this IPVS is, if there is one of this name.
+    fn interface_index(&mut self, name: &str) -> Option<u32>;
 
     /// Stops the synchronisation daemons of both roles. One that does not run is no error.
     ///

@@ -92,6 +92,22 @@ impl Socket {
         result == 0
     }
 
+    /// The index of an interface in the socket's network namespace, whichever the thread is in.
+    pub(crate) fn interface_index(&self, name: &str) -> Option<u32> {
+        // SAFETY: a C struct of bytes, integers and a pointer: zero is valid for all.
+        let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+        // The last byte stays 0.
+        for (to, from) in request.ifr_name.iter_mut().zip(name.bytes().take(libc::IFNAMSIZ - 1)) {
+            *to = from as libc::c_char;
+        }
+        let number = libc::SIOCGIFINDEX as libc::Ioctl;
+        // SAFETY: this request takes a `struct ifreq`, which outlives the call.
+        Errno::result(unsafe { libc::ioctl(self.fd.as_raw_fd(), number, &raw mut request) })
+            .ok()?;
+        // SAFETY: the kernel has written the index.
+        u32::try_from(unsafe { request.ifr_ifru.ifru_ifindex }).ok()
+    }
+
     /// Sets the receive buffer to the configured size, else the default one, but at least to
     /// `smallest` (bytes of payload: the kernel doubles the number). Returns the size as the kernel
     /// counts it.

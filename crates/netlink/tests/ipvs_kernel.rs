@@ -342,6 +342,7 @@ fn timeouts_are_set() {
 fn daemons_start_and_stop() {
     let mut kernel = open();
     assert_eq!(kernel.daemons().unwrap(), []);
+    assert_eq!(["lo", "nowhere"].map(|name| kernel.interface_index(name)), [Some(1), None]);
     let master = SyncDaemon {
         max_len: Some(1000),
         group: Some([224, 1, 2, 3].into()),

@@ -1,7 +1,7 @@
 //! IPVS settings besides services: timeouts and synchronisation daemons. A setting is retried until
 //! the kernel accepts it or it is no longer needed.
 
-use netlink::ipvs::{Request, SyncDaemon, Timeouts, plan_daemons};
+use netlink::ipvs::{Request, SyncDaemon, SyncInterface, Timeouts, plan_daemons};
 
 use super::words::described;
 use super::{Kernel, Outcome};
@@ -12,6 +12,7 @@ pub(super) struct GlobalSettings {
     timeouts: Option<Timeouts>,
     /// The desired daemons; `None`: not managed by us.
     daemons: Option<Vec<SyncDaemon>>,
+    interface: SyncInterface,
     /// The kernel's last refusals.
     pub(super) refused: Vec<String>,
 }
@@ -42,7 +43,7 @@ impl Kernel {
         let mut requests: Vec<Request> =
             self.global_settings.timeouts.map(Request::SetTimeouts).into_iter().collect();
         if let Some(wanted) = &self.global_settings.daemons {
-            match ipvs.daemons() {
+            match self.global_settings.interface.working(&mut **ipvs, wanted) {
                 Ok(running) if again => {
                     let runs = |role| running.iter().any(|daemon| daemon.role == role);
                     let missing = wanted.iter().filter(|daemon| !runs(daemon.role));

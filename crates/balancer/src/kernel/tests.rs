@@ -32,6 +32,9 @@ impl IpvsKernel for Shared {
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError> {
         self.0.lock().unwrap().daemons()
     }
+    fn interface_index(&mut self, name: &str) -> Option<u32> {
+        self.0.lock().unwrap().interface_index(name)
+    }
 }
 
 fn key(n: u32) -> ServiceKey {
@@ -217,6 +220,14 @@ fn timeouts_and_daemons_are_pursued_too() {
     shared.0.lock().unwrap().with_interfaces(["eth1"]);
     kernel.retry_refused(&Table::new());
     assert!(!kernel.has_refused());
+    assert_eq!(roles(&shared), [SyncRole::Master, SyncRole::Backup]);
+    // They are started anew with their interface, once.
+    shared.0.lock().unwrap().with_interfaces(["eth1"]);
+    let before = shared.0.lock().unwrap().counts().requests;
+    for _ in 0..2 {
+        kernel.check_drift(&Table::new());
+        assert_eq!(shared.0.lock().unwrap().counts().requests, before + 4);
+    }
     assert_eq!(roles(&shared), [SyncRole::Master, SyncRole::Backup]);
     // Somebody stops one; a look starts it again, until they are somebody else's business.
     let stop = Request::StopDaemon(SyncRole::Master);

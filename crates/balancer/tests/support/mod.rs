@@ -51,6 +51,9 @@ impl IpvsKernel for Shared {
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError> {
         self.lock().daemons()
     }
+    fn interface_index(&mut self, name: &str) -> Option<u32> {
+        self.lock().interface_index(name)
+    }
 }
 
 /// What a role in a test begins with.

@@ -32,6 +32,10 @@ impl IpvsKernel for Shared {
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError> {
         self.0.borrow_mut().daemons()
     }
+
+    fn interface_index(&mut self, name: &str) -> Option<u32> {
+        self.0.borrow_mut().interface_index(name)
+    }
 }
 
 impl Shared {
@@ -133,6 +137,22 @@ fn what_somebody_stopped_is_started_at_the_next_look() {
     kernel.clone().apply(&[Request::StopDaemon(SyncRole::Backup)]);
     assert_eq!(keeper.establish(Some(&wanted)), Some(CHECK_INTERVAL));
     assert_eq!(kernel.roles(), [SyncRole::Backup]);
+}
+
+#[test]
+fn it_is_started_anew_with_its_interface() {
+    let kernel = Shared::default();
+    let mut keeper = Keeper::new(|| Ok(kernel.clone()));
+    let mut requests_with = |interfaces: &[&str]| {
+        kernel.0.borrow_mut().with_interfaces(interfaces.iter().copied());
+        let before = kernel.0.borrow().counts().requests;
+        assert_eq!(keeper.establish(Some(&daemon(SyncRole::Backup))), Some(CHECK_INTERVAL));
+        assert_eq!(kernel.roles(), [SyncRole::Backup]);
+        kernel.0.borrow().counts().requests - before
+    };
+    assert_eq!(requests_with(&["eth0"]), 1);
+    assert_eq!(requests_with(&[]), 0);
+    assert_eq!(requests_with(&["eth0"]), 3, "both roles are stopped, and one is started");
 }
 
 #[test]

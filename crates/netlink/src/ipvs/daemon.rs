@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::Request;
+use super::{IpvsKernel, Request};
+use crate::KernelError;
 
 /// Counters of a service or destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -116,6 +117,34 @@ impl SyncDaemon {
             (None, SyncRole::Master) => len == 1500 - headers,
             (None, SyncRole::Backup) => len >= 1500 - headers,
         }
+    }
+}
+
+/// The interface of the daemons, with the index that it had last. If it is deleted and made anew the kernel still
+/// lists them, but they send and receive nothing.
+#[derive(Debug, Default)]
+pub struct SyncInterface(Option<(String, u32)>);
+
+impl SyncInterface {
+    /// The daemons that work; those of an interface that was replaced are stopped. Call this before `wanted`, which
+    /// have the same interface, are started.
+    ///
+    /// # Errors
+    /// The kernel's error, or a timeout.
+    pub fn working(
+        &mut self,
+        kernel: &mut (impl IpvsKernel + ?Sized),
+        wanted: &[SyncDaemon],
+    ) -> Result<Vec<SyncDaemon>, KernelError> {
+        if let Some(SyncDaemon { interface, .. }) = wanted.first()
+            && let Some(index) = kernel.interface_index(interface)
+        {
+            if self.0.as_ref().is_some_and(|(name, was)| name == interface && *was != index) {
+                kernel.stop_daemons()?;
+            }
+            self.0 = Some((interface.clone(), index));
+        }
+        kernel.daemons()
     }
 }
 

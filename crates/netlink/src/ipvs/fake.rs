@@ -35,7 +35,9 @@ pub struct FakeIpvs {
     timeouts: Timeouts,
     daemons: BTreeMap<SyncRole, SyncDaemon>,
     schedulers: BTreeSet<String>,
-    interfaces: Option<BTreeSet<String>>,
+    /// Their names and indexes.
+    interfaces: Option<BTreeMap<String, u32>>,
+    last_index: u32,
     refusals: VecDeque<KernelError>,
     unanswered: Option<KernelError>,
     overlooked: Option<ServiceKey>,
@@ -55,6 +57,7 @@ impl Default for FakeIpvs {
             daemons: BTreeMap::new(),
             schedulers: SCHEDULERS.into_iter().map(str::to_owned).collect(),
             interfaces: None,
+            last_index: 1,
             refusals: VecDeque::new(),
             unanswered: None,
             overlooked: None,
@@ -96,9 +99,13 @@ impl FakeIpvs {
         self.schedulers.remove(name);
     }
 
-    /// Restricts the existing interfaces (for synchronisation daemons); by default all exist.
+    /// Replaces the interfaces (for synchronisation daemons) by new ones; by default all exist.
     pub fn with_interfaces<'a>(&mut self, names: impl IntoIterator<Item = &'a str>) {
-        self.interfaces = Some(names.into_iter().map(str::to_owned).collect());
+        let numbered = names.into_iter().map(|name| {
+            self.last_index += 1;
+            (name.to_owned(), self.last_index)
+        });
+        self.interfaces = Some(numbered.collect());
     }
 
     /// The number of calls.
@@ -234,7 +241,7 @@ impl FakeIpvs {
         if self.daemons.contains_key(&daemon.role) {
             return Err(Errno::EEXIST);
         }
-        if self.interfaces.as_ref().is_some_and(|all| !all.contains(&daemon.interface)) {
+        if self.interface_index(&daemon.interface).is_none() {
             return Err(Errno::ENODEV);
         }
         let mut daemon = daemon.clone();
@@ -321,5 +328,9 @@ impl IpvsKernel for FakeIpvs {
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError> {
         self.question()?;
         Ok(self.daemons.values().cloned().collect())
+    }
+
+    fn interface_index(&mut self, name: &str) -> Option<u32> {
+        self.interfaces.as_ref().map_or(Some(1), |all| all.get(name).copied())
     }
 }

@@ -238,6 +238,10 @@ impl IpvsKernel for Ipvs {
         self.ask(Question::Daemons, message::parse_daemon)
     }
 
+    fn interface_index(&mut self, name: &str) -> Option<u32> {
+        self.socket.interface_index(name)
+    }
+
     fn table(&mut self) -> Result<Table, KernelError> {
         self.read_table(|_| true)
     }
