@@ -74,7 +74,7 @@ pub(super) struct Role {
     pub(super) outdated: bool,
     /// Its state is that of a process of the program before.
     pub(super) continues: bool,
-    /// Its last process crashed, and may have left objects in the kernel.
+    /// Its last process crashed or was replaced, and may have left objects in the kernel.
     pub(super) died: bool,
     /// How and when, for the journal of the next one.
     pub(super) death: Option<Death>,
@@ -126,6 +126,8 @@ impl Role {
     pub(super) fn take_over(&mut self, store: File, process: Option<Process>) {
         // One that had no work has its first start when a reload brings some.
         self.continues = process.is_some() || store.metadata().is_ok_and(|it| it.len() > 0);
+        // Until the next process runs, a stop has to clean up.
+        self.died = self.continues && !self.kind.is_on_demand;
         self.store = store;
         // The old process is the last one that holds its interfaces. Its sockets are free when it is gone.
         let interfaces = self.addresses.iter().filter(|it| matches!(it, Address::Interface(_)));

@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("nobody_waits_for_a_program_that_hangs", hanging),
     ("a_program_that_misses_more_does_not_take_over", missing),
     ("a_new_role_that_cannot_work_leaves_no_address", unable),
+    ("a_stop_before_the_new_role_runs_leaves_no_address", no_process),
     ("a_role_that_had_no_work_begins_anew", idle),
 ];
 
@@ -95,6 +96,20 @@ exec setpriv --bounding-set -net_raw --inh-caps -net_raw /run/lab/keepalived \"$
     stage.wait_line("the failover role cannot work here");
     assert_ne!(stage.exit_status(), 0);
     stage.wait_no_vip();
+}
+
+fn no_process(stage: &mut Stage) {
+    // A namespace whose first process has ended takes no other one.
+    const PROGRAM: &str = "#!/bin/sh
+[ \"$2\" = trial ] && exec /run/lab/keepalived \"$@\"
+exec unshare --pid sh -c '/bin/true; exec /run/lab/keepalived \"$@\"' sh \"$@\"
+";
+    stage.start(CONFIG);
+    install(stage, PROGRAM);
+    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    stage.wait_line("the failover role cannot be started");
+    assert_eq!(stage.stop(), 0);
+    assert!(!stage.lab.holds(1, VIP));
 }
 
 /// The configuration changes at the last moment before the installed program reads it.
