@@ -110,10 +110,12 @@ pub(crate) async fn accept_remote(listener: TcpListener, console: Rc<Console>) {
             Ok((stream, from)) => {
                 // Events are small and must not wait for each other.
                 let _ = stream.set_nodelay(true);
-                let here = stream.local_addr().is_ok_and(|here| here.ip().is_loopback());
-                let is_loopback = here && from.ip().is_loopback();
-                let by = format!("a client of the API at {}", from.ip());
-                begin(stream, Client::Remote { is_loopback }, Some(from.ip()), by, &console);
+                // A socket of both families shows 127.0.0.1 as ::ffff:127.0.0.1.
+                let from = from.ip().to_canonical();
+                let here = stream.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
+                let is_loopback = here && from.is_loopback();
+                let by = format!("a client of the API at {from}");
+                begin(stream, Client::Remote { is_loopback }, Some(from), by, &console);
             }
             Err(error) => pause(&error).await,
         }

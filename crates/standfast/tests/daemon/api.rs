@@ -291,7 +291,7 @@ fn rights(stage: &mut Stage) {
 fn wider(stage: &mut Stage) {
     let text = |ip| format!("global_defs {{\n api_listen {ip} 9112\n}}\n{CONFIG}");
     stage.start(&text("127.0.0.1"));
-    for ip in ["0.0.0.0", "127.0.0.1"] {
+    for ip in ["0.0.0.0", "127.0.0.1", "::"] {
         stage.write(CONFIG_PATH, &text(ip));
         assert_eq!(ask(stage, "POST", "/v1/reload", "").0, 200);
         let stream = stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
