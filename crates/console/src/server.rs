@@ -201,6 +201,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             seat.set_asks(true);
             match routes::react(console, seat.client, &request).await {
                 Reaction::Answer(answer) => {
+                    // From here on it is up to the client: one that takes no answer gives way too.
+                    seat.set_asks(false);
                     let is_head = request.head.method() == b"HEAD";
                     self.write(&answer, keep_alive, is_head).await?;
                 }
@@ -210,7 +212,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             if !keep_alive {
                 return self.stream.shutdown().await;
             }
-            seat.set_asks(false);
         }
     }
 

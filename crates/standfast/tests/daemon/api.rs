@@ -22,6 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_reload_opens_its_port_to_all_and_back", wider),
     ("a_master_says_so_while_the_balancer_hangs", hung),
     ("who_stalls_or_floods_harms_nobody", hostile),
+    ("who_takes_no_answers_gives_way", deaf),
     ("its_process_comes_with_clients_and_may_die", on_demand),
 ];
 
@@ -360,6 +361,28 @@ fn hostile(stage: &mut Stage) {
     let healthy = || (ask(stage, "GET", "/v1/health", "").0 == 200).then_some(());
     assert!(wait_until(LIMIT, healthy).is_some(), "their places stay taken");
     adverts_go_on(stage, since);
+}
+
+fn deaf(stage: &mut Stage) {
+    stage.start(&format!("global_defs {{\n api_listen 9112\n}}\n{CONFIG}"));
+    // So that a few answers fill a connection.
+    for buffer in ["tcp_rmem", "tcp_wmem"] {
+        let path = format!("/proc/sys/net/ipv4/{buffer}");
+        stage.lab.node(1).run(move || std::fs::write(path, "4096 4096 4096")).expect("a setting");
+    }
+    let remote = || stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
+    let many = "GET /page/page.js HTTP/1.1\r\nHost: x\r\n\r\n".repeat(40);
+    let ask = |_| {
+        let mut stream = remote().expect("a connection");
+        stream.write_all(many.as_bytes()).expect("requests");
+        stream.read_exact(&mut [0]).expect("the beginning of an answer");
+        stream
+    };
+    // All places of an address.
+    let _deaf: Vec<_> = (0..32).map(ask).collect();
+    let health = request("GET", "/v1/health?instance=A", "");
+    let (status, told) = exchange(remote().expect("a connection"), &health);
+    assert_eq!(status, 200, "{told}");
 }
 
 fn on_demand(stage: &mut Stage) {
