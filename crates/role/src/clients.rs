@@ -20,7 +20,7 @@ use status::{Record, Records};
 
 use crate::Bell;
 
-/// Maximum number of simultaneous clients; others are rejected.
+/// Maximum number of simultaneous clients that ask, and of those that follow events; others are rejected.
 const MAX_CLIENTS: usize = 32;
 /// Maximum number of queued records for a client of the event stream; a client that is slower is
 /// disconnected.
@@ -122,28 +122,47 @@ impl Clients {
     }
 }
 
-fn receive(arriving: &Receiver<UnixStream>, to_role: &Sender<Call<Value>>, wake: &Bell) {
-    let clients = Arc::new(AtomicUsize::new(0));
-    for mut stream in arriving {
-        if clients.load(Ordering::Relaxed) >= MAX_CLIENTS {
-            let _ = write_reply(&mut stream, &Reply::Error("too many clients, try again".into()));
-            continue;
+/// One of [`MAX_CLIENTS`], which it counts.
+struct Place(Arc<AtomicUsize>);
+
+impl Place {
+    /// Takes one, or tells the client that there is none.
+    fn take(count: &Arc<AtomicUsize>, client: &mut UnixStream) -> Option<Self> {
+        let place = Self(Arc::clone(count));
+        if count.fetch_add(1, Ordering::Relaxed) >= MAX_CLIENTS {
+            let _ = write_reply(client, &Reply::Error("too many clients, try again".into()));
+            return None;
         }
-        clients.fetch_add(1, Ordering::Relaxed);
-        let (to_role, wake, count) = (to_role.clone(), wake.clone(), clients.clone());
-        let spawned =
-            thread::Builder::new().name("client".into()).stack_size(STACK).spawn(move || {
-                // A client that disconnects early is no error.
-                let _ = serve(stream, &to_role, &wake);
-                count.fetch_sub(1, Ordering::Relaxed);
-            });
-        if spawned.is_err() {
-            clients.fetch_sub(1, Ordering::Relaxed);
-        }
+        Some(place)
     }
 }
 
-fn serve(mut stream: UnixStream, to_role: &Sender<Call<Value>>, wake: &Bell) -> io::Result<()> {
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn receive(arriving: &Receiver<UnixStream>, to_role: &Sender<Call<Value>>, wake: &Bell) {
+    let (asking, following) = (Arc::default(), Arc::default());
+    for mut stream in arriving {
+        let Some(place) = Place::take(&asking, &mut stream) else { continue };
+        let (to_role, wake, following) = (to_role.clone(), wake.clone(), Arc::clone(&following));
+        // Without a thread the client finds its connection closed.
+        let _ = thread::Builder::new().name("client".into()).stack_size(STACK).spawn(move || {
+            // A client that disconnects early is no error.
+            let _ = serve(stream, place, &following, &to_role, &wake);
+        });
+    }
+}
+
+fn serve(
+    mut stream: UnixStream,
+    mut place: Place,
+    following: &Arc<AtomicUsize>,
+    to_role: &Sender<Call<Value>>,
+    wake: &Bell,
+) -> io::Result<()> {
     stream.set_write_timeout(Some(CLIENT_TIMEOUT))?;
     stream.set_read_timeout(Some(CLIENT_TIMEOUT))?;
     let mut reader = BufReader::new(stream.try_clone()?);
@@ -171,6 +190,11 @@ fn serve(mut stream: UnixStream, to_role: &Sender<Call<Value>>, wake: &Bell) -> 
             }
         };
         let is_stream = matches!(asked, Asked::Common(Request::Events { .. }));
+        if is_stream {
+            // A follower that has gone is noticed late: it must not keep out who asks for the state.
+            let Some(other) = Place::take(following, &mut stream) else { return Ok(()) };
+            drop(std::mem::replace(&mut place, other));
+        }
         let (answer, replies) = sync_channel(if is_stream { STREAM_QUEUE } else { 1 });
         if to_role.send(Call { asked, by, answer }).is_err() {
             return Ok(());
@@ -307,19 +331,21 @@ mod tests {
         let listener = subscribe();
         // It has nothing more to ask, and goes on listening.
         listener.shutdown(std::net::Shutdown::Write).unwrap();
-        drop((1..MAX_CLIENTS).map(|_| subscribe()).collect::<Vec<_>>());
+        let others: Vec<_> = (1..MAX_CLIENTS).map(|_| subscribe()).collect();
+        // Who only asks has a place all the time.
+        let mut client = connect(&clients);
+        let _ = client.write_all(b"nonsense\n");
+        let told = read(&mut lines(&client));
+        assert!(matches!(&told, Reply::Error(text) if text.contains("not a request")), "{told:?}");
+        drop(others);
         let begun = std::time::Instant::now();
         loop {
             let mut client = connect(&clients);
-            // Refused clients find the connection closed, perhaps before they have written.
-            let _ = client.write_all(b"nonsense\n");
-            let mut line = String::new();
-            let _ = lines(&client).read_line(&mut line);
-            if line.contains("not a request") {
+            let _ = client.write_all(b"{\"request\":\"events\"}\n");
+            if clients.calls.recv_timeout(Duration::from_millis(100)).is_ok() {
                 break;
             }
-            assert!(begun.elapsed() < Duration::from_secs(30), "the places stay taken: {line}");
-            thread::sleep(Duration::from_millis(20));
+            assert!(begun.elapsed() < Duration::from_secs(30), "the places stay taken");
         }
         clients.publish(&record());
         let mut lines = lines(&listener);
