@@ -447,9 +447,11 @@ impl Writer {
         let Origin { path, role, .. } = &self.origin;
         // Several proxies on a machine have the same role.
         let of = path.file_stem().and_then(|name| name.to_str()).filter(|_| role == PROXY);
+        // Nodes may have one name, and a number comes again where two processes write, or the file was lost.
+        let (node, number, time) = (&entry.node, entry.number, event.time.micros);
         Some(Post {
-            number: entry.number,
-            id: format!("{}-{}-{}", entry.node, of.unwrap_or(role), entry.number),
+            number,
+            id: format!("{node}-{}-{number}-{time}", of.unwrap_or(role)),
             at: Duration::from_micros(event.time.micros),
             body: serde_json::to_vec(entry).ok()?,
         })

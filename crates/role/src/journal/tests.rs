@@ -157,3 +157,18 @@ fn floods_leave_room_for_what_matters() {
     assert!(matches!(transition, Admission::Admitted { left_out: 4002.., repeated: 0 }));
     assert_eq!(limits.admit(&other, up(90_060), 0), admitted(0, 0));
 }
+
+#[test]
+fn events_of_nodes_with_one_name_have_their_own_ids() {
+    let directory = tempfile::tempdir().unwrap();
+    let origin = origin(&directory.path().join("failover.journal"), "b", true);
+    let writer = Writer::new(origin, Arc::default(), Arc::default());
+    let id = |micros| {
+        let record = Record { time: Timestamp::from_micros(micros), ..record("transition", "x") };
+        let what = What::Event(record);
+        let entry = writer.entry(4, Timestamp::default(), Routers::default(), 0, what);
+        writer.post(&entry).unwrap().id
+    };
+    assert_eq!(id(1), id(1));
+    assert_ne!(id(1), id(2));
+}
