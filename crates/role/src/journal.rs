@@ -407,7 +407,11 @@ impl Writer {
             Item::Webhooks(config) => match (config(), &self.webhooks) {
                 (Ok(Some(config)), Some(webhooks)) => webhooks.reload(config),
                 (Ok(Some(config)), None) => self.start_webhooks(config),
-                (Ok(None), _) => self.webhooks = None,
+                (Ok(None), _) => {
+                    self.webhooks = None;
+                    // A URL that comes back is a new one. Mostly there is no such file.
+                    let _ = std::fs::remove_file(self.progress());
+                }
                 (Err(error), _) => log::warn!("webhooks stay as they are: {error}"),
             },
         }
@@ -418,8 +422,7 @@ impl Writer {
         self.flush();
         // Where this fails, so does the writing of the journal, which says why.
         let _ = file::make_directory(&self.origin.path);
-        let state = self.origin.path.with_extension("webhooks");
-        match Webhooks::start(config, state, self.number) {
+        match Webhooks::start(config, self.progress(), self.number) {
             Ok((webhooks, delivered)) => {
                 let unsent = file::events_after(&self.origin.path, delivered);
                 let posts = unsent.iter().filter_map(|entry| self.post(entry));
@@ -428,6 +431,11 @@ impl Writer {
             }
             Err(error) => log::error!("webhooks cannot be called: {error}"),
         }
+    }
+
+    /// The file that keeps how far each webhook is.
+    fn progress(&self) -> PathBuf {
+        self.origin.path.with_extension("webhooks")
     }
 
     fn write(&mut self, record: Record, up: Timestamp, routers: Routers, repeated: u64) {

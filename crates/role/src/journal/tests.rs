@@ -172,3 +172,14 @@ fn events_of_nodes_with_one_name_have_their_own_ids() {
     assert_eq!(id(1), id(1));
     assert_ne!(id(1), id(2));
 }
+
+#[test]
+fn without_webhooks_nothing_is_kept_for_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let progress = directory.path().join("failover.webhooks");
+    fs::write(&progress, "{\"0123456789abcdef\":7}").unwrap();
+    let origin = origin(&directory.path().join("failover.journal"), "b", true);
+    let mut writer = Writer::new(origin, Arc::default(), Arc::default());
+    writer.take(Item::Webhooks(Box::new(|| Ok(None))));
+    assert!(!progress.exists());
+}
