@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::Test;
 use crate::openapi::Description;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("answers_are_as_described", described),
@@ -23,6 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_master_says_so_while_the_balancer_hangs", hung),
     ("who_stalls_or_floods_harms_nobody", hostile),
     ("who_takes_no_answers_gives_way", deaf),
+    ("a_reload_says_that_the_proxy_keeps_its_webhooks", webhooks),
     ("its_process_comes_with_clients_and_may_die", on_demand),
 ];
 
@@ -407,4 +408,25 @@ fn on_demand(stage: &mut Stage) {
     assert_ne!(console(), second);
     assert_eq!(stage.lines("the console role died"), 1);
     assert_eq!(stage.removals(), 0);
+}
+
+/// Starts a proxy with the file `/run/NAME.cfg` and a section of this name, and waits until it answers.
+fn start_proxy(stage: &Stage, name: &str, port: u16) -> Reaped {
+    let path = format!("/run/{name}.cfg");
+    stage.write(&path, &format!("global\n nbthread 1\nlisten {name}\n bind :{port}\n"));
+    let proxy = Reaped(stage.spawn("haproxy", &["-f", &path], &[]));
+    let target = format!("/v1/explain?name={name}");
+    let is_known = || (ask(stage, "GET", &target, "").0 == 200).then_some(());
+    assert!(wait_until(LIMIT, is_known).is_some(), "the API does not know {name}");
+    proxy
+}
+
+fn webhooks(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let _proxy = start_proxy(stage, "web", 80);
+    let hook = "@standfast webhook http://127.0.0.1:9/";
+    stage.write(CONFIG_PATH, &format!("global_defs {{\n {hook}\n}}\n{CONFIG}"));
+    let reload = || text(&stage.run("standfast", &["reload"]).stdout);
+    assert!(reload().contains("the proxy keeps its webhooks"));
+    assert!(!reload().contains("webhooks"));
 }

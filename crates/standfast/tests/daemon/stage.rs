@@ -46,8 +46,8 @@ impl Stage {
     pub(crate) fn build() -> Self {
         let program = PathBuf::from(env!("CARGO_BIN_EXE_standfast"));
         let subject = Subject::standfast_at(&program).expect("the program was built");
-        let names =
-            ["standfast", "keepalived", "genhash"].map(|name| (program.clone(), name.to_owned()));
+        let names = ["standfast", "keepalived", "genhash", "haproxy"]
+            .map(|name| (program.clone(), name.to_owned()));
         let plan = Plan { nodes: 2, links: 1 };
         Self { lab: Lab::build_with(plan, &names).expect("namespaces"), subject }
     }
