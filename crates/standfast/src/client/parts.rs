@@ -14,7 +14,9 @@ pub(super) fn explain(
     local_time: &dyn Fn(Timestamp) -> String,
 ) -> Option<String> {
     let mut out = String::new();
-    for proxy in proxies {
+    // One that has been replaced checks no servers, and gets no orders.
+    let is_replaced = |it: &ProxyStatus| it.stopping && proxies.iter().any(|other| !other.stopping);
+    for proxy in proxies.iter().filter(|it| !is_replaced(it)) {
         let only = Status { proxies: vec![proxy.clone()], ..Status::default() };
         let problems = console::problems::of(&only, now);
         // Of what is wrong with the whole proxy, everybody is told.
@@ -80,6 +82,17 @@ fn about(server: &Server) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_proxy_that_has_been_replaced_is_left_out() {
+        let proxy = |stopping, state: &str| {
+            let app = Backend { name: "app".into(), state: state.into(), ..Backend::default() };
+            ProxyStatus { stopping, backends: vec![app], ..ProxyStatus::default() }
+        };
+        let proxies = [proxy(true, "UP"), proxy(false, "DOWN")];
+        let told = explain(&proxies, "app", Timestamp::default(), &|_| String::new());
+        assert_eq!(told.as_deref(), Some("backend app is DOWN, with 0 sessions\n"));
+    }
 
     #[test]
     fn a_server_is_found_by_its_address_with_or_without_the_port() {

@@ -9,7 +9,6 @@
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 
 use findings::source::SourceMap;
 use keepalived_conf::diagnostic::Keepalived;
@@ -140,17 +139,16 @@ fn masked(files: &[ConfigurationFile]) -> Vec<ConfigurationFile> {
     paths.zip(shown).map(|(path, text)| ConfigurationFile { path, text }).collect()
 }
 
-/// A connection to the proxy of this number, by the names of their sockets.
+/// A connection to the proxy of this number. The latest is the first: only some are asked, and many that `-sf` has
+/// replaced may still have clients.
 fn connect_proxy(number: usize) -> Option<OwnedFd> {
-    let names = std::fs::read_dir(DIRECTORY).ok()?.flatten().map(|entry| entry.file_name());
-    let mut names: Vec<_> =
-        names.filter(|name| name.to_str().is_some_and(is_socket_name)).collect();
-    names.sort_unstable();
+    let entries = std::fs::read_dir(DIRECTORY).ok()?.flatten();
+    let sockets = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_socket_name));
+    let mut sockets: Vec<_> =
+        sockets.map(|it| (it.metadata().and_then(|it| it.modified()).ok(), it.path())).collect();
+    sockets.sort_unstable();
     // One that has gone may have left its socket.
-    names
-        .iter()
-        .filter_map(|it| sys::channel::connect(&Path::new(DIRECTORY).join(it)).ok())
-        .nth(number)
+    sockets.iter().rev().filter_map(|(_, path)| sys::channel::connect(path).ok()).nth(number)
 }
 
 impl Supervisor {

@@ -24,6 +24,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("who_stalls_or_floods_harms_nobody", hostile),
     ("who_takes_no_answers_gives_way", deaf),
     ("a_reload_says_that_the_proxy_keeps_its_webhooks", webhooks),
+    ("the_latest_of_many_proxies_is_known", many_proxies),
     ("its_process_comes_with_clients_and_may_die", on_demand),
 ];
 
@@ -429,4 +430,10 @@ fn webhooks(stage: &mut Stage) {
     let reload = || text(&stage.run("standfast", &["reload"]).stdout);
     assert!(reload().contains("the proxy keeps its webhooks"));
     assert!(!reload().contains("webhooks"));
+}
+
+fn many_proxies(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let start = |port| start_proxy(stage, &format!("web{port}"), port);
+    let _all: Vec<_> = (80..89).map(start).collect();
 }
