@@ -29,6 +29,7 @@ use keepalived_conf::diagnostic::Keepalived;
 use keepalived_conf::model::Model;
 use serde::Serialize;
 use status::daemon::{Configuration, ConfigurationFile, Status};
+use status::proxy::ProxyStatus;
 
 use crate::check::{self, Checked};
 use crate::cli::live::PlanOptions;
@@ -224,10 +225,9 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
         let new = files::<Keepalived>(&file.loaded.sources);
         changes.extend(failover(configuration, &new, status));
     }
+    let proxy = proxy_of(node.proxy.as_ref().map(|it| &*it.path), running);
     if let Some(file) = &node.proxy {
         let new = files::<HaProxy>(&file.sources);
-        // During a restart there may be two; the one that goes does not reload.
-        let proxy = status.proxies.iter().find(|it| !it.stopping && !it.silent);
         let old = proxy.and_then(|proxy| {
             let of_it = configuration.proxies.iter().find(|it| it.pid == proxy.pid);
             of_it.map(|it| (proxy, it.files.as_slice()))
@@ -247,8 +247,21 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
     }
     let model = node.failover.as_ref().map(|it| &it.model);
     let config = node.proxy.as_ref().and_then(|it| it.config.as_ref());
-    changes.extend(tracked::compare(model, config, status));
+    changes.extend(tracked::compare(model, config, proxy, status));
     changes
+}
+
+/// The proxy that a file is for: the one that has read a file of this path, or else of this name, or else any.
+fn proxy_of<'r>(path: Option<&Path>, running: &'r Running) -> Option<&'r ProxyStatus> {
+    let distance = |proxy: &&ProxyStatus| {
+        let of_it = running.configuration.proxies.iter().filter(|it| it.pid == proxy.pid);
+        let read = of_it.flat_map(|it| &it.files).map(|it| Path::new(&it.path));
+        let differs =
+            |it: &Path| (Some(it) != path, it.file_name() != path.and_then(Path::file_name));
+        read.map(differs).min().unwrap_or((true, true))
+    };
+    // During a restart there may be two; the one that goes does not reload.
+    running.status.proxies.iter().filter(|it| !it.stopping && !it.silent).min_by_key(distance)
 }
 
 /// Files as the API tells them.

@@ -10,8 +10,13 @@ use status::proxy::{Part, ProxyStatus};
 use super::Change;
 
 /// What a new keepalived.conf, a new haproxy.cfg or both would lose. They are not reloaded at one moment, so
-/// what is tracked now counts in any case.
-pub(super) fn compare(model: Option<&Model>, config: Option<&Config>, now: &Status) -> Vec<Change> {
+/// what is tracked now counts in any case. `proxy`: the one that would get the haproxy.cfg.
+pub(super) fn compare(
+    model: Option<&Model>,
+    config: Option<&Config>,
+    proxy: Option<&ProxyStatus>,
+    now: &Status,
+) -> Vec<Change> {
     let trackers = now.failover.iter().flat_map(|it| &it.trackers);
     let old: BTreeSet<&str> =
         trackers.filter(|it| it.kind == "proxy").map(|it| &*it.name).collect();
@@ -23,7 +28,7 @@ pub(super) fn compare(model: Option<&Model>, config: Option<&Config>, now: &Stat
         let what = format!("{why}, which counts as a failure: FAULT, or a lower priority");
         Change::changed(format!("track_proxy {name}"), what).interrupts_if(true)
     };
-    let Some(proxy) = now.proxies.iter().find(|it| !it.stopping && !it.silent) else {
+    let Some(proxy) = proxy else {
         return all
             .difference(&old)
             .map(|name| change(name, "no proxy of Standfast answers"))
@@ -95,7 +100,10 @@ mod tests {
             proxies: vec![ProxyStatus { backends, ..ProxyStatus::default() }],
             ..Status::default()
         };
-        compare(model.as_ref(), config.as_ref(), &now).into_iter().map(|it| it.subject).collect()
+        compare(model.as_ref(), config.as_ref(), now.proxies.first(), &now)
+            .into_iter()
+            .map(|it| it.subject)
+            .collect()
     }
 
     #[test]
@@ -103,7 +111,9 @@ mod tests {
         let text =
             "vrrp_instance A {\n interface eth0\n virtual_router_id 51\n track_proxy\n}\n".into();
         let model = crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }], None);
-        assert!(compare(Some(&model), None, &Status::default()).iter().any(|it| it.interrupts));
+        assert!(
+            compare(Some(&model), None, None, &Status::default()).iter().any(|it| it.interrupts)
+        );
     }
 
     #[test]

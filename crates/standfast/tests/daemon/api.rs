@@ -25,6 +25,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("who_takes_no_answers_gives_way", deaf),
     ("a_reload_says_that_the_proxy_keeps_its_webhooks", webhooks),
     ("the_latest_of_many_proxies_is_known", many_proxies),
+    ("a_plan_compares_a_file_with_its_own_proxy", two_proxies),
     ("its_process_comes_with_clients_and_may_die", on_demand),
 ];
 
@@ -436,4 +437,13 @@ fn many_proxies(stage: &mut Stage) {
     stage.start(CONFIG);
     let start = |port| start_proxy(stage, &format!("web{port}"), port);
     let _all: Vec<_> = (80..89).map(start).collect();
+}
+
+fn two_proxies(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let _both = [start_proxy(stage, "web", 80), start_proxy(stage, "db", 3306)];
+    for file in ["/run/web.cfg", "/run/db.cfg", "web.cfg", "db.cfg"] {
+        let told = text(&stage.run("standfast", &["plan", file]).stdout);
+        assert!(told.starts_with("nothing would change"), "{file}: {told}");
+    }
 }
