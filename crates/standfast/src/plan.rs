@@ -390,6 +390,8 @@ mod tests {
         assert!(text(&changes, false).ends_with("is not examined\n"));
         let wider = told(&BEFORE.replace("100.2\n", "100.2/24\n"), State::Master);
         assert_eq!(wider, ["~ vrrp_instance A: 198.51.100.2: settings change"]);
+        let more = told(&BEFORE.replace("100.2\n", "100.2\n 198.51.100.3\n"), State::Master);
+        assert!(more.iter().any(|line| line.contains("Keepalived may reject")), "{more:?}");
         assert!(password("- auth_pass ****\n+ auth_pass ****\n").is_some_and(|it| it.interrupts));
         assert_eq!(password("  auth_pass ****\n-a\n+b\n"), None);
     }

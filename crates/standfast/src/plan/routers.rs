@@ -1,5 +1,6 @@
 //! What a new configuration does to virtual routers and their addresses.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use keepalived_conf::model::{Address, Instance, Model};
@@ -84,6 +85,13 @@ fn differences(
     }
     for ip in after.all_addresses().map(Address::ip).filter(|ip| !has(before, *ip)) {
         changes.push(Change::added(subject(), format!("{ip} is new")));
+    }
+    // Which program a BACKUP runs, nobody knows here.
+    let advertised = |it: &Instance| it.vips.iter().map(Address::ip).collect::<BTreeSet<_>>();
+    if advertised(before) != advertised(after) {
+        let what = "its adverts list other addresses: a node with Keepalived may reject them and be \
+                    MASTER too, until it has the same";
+        changes.push(Change::unjudged(subject(), what));
     }
     for old in before.all_addresses() {
         let new = after.all_addresses().find(|it| it.ip() == old.ip());
