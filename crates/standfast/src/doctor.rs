@@ -47,7 +47,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     facts.daemon_answers = client::answers(&options.daemon.api());
     let problems = client::problems(&options.daemon.api()).unwrap_or_else(|error| {
         facts.unseen.push(("running daemon", error.to_string()));
-        Vec::new()
+        of_silence(&error).into_iter().collect()
     });
     if !facts.barriers.is_empty() || problems.iter().any(|it| it.what == TWO_MASTERS) {
         // That two machines have the virtual IP follows from it.
@@ -79,6 +79,18 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
         Some(Severity::Warning) if options.strict => WARNED,
         _ => 0,
     }
+}
+
+/// A daemon that takes the connection and does not answer.
+fn of_silence(error: &client::Error) -> Option<Problem> {
+    let command = match error {
+        client::Error::Held(pid) => format!("kill -CONT {pid}"),
+        client::Error::Io(_) => "journalctl -u standfast -u keepalived -n 50".to_owned(),
+        _ => return None,
+    };
+    let what = "the daemon does not answer".to_owned();
+    let why = "it takes no orders, and nobody knows whether it does its work".to_owned();
+    Some(Problem { weight: Weight::Outage, what, why, command, ..Problem::default() })
 }
 
 /// What the running daemon finds wrong; what somebody wanted so is nothing to complain about.

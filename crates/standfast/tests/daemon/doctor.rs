@@ -1,13 +1,17 @@
 //! Classic incidents, made for real: `standfast doctor` names the cause first, with a command.
 
+use lab::journal::wait_until;
+use nix::sys::signal::Signal;
+
 use crate::Test;
-use crate::stage::{CONFIG, Stage, VIP};
+use crate::stage::{CONFIG, LIMIT, Stage, VIP};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_firewall_that_drops_vrrp", firewall),
     ("an_address_of_two_machines", duplicate),
     ("an_interface_that_is_down", interface),
     ("a_folder_that_the_service_makes", folder),
+    ("a_daemon_that_stands_still", held),
     ("a_healthy_machine", healthy),
 ];
 
@@ -67,6 +71,15 @@ fn folder(stage: &mut Stage) {
     assert!(with_proxy(stage, text).contains("missing-folder"));
     std::fs::create_dir_all(stage.lab.node(1).outside("/run/systemd/system")).expect("a folder");
     assert!(!with_proxy(stage, text).contains("missing-folder"));
+}
+
+fn held(stage: &mut Stage) {
+    stage.start(CONFIG);
+    assert!(errors(stage).is_empty());
+    stage.daemon().signal(Signal::SIGSTOP);
+    let found = wait_until(LIMIT, || errors(stage).into_iter().next());
+    stage.daemon().signal(Signal::SIGCONT);
+    assert_eq!(found.as_deref(), Some("daemon-reports"));
 }
 
 fn healthy(stage: &mut Stage) {
