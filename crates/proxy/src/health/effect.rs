@@ -97,12 +97,12 @@ pub(super) fn happen(
     // Who was waited for by an order is checked soon.
     let ordered = matches!(event, Event::Order(Order::Check(true)));
     let now = Time::from_millis(clock::tick());
-    let (changes, view, down, drained) = {
+    let (changes, view, down, was_leaving) = {
         let mut health = lock(&server.health);
+        let was_leaving = health.state() == State::Stopping || health.is_drained();
         let changes = health.handle(event, now);
         let down = health.state() == State::Stopped || health.is_maintained();
-        let drained = health.is_drained();
-        (changes, health.view(), down, drained)
+        (changes, health.view(), down, was_leaving)
     };
     server.checks.outages.set(down, now);
     // So is who comes out of maintenance: it gets clients, and its check may wait for `downinter`.
@@ -158,8 +158,9 @@ pub(super) fn happen(
         }
         if change.is_logged() && !why.silent {
             let level = match change.tail() {
-                Tail::Left => level::ALERT,
-                Tail::Online | Tail::None => level::NOTICE,
+                // Nobody misses a server that got no new clients.
+                Tail::Left if !was_leaving => level::ALERT,
+                Tail::Left | Tail::Online | Tail::None => level::NOTICE,
             };
             let told = why.check.is_some() && proxy.config.options.log_checks;
             world.process.events.tell_server(proxy, server, change, why.reason);
@@ -167,13 +168,8 @@ pub(super) fn happen(
             let text = pool.line(proxy, server, change, reason);
             say(world, proxy, level, &text);
             match change {
-                // Nobody misses a server that got no clients.
-                Change::Down(_) if drained => {
-                    mail::tell(world, proxy, level::NOTICE, &text);
-                }
-                Change::Down(_) => mail::tell(world, proxy, level::ALERT, &text),
-                Change::Up(_) | Change::Stopping(_) | Change::Drained(_) => {
-                    mail::tell(world, proxy, level::NOTICE, &text);
+                Change::Down(_) | Change::Up(_) | Change::Stopping(_) | Change::Drained(_) => {
+                    mail::tell(world, proxy, level, &text);
                 }
                 _ => {}
             }
