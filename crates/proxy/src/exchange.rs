@@ -241,6 +241,7 @@ impl Session {
         if !rest.keep_alive && !is_http2 && ended.is_ok() {
             rest.unread |= self.client.has_said_more().await;
         }
+        link.has_uploaded |= ended.is_ok() && up.is_whole() && up.data > 0;
         // Streams are for one request; where they share a connection, it waits by itself.
         let single = match &mut link.side.stream {
             Stream::Http2(stream) => !stream.renew(),

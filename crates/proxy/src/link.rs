@@ -61,6 +61,8 @@ pub(crate) struct Link {
     pub agreed: Agreed,
     /// How long it may wait; `None`: as the server's settings say.
     pub patience: Option<Millis>,
+    /// It has carried data to the server in an exchange that ended well. The server may still be reading them.
+    pub has_uploaded: bool,
 }
 
 /// Why there is no connection.
@@ -143,10 +145,12 @@ pub(crate) fn let_end(link: Held, patience: Millis) {
 
 impl Drop for Link {
     /// Whoever closes a connection first keeps its port for a minute: under load there would be none left to this
-    /// server. A reset frees it at once. Nothing is lost: where the end is a part of what is said, it was sent, and
-    /// the server has answered it.
+    /// server. A reset frees it at once, but throws away what the system has not sent yet: the rest of an upload
+    /// that the server has answered early.
     fn drop(&mut self) {
-        if !self.side.stream.is_closed_there() {
+        let is_sending =
+            || self.has_uploaded && self.side.backlog().is_some_and(|it| it.has_unsent);
+        if !self.side.stream.is_closed_there() && !is_sending() {
             self.side.stream.reset_on_drop();
         }
     }
@@ -165,6 +169,7 @@ impl Link {
             idle: 0,
             agreed: Agreed::default(),
             patience: None,
+            has_uploaded: false,
         }
     }
 
@@ -459,4 +464,37 @@ fn tcp_socket(
         let _ = sys::accept::set(&socket, Choice::FastConnect);
     }
     Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    /// Drops a link whose server has read nothing yet. What the server reads then, and what was written.
+    fn read_late(has_uploaded: bool) -> (std::io::Result<u64>, u64) {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        server.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+        ours.set_nonblocking(true).unwrap();
+        let written: usize = (0..4096).map_while(|_| ours.write(&[0; 65536]).ok()).sum();
+        let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
+        link.has_uploaded = has_uploaded;
+        drop(link);
+        (std::io::copy(&mut server, &mut std::io::sink()), written as u64)
+    }
+
+    #[test]
+    fn a_server_that_has_answered_early_gets_the_rest_of_the_upload() {
+        let (read, written) = read_late(true);
+        assert_eq!(read.unwrap(), written);
+    }
+
+    #[test]
+    fn an_upload_that_was_broken_off_ends_with_a_reset() {
+        let (read, _) = read_late(false);
+        assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    }
 }

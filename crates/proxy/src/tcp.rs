@@ -99,7 +99,7 @@ impl Session {
                 self.client.stream.say_farewell();
             }
             Err(halt) => self.halted(halt, b'D'),
-            Ok(()) => {}
+            Ok(()) => link.has_uploaded = true,
         }
         if self.txn.front.config.options.no_linger {
             self.client.stream.reset_on_drop();
