@@ -291,7 +291,7 @@ impl Session {
         rest.keep_alive &= read
             && !headers::closes(&self.txn.response)
             && front.config.options.connection < ConnectionMode::Close;
-        let body = if rest.head_only || bodiless { &[][..] } else { &body[..] };
+        let body = if rest.head_only || bodiless { Vec::new() } else { body };
         let framing = Framing::Length(body.len() as u64);
         let counted = size(&self.txn.response) + body.len() as u64;
         headers::to_client(
@@ -305,7 +305,8 @@ impl Session {
         }
         let mut out = Vec::with_capacity(512 + body.len());
         self.begin_answer(framing, &mut out);
-        out.extend_from_slice(body);
+        out.extend(body);
+        let _unsent = crate::service::Unsent::count(out.len());
         self.responded();
         self.txn.record.active = self.since_request();
         self.mark();
