@@ -52,6 +52,9 @@ pub(crate) const FIREWALL: Token = Token(4);
 /// Before a timer that is later than this, inputs are looked at once more.
 const OVERDUE: Duration = Duration::from_millis(2);
 
+/// More than there ever are: each client has one.
+const THREADS: u8 = 128;
+
 /// What does not work without a capability.
 const REQUIRED: &[(Capability, &str)] = &[
     (Capability::NetAdmin, "CAP_NET_ADMIN: addresses cannot be set"),
@@ -133,6 +136,7 @@ impl Role {
     /// The configuration or the kernel prevents the role from working.
     pub fn new(inherited: Inherited) -> Result<Self, StartError> {
         let Inherited { launch, configuration, channel, store } = inherited;
+        sys::memory::separate_heaps(THREADS);
         let mut model = crate::load::model(&configuration).map_err(StartError::Configuration)?;
         let mut more = vec![Capability::SysPtrace];
         // `lvs_sync_daemon`, which a reload may bring, runs in that namespace.

@@ -54,11 +54,22 @@ pub enum Asked<Own> {
     Own(Own),
 }
 
+/// What a client's thread wants of the role's.
+enum Wish {
+    Call(Call<Value>),
+    /// All stored records, and for a follower every further one. The client's thread unpacks them: for a few
+    /// clients at once that takes longer than BFD waits.
+    Records {
+        answer: SyncSender<Records>,
+        follower: Option<SyncSender<Reply>>,
+    },
+}
+
 /// All clients.
 pub(crate) struct Clients {
     /// To the thread that starts the clients' threads.
     arrivals: Sender<UnixStream>,
-    calls: Receiver<Call<Value>>,
+    calls: Receiver<Wish>,
     streams: Vec<SyncSender<Reply>>,
 }
 
@@ -83,18 +94,22 @@ impl Clients {
         let _ = self.arrivals.send(stream);
     }
 
-    /// The next request for the role, if any. Event streams and unknown requests are handled here.
+    /// The next request for the role, if any. Event streams, the whole history and unknown requests are handled here.
     pub(crate) fn next_call<Own: DeserializeOwned>(
         &mut self,
         records: &Records,
     ) -> Option<Call<Own>> {
         loop {
-            let Call { asked, by, answer } = self.calls.try_recv().ok()?;
-            let asked = match asked {
-                Asked::Common(Request::Events { after }) => {
-                    self.subscribe(answer, records.after(after));
+            let Call { asked, by, answer } = match self.calls.try_recv().ok()? {
+                Wish::Call(call) => call,
+                Wish::Records { answer, follower } => {
+                    if answer.try_send(records.clone()).is_ok() {
+                        self.streams.extend(follower);
+                    }
                     continue;
                 }
+            };
+            let asked = match asked {
                 Asked::Common(request) => Asked::Common(request),
                 Asked::Own(value) => match serde_json::from_value(value) {
                     Ok(own) => Asked::Own(own),
@@ -106,13 +121,6 @@ impl Clients {
                 },
             };
             return Some(Call { asked, by, answer });
-        }
-    }
-
-    /// Sends the stored records to this client, and every further one.
-    fn subscribe(&mut self, client: SyncSender<Reply>, stored: Vec<Record>) {
-        if client.try_send(Reply::Records(stored)).is_ok() {
-            self.streams.push(client);
         }
     }
 
@@ -143,7 +151,7 @@ impl Drop for Place {
     }
 }
 
-fn receive(arriving: &Receiver<UnixStream>, to_role: &Sender<Call<Value>>, wake: &Bell) {
+fn receive(arriving: &Receiver<UnixStream>, to_role: &Sender<Wish>, wake: &Bell) {
     let (asking, following) = (Arc::default(), Arc::default());
     for mut stream in arriving {
         let Some(place) = Place::take(&asking, &mut stream) else { continue };
@@ -160,7 +168,7 @@ fn serve(
     mut stream: UnixStream,
     mut place: Place,
     following: &Arc<AtomicUsize>,
-    to_role: &Sender<Call<Value>>,
+    to_role: &Sender<Wish>,
     wake: &Bell,
 ) -> io::Result<()> {
     stream.set_write_timeout(Some(CLIENT_TIMEOUT))?;
@@ -189,27 +197,45 @@ fn serve(
                 continue;
             }
         };
-        let is_stream = matches!(asked, Asked::Common(Request::Events { .. }));
-        if is_stream {
-            // A follower that has gone is noticed late: it must not keep out who asks for the state.
-            let Some(other) = Place::take(following, &mut stream) else { return Ok(()) };
-            drop(std::mem::replace(&mut place, other));
-        }
-        let (answer, replies) = sync_channel(if is_stream { STREAM_QUEUE } else { 1 });
-        if to_role.send(Call { asked, by, answer }).is_err() {
-            return Ok(());
-        }
-        wake();
-        if is_stream {
-            return pass_on(&mut stream, &replies);
-        }
-        match replies.recv_timeout(ANSWER_TIMEOUT) {
-            Ok(reply) => write_reply(&mut stream, &reply)?,
-            Err(_) => {
+        let stored = |after, follower| {
+            let records = ask(to_role, wake, |answer| Wish::Records { answer, follower })?;
+            Ok(records.map(|it| Reply::Records(it.after(after))))
+        };
+        let (reply, events) = match asked {
+            Asked::Common(Request::Events { after }) => {
+                // A follower that has gone is noticed late: it must not keep out who asks for the state.
+                let Some(other) = Place::take(following, &mut stream) else { return Ok(()) };
+                drop(std::mem::replace(&mut place, other));
+                let (follower, events) = sync_channel(STREAM_QUEUE);
+                (stored(after, Some(follower)), Some(events))
+            }
+            Asked::Common(Request::History { subject: None }) => (stored(0, None), None),
+            asked => (ask(to_role, wake, |answer| Wish::Call(Call { asked, by, answer })), None),
+        };
+        match reply? {
+            Some(reply) => write_reply(&mut stream, &reply)?,
+            // A follower comes again by itself.
+            None if events.is_some() => return Ok(()),
+            None => {
                 return write_reply(&mut stream, &Reply::Error("the role did not answer".into()));
             }
         }
+        if let Some(events) = events {
+            return pass_on(&mut stream, &events);
+        }
     }
+}
+
+/// What the role's thread answers, if it does. Fails if it takes no requests any more.
+fn ask<T>(
+    to_role: &Sender<Wish>,
+    wake: &Bell,
+    wish: impl FnOnce(SyncSender<T>) -> Wish,
+) -> io::Result<Option<T>> {
+    let (answer, answers) = sync_channel(1);
+    to_role.send(wish(answer)).or(Err(io::ErrorKind::BrokenPipe))?;
+    wake();
+    Ok(answers.recv_timeout(ANSWER_TIMEOUT).ok())
 }
 
 /// Writes events until the client disconnects or the role ends. Events may be days apart, so
@@ -242,7 +268,6 @@ fn write_reply(stream: &mut UnixStream, reply: &Reply) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::mpsc::SyncSender as Answer;
 
     use status::api::RouterRequest;
 
@@ -281,19 +306,53 @@ mod tests {
         }
     }
 
-    fn next(clients: &Clients) -> (Asked<Value>, Answer<Reply>) {
-        let call = clients.calls.recv_timeout(Duration::from_secs(5)).unwrap();
-        (call.asked, call.answer)
+    fn within<T>(time: Duration, mut found: impl FnMut() -> Option<T>) -> Option<T> {
+        let begun = std::time::Instant::now();
+        while begun.elapsed() < time {
+            if let Some(it) = found() {
+                return Some(it);
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
+        None
+    }
+
+    /// Does the role's part for the next follower.
+    fn admit(clients: &mut Clients, records: &Records) {
+        let before = clients.streams.len();
+        let has_come = || {
+            assert!(clients.next_call::<Value>(records).is_none());
+            (clients.streams.len() > before).then_some(())
+        };
+        within(CLIENT_TIMEOUT, has_come).unwrap();
+    }
+
+    #[test]
+    fn the_role_unpacks_no_stored_records() {
+        for request in ["events", "history"] {
+            let clients = clients();
+            let mut client = connect(&clients);
+            writeln!(client, r#"{{"request":"{request}"}}"#).unwrap();
+            let wish = within(CLIENT_TIMEOUT, || clients.calls.try_recv().ok());
+            let Some(Wish::Records { answer, .. }) = wish else { panic!("{request}") };
+            let mut records = Records::default();
+            records.add(record());
+            let shared = records.clone();
+            records.add(record());
+            answer.send(shared).unwrap();
+            assert_eq!(read(&mut lines(&client)), Reply::Records(vec![record()]));
+        }
     }
 
     #[test]
     fn a_request_reaches_the_role_and_its_answer_the_client() {
-        let clients = clients();
+        let mut clients = clients();
         let mut client = connect(&clients);
         let mut reader = lines(&client);
         client.write_all(b"nonsense\n{\"request\":\"handover\",\"instance\":\"A\"}\n").unwrap();
         assert!(matches!(read(&mut reader), Reply::Error(text) if text.contains("not a request")));
-        let (asked, answer) = next(&clients);
+        let call = within(CLIENT_TIMEOUT, || clients.next_call::<Value>(&Records::default()));
+        let Call { asked, answer, .. } = call.unwrap();
         let Asked::Own(value) = asked else { panic!("{asked:?}") };
         let handover = RouterRequest::Handover { instance: "A".into() };
         assert_eq!(serde_json::from_value::<RouterRequest>(value).unwrap(), handover);
@@ -304,13 +363,13 @@ mod tests {
     #[test]
     fn the_event_stream_goes_on_and_a_slow_client_is_cut_off() {
         let mut clients = clients();
-        let (full, _kept) = sync_channel(1);
-        clients.subscribe(full, Vec::new());
+        let (full, _kept) = sync_channel(0);
+        clients.streams.push(full);
         let mut client = connect(&clients);
         client.write_all(b"{\"request\":\"events\"}\n").unwrap();
-        let (request, answer) = next(&clients);
-        assert_eq!(request, Asked::Common(Request::Events { after: 0 }));
-        clients.subscribe(answer, vec![record()]);
+        let mut records = Records::default();
+        records.add(record());
+        admit(&mut clients, &records);
         clients.publish(&record());
         assert_eq!(clients.streams.len(), 1);
         let mut lines = lines(&client);
@@ -324,8 +383,7 @@ mod tests {
         let mut subscribe = || {
             let mut client = connect(&clients);
             client.write_all(b"{\"request\":\"events\"}\n").unwrap();
-            let (_, answer) = next(&clients);
-            clients.subscribe(answer, Vec::new());
+            admit(&mut clients, &Records::default());
             client
         };
         let listener = subscribe();
@@ -342,7 +400,7 @@ mod tests {
         loop {
             let mut client = connect(&clients);
             let _ = client.write_all(b"{\"request\":\"events\"}\n");
-            if clients.calls.recv_timeout(Duration::from_millis(100)).is_ok() {
+            if within(Duration::from_millis(100), || clients.calls.try_recv().ok()).is_some() {
                 break;
             }
             assert!(begun.elapsed() < Duration::from_secs(30), "the places stay taken");

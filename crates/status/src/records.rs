@@ -1,22 +1,23 @@
 //! Stores the latest records of each subject in memory, and numbers them.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 use crate::{Record, Severity, Timestamp};
 
 /// Maximum number of records per subject, and for events without a subject.
 const KEPT: usize = 64;
 
-/// The records of a role.
-#[derive(Debug)]
+/// The records of a role. A clone shares them: it is cheap, and another thread can unpack it.
+#[derive(Clone, Debug)]
 pub struct Records {
     seq: u64,
     most: usize,
-    by_subject: HashMap<Box<str>, VecDeque<Packed>>,
+    by_subject: HashMap<Arc<str>, Arc<VecDeque<Packed>>>,
 }
 
 /// A record whose texts share one allocation, which halves its size: a balancer has thousands of them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Packed {
     seq: u64,
     time: Timestamp,
@@ -95,7 +96,7 @@ impl Records {
         record.seq = self.seq;
         // Of thousands of virtual servers most never get a second one.
         let kept = self.by_subject.entry(subject.into());
-        let kept = kept.or_insert_with(|| VecDeque::with_capacity(1));
+        let kept = Arc::make_mut(kept.or_insert_with(|| VecDeque::with_capacity(1).into()));
         while kept.len() >= self.most.max(1) {
             kept.pop_front();
         }
@@ -105,7 +106,12 @@ impl Records {
 
     /// The records of a subject, oldest first.
     pub fn of(&self, subject: &str) -> Vec<Record> {
-        self.by_subject.get(subject).into_iter().flatten().map(Record::from).collect()
+        self.by_subject
+            .get(subject)
+            .into_iter()
+            .flat_map(|it| it.iter())
+            .map(Record::from)
+            .collect()
     }
 
     /// All records, oldest first.
@@ -117,7 +123,8 @@ impl Records {
     /// before the clock was set back: all are newer.
     pub fn after(&self, seq: u64) -> Vec<Record> {
         let seq = if seq > self.seq { 0 } else { seq };
-        let newer = self.by_subject.values().flatten().filter(|record| record.seq > seq);
+        let newer =
+            self.by_subject.values().flat_map(|it| it.iter()).filter(|record| record.seq > seq);
         let mut newer: Vec<_> = newer.map(Record::from).collect();
         newer.sort_by_key(|record| record.seq);
         newer
@@ -131,7 +138,7 @@ impl Records {
     /// Moves the records of a subject that a reload renamed.
     pub fn rename(&mut self, old: &str, new: &str) {
         if let Some(mut kept) = self.by_subject.remove(old) {
-            for record in &mut kept {
+            for record in Arc::make_mut(&mut kept) {
                 *record = (&Record { subject: Some(new.to_owned()), ..(&*record).into() }).into();
             }
             self.by_subject.insert(new.into(), kept);

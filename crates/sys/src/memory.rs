@@ -94,6 +94,18 @@ pub fn join_freed_pieces() {
     }
 }
 
+/// Up to so many threads have a heap each. By default there are eight heaps for a processor, and a real-time thread
+/// that shares its own waits for whoever has lost the processor in the middle of an allocation.
+pub fn separate_heaps(threads: u8) {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: no pointers; glibc takes its own locks.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, threads.into());
+    }
+    #[cfg(not(target_env = "gnu"))]
+    let _ = threads;
+}
+
 /// Returns freed memory to the kernel. Otherwise the allocator would keep the memory that a large
 /// configuration needed. Takes about as long as touching that memory did; without support in the C
 /// library nothing happens.
