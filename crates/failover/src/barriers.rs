@@ -1,7 +1,7 @@
 //! Finds out whether this machine's own firewall drops adverts, when another router falls silent or does not
 //! seem to hear us. A ruleset can be large, so a thread reads it.
 
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
 use keepalived_conf::adverts::{Adverts, Barrier};
@@ -9,6 +9,7 @@ use netlink::KernelError;
 use netlink::nftables::Ruleset;
 use role::timestamp;
 use status::{Severity, Timestamp, snapshot};
+use sys::queue::{Receiver, channel};
 use vrrp::{Cause, Event, EventKind, State, Time};
 
 use crate::plan::source;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use keepalived_conf::model::Model;
 use keepalived_conf::model::interfaces::LinkbeatMethod;
 use sys::link_state::{Method, has_link};
+use sys::queue;
 
 use crate::role::Role;
 
@@ -32,7 +33,7 @@ struct Thread {
     /// What it is to ask for.
     lists: Sender<Asked>,
     /// Interfaces that have lost their link, or have it again.
-    told: Receiver<(String, bool)>,
+    told: queue::Receiver<(String, bool)>,
 }
 
 /// The interfaces whose drivers a configuration wants to be asked.
@@ -113,7 +114,7 @@ impl Role {
             return;
         }
         let (lists, list) = channel();
-        let (news, told) = channel();
+        let (news, told) = queue::channel();
         let waker = self.events.waker();
         let tell = move |name: &str, is_linked| {
             let _ = news.send((name.to_owned(), is_linked));

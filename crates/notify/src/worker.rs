@@ -4,11 +4,12 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use sys::queue;
 
 use crate::engine::{Command, Engine, Outbox};
 use crate::event::{KnownTrackers, Notification, Report};
@@ -21,7 +22,7 @@ const STACK: usize = 256 * 1024;
 /// waiting. Dropping it without [`Worker::stop`] ends the worker at once.
 pub struct Worker {
     commands: Sender<Command>,
-    reports: Receiver<Report>,
+    reports: queue::Receiver<Report>,
     // Dropped after the queue, so that the worker sees the closed queue when it wakes.
     bell: WakeUp,
     thread: JoinHandle<()>,
@@ -57,7 +58,7 @@ impl Worker {
         wake: Box<dyn Fn() + Send>,
     ) -> io::Result<Self> {
         let (commands, inbox) = channel();
-        let (outbox, reports) = channel();
+        let (outbox, reports) = queue::channel();
         let flags = EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK;
         let bell = Arc::new(EventFd::from_value_and_flags(0, flags)?);
         let heard = Arc::clone(&bell);

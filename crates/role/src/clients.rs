@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use status::api::{MAX_REQUEST, Ordered, Reply, Request};
 use status::{Record, Records};
+use sys::queue;
 
 use crate::Bell;
 
@@ -69,7 +70,7 @@ enum Wish {
 pub(crate) struct Clients {
     /// To the thread that starts the clients' threads.
     arrivals: Sender<UnixStream>,
-    calls: Receiver<Wish>,
+    calls: queue::Receiver<Wish>,
     streams: Vec<SyncSender<Reply>>,
 }
 
@@ -80,7 +81,7 @@ impl Clients {
     /// # Errors
     /// Out of threads.
     pub(crate) fn new(wake: Bell) -> io::Result<Self> {
-        let (to_role, calls) = channel();
+        let (to_role, calls) = queue::channel();
         let (arrivals, arriving) = channel();
         thread::Builder::new().name("clients".into()).stack_size(STACK).spawn(move || {
             receive(&arriving, &to_role, &wake);
@@ -151,7 +152,7 @@ impl Drop for Place {
     }
 }
 
-fn receive(arriving: &Receiver<UnixStream>, to_role: &Sender<Wish>, wake: &Bell) {
+fn receive(arriving: &Receiver<UnixStream>, to_role: &queue::Sender<Wish>, wake: &Bell) {
     let (asking, following) = (Arc::default(), Arc::default());
     for mut stream in arriving {
         let Some(place) = Place::take(&asking, &mut stream) else { continue };
@@ -168,7 +169,7 @@ fn serve(
     mut stream: UnixStream,
     mut place: Place,
     following: &Arc<AtomicUsize>,
-    to_role: &Sender<Wish>,
+    to_role: &queue::Sender<Wish>,
     wake: &Bell,
 ) -> io::Result<()> {
     stream.set_write_timeout(Some(CLIENT_TIMEOUT))?;
@@ -228,7 +229,7 @@ fn serve(
 
 /// What the role's thread answers, if it does. Fails if it takes no requests any more.
 fn ask<T>(
-    to_role: &Sender<Wish>,
+    to_role: &queue::Sender<Wish>,
     wake: &Bell,
     wish: impl FnOnce(SyncSender<T>) -> Wish,
 ) -> io::Result<Option<T>> {

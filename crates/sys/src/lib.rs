@@ -6,7 +6,7 @@
 //!
 //! | to | see |
 //! |---|---|
-//! | wait for descriptors, a deadline, other threads | [`event_loop`], [`clock`], [`signals`] |
+//! | wait for descriptors, a deadline, other threads | [`event_loop`], [`clock`], [`signals`], [`queue`] |
 //! | accept connections | [`accept`] |
 //! | speak VRRP, BFD, ARP and ND | [`vrrp_socket`], [`bfd_socket`], [`arp`], [`who_has`](mod@who_has) |
 //! | start programs, and ourselves again | [`process`], [`script`], [`inherited`], [`users`], [`daemon`] |
@@ -49,6 +49,7 @@ pub mod panics;
 pub mod pidfile;
 pub mod proc_events;
 pub mod process;
+pub mod queue;
 pub mod readiness;
 pub mod sched;
 pub mod script;

@@ -276,7 +276,7 @@ mod tests {
         std::fs::create_dir(&path).unwrap();
         let config = TrackFile { path: path.clone(), ..TrackFile::new("f".into()) };
         let (mut files, now) = (Slots::default(), Instant::now());
-        let mut outbox = Outbox::new(channel().0, Box::new(|| ()));
+        let mut outbox = Outbox::new(sys::queue::channel().0, Box::new(|| ()));
         files.configure(&[config], Occasion::Start, &KnownTrackers::new(), &mut outbox, now);
         files.handle_timeout(now, &mut outbox);
         std::fs::remove_dir(&path).unwrap();

@@ -290,7 +290,7 @@ mod tests {
             Line::Read(b"worker\0".to_vec())
         }
         let (own, now) = (std::process::id(), Instant::now());
-        let mut outbox = Outbox::new(std::sync::mpsc::channel().0, Box::new(|| ()));
+        let mut outbox = Outbox::new(sys::queue::channel().0, Box::new(|| ()));
         let mut processes = Processes { lines: Lines::with(read), ..Processes::default() };
         processes.look_at(own);
         processes.settle(now, &mut outbox);
@@ -328,7 +328,7 @@ mod tests {
         (0..100).for_each(|_| std::thread::spawn(|| ()).join().unwrap());
         let mut processes = Processes { events: Some(events), ..Processes::default() };
         let now = Instant::now();
-        processes.serve(&mut Outbox::new(std::sync::mpsc::channel().0, Box::new(|| ())), now);
+        processes.serve(&mut Outbox::new(sys::queue::channel().0, Box::new(|| ())), now);
         assert_eq!(processes.next_scan, Some(now + POLL_INTERVAL));
     }
 }

@@ -295,14 +295,17 @@ mod tests {
             directory: folder.path().to_owned(),
             ..ProxyTrackerConfig::default()
         };
-        let (sender, reports) = channel();
+        let (sender, reports) = sys::queue::channel();
+        let (done, has_looked) = channel();
         let looks = std::thread::spawn(move || {
             let (mut proxies, now) = (Proxies::default(), Instant::now());
             let mut outbox = Outbox::new(sender, Box::new(|| ()));
             proxies.configure(&config, &KnownTrackers::new(), &mut outbox, now);
+            done.send(()).unwrap();
             proxies.deadline() == Some(now + RETRY)
         });
-        let report = reports.recv_timeout(Duration::from_secs(10)).expect("it waits");
+        has_looked.recv_timeout(Duration::from_secs(10)).expect("it waits");
+        let report = reports.try_recv().unwrap();
         assert!(matches!(report, Report::Tracker(it) if it.state == TrackerState::Down));
         assert!(looks.join().unwrap(), "it is not looked for again");
     }
@@ -333,7 +336,7 @@ mod tests {
         assert_eq!((proxies.connections.len(), proxies.next_look), (1, Some(now + RETRY)));
         // It must be known by the time that the first one says that it leaves.
         let _successor = start(8);
-        proxies.serve(&mut Outbox::new(channel().0, Box::new(|| ())), now);
+        proxies.serve(&mut Outbox::new(sys::queue::channel().0, Box::new(|| ())), now);
         assert_eq!(proxies.connections.len(), 2);
     }
 }

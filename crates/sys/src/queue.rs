@@ -1,0 +1,96 @@
+//! A queue from which a real-time thread can take.
+//!
+//! `try_recv` of the standard library spins while a sender is in the middle of a message. A real-time thread that has
+//! taken the processor from this sender spins until the kernel throttles it: for a second. Here the receiver only
+//! asks for messages that are complete.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, SendError, TryRecvError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// Makes a queue without a limit.
+pub fn channel<T>() -> (Sender<T>, Receiver<T>) {
+    let (sender, queue) = mpsc::channel();
+    let sender = Sender { queue: Arc::new(Mutex::new(sender)), complete: Arc::default() };
+    let (senders, complete) = (Arc::downgrade(&sender.queue), Arc::clone(&sender.complete));
+    (sender, Receiver { queue, senders, complete })
+}
+
+/// The end of ordinary threads.
+#[derive(Debug)]
+pub struct Sender<T> {
+    /// Senders take turns, so that the complete messages are the first ones.
+    queue: Arc<Mutex<mpsc::Sender<T>>>,
+    complete: Arc<AtomicUsize>,
+}
+
+impl<T> Sender<T> {
+    /// Adds a message.
+    ///
+    /// # Errors
+    /// The receiver is gone.
+    pub fn send(&self, message: T) -> Result<(), SendError<T>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner).send(message)?;
+        self.complete.fetch_add(1, Ordering::Release);
+        Ok(())
+    }
+}
+
+impl<T> Clone for Sender<T> {
+    fn clone(&self) -> Self {
+        Self { queue: Arc::clone(&self.queue), complete: Arc::clone(&self.complete) }
+    }
+}
+
+/// The end that never waits.
+#[derive(Debug)]
+pub struct Receiver<T> {
+    queue: mpsc::Receiver<T>,
+    senders: Weak<Mutex<mpsc::Sender<T>>>,
+    complete: Arc<AtomicUsize>,
+}
+
+impl<T> Receiver<T> {
+    /// Takes the oldest message.
+    ///
+    /// # Errors
+    /// There is none, or will never be one.
+    pub fn try_recv(&self) -> Result<T, TryRecvError> {
+        if self.complete.load(Ordering::Acquire) > 0 {
+            self.complete.fetch_sub(1, Ordering::Relaxed);
+        } else if self.senders.strong_count() > 0 {
+            return Err(TryRecvError::Empty);
+        }
+        self.queue.try_recv()
+    }
+
+    /// Takes the messages that there are.
+    pub fn try_iter(&self) -> impl Iterator<Item = T> {
+        std::iter::from_fn(|| self.try_recv().ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_outlive_their_senders() {
+        let (sender, receiver) = channel();
+        assert_eq!(receiver.try_recv(), Err(TryRecvError::Empty));
+        sender.clone().send(1).unwrap();
+        sender.send(2).unwrap();
+        drop(sender);
+        assert_eq!(receiver.try_iter().collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(receiver.try_recv(), Err(TryRecvError::Disconnected));
+    }
+
+    #[test]
+    fn the_receiver_leaves_a_message_alone_that_is_being_sent() {
+        let (sender, receiver) = channel();
+        sender.send(1).unwrap();
+        let interrupted = sender.queue.lock().unwrap();
+        interrupted.send(2).unwrap();
+        assert_eq!(receiver.try_iter().collect::<Vec<_>>(), [1]);
+    }
+}
