@@ -54,6 +54,8 @@ const OVERDUE: Duration = Duration::from_millis(2);
 
 /// More than there ever are: each client has one.
 const THREADS: u8 = 128;
+/// Enough for all clients and scripts, and the sockets of hundreds of interfaces.
+const DESCRIPTORS: u16 = 1024;
 
 /// What does not work without a capability.
 const REQUIRED: &[(Capability, &str)] = &[
@@ -137,6 +139,7 @@ impl Role {
     pub fn new(inherited: Inherited) -> Result<Self, StartError> {
         let Inherited { launch, configuration, channel, store } = inherited;
         sys::memory::separate_heaps(THREADS);
+        sys::limits::reserve_descriptors(&configuration, DESCRIPTORS);
         let mut model = crate::load::model(&configuration).map_err(StartError::Configuration)?;
         let mut more = vec![Capability::SysPtrace];
         // `lvs_sync_daemon`, which a reload may bring, runs in that namespace.

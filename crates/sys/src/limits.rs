@@ -2,8 +2,10 @@
 
 use std::ffi::c_int;
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::OnceLock;
 
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::ffi::zeroed;
@@ -92,6 +94,15 @@ pub fn raise_descriptors(wanted: u64) -> io::Result<u64> {
         setrlimit(Resource::RLIMIT_NOFILE, wanted.min(hard), hard)?;
     }
     Ok(getrlimit(Resource::RLIMIT_NOFILE)?.0)
+}
+
+/// Has the kernel make room for so many descriptors; to be called before there are threads. Later, whoever opens
+/// number 64, 128, 256, … sleeps for some hundredths of a second, until no other thread can be reading the old table.
+/// Beyond the limit nothing happens.
+pub fn reserve_descriptors(any: impl AsFd, count: u16) {
+    if let Ok(last) = fcntl(any, FcntlArg::F_DUPFD_CLOEXEC(c_int::from(count) - 1)) {
+        let _ = nix::unistd::close(last);
+    }
 }
 
 /// Allows core dumps of unlimited size (`--core-dump`), up to the hard limit.

@@ -15,6 +15,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("nobody_waits_for_what_hangs", hanging),
     ("the_end_of_one_query_is_not_that_of_the_next", overlap),
     ("a_role_takes_all_descriptors_that_it_may_have", descriptors),
+    ("the_table_of_descriptors_need_not_grow_for_clients", table),
 ];
 
 const KEY: &str = "0123456789abcdef0123456789abcdef\n";
@@ -152,4 +153,13 @@ fn descriptors(stage: &mut Stage) {
     send(daemon, Signal::SIGTERM);
     wait_gone(daemon);
     assert_eq!(limit.expect("it ran").trim(), "900");
+}
+
+/// The timing thread would sleep meanwhile.
+fn table(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", stage.wait_role(None)))
+        .expect("it runs");
+    let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse().ok());
+    assert!(size >= Some(1024), "{size:?}");
 }
