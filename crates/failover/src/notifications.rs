@@ -6,7 +6,7 @@ use std::time::Duration;
 use keepalived_conf::model::Address;
 use notify::event::{Notification, StateChange, Subject};
 use notify::mail::{Mail, MailConfig};
-use vrrp::{Notify, NotifyKind, Now};
+use vrrp::{Notify, NotifyKind, Now, RouterId};
 
 use crate::kernel::Owner;
 use crate::mail::Alerts;
@@ -23,6 +23,8 @@ pub(crate) struct Notifications {
     alerts: Alerts,
     /// Scripts of instances and groups that a reload removes: they run once more.
     leaving: HashMap<String, Scripts>,
+    /// Whose notifications wait, and for the lingering addresses of which router.
+    waiting: HashMap<Subject, RouterId>,
 }
 
 impl Notifications {
@@ -70,8 +72,8 @@ impl Role {
 
     /// Drops what was kept of removed instances and groups, after a reload.
     pub(crate) fn forget_removed_subjects(&mut self) {
-        self.notifications =
-            Notifications { alerts: Alerts::of(&self.model), ..Default::default() };
+        self.notifications.alerts = Alerts::of(&self.model);
+        self.notifications.leaving = HashMap::new();
     }
 
     pub(crate) fn notify(&mut self, notify: &Notify) {
@@ -82,7 +84,32 @@ impl Role {
         if let Some(mail) = mail {
             self.frame.mail(mail);
         }
-        self.frame.notify(notification);
+        if let Some(router) = self.last_to_linger(notify) {
+            self.notifications.waiting.insert(notification.subject.clone(), router);
+        }
+        self.frame.defer(notification);
+    }
+
+    /// Scripts of a BACKUP must not find the addresses and routes of a MASTER: neither its own nor its group's.
+    fn last_to_linger(&self, notify: &Notify) -> Option<RouterId> {
+        let group = notify.router.map_or(Some(&*notify.name), |it| self.engine.group_name(it));
+        let concerned = self.timers.lingering.iter().filter(|&&(_, it)| {
+            Some(it) == notify.router || group.is_some() && self.engine.group_name(it) == group
+        });
+        concerned.max_by_key(|(until, _)| *until).map(|&(_, router)| router)
+    }
+
+    /// Tells scripts and FIFOs what the kernel has by now.
+    pub(crate) fn send_notifications(&mut self) {
+        if self.kernel.is_sending() {
+            return;
+        }
+        let waiting = &mut self.notifications.waiting;
+        if !waiting.is_empty() {
+            let lingering: HashSet<_> = self.timers.lingering.iter().map(|&(_, it)| it).collect();
+            waiting.retain(|_, router| lingering.contains(router));
+        }
+        self.frame.send_deferred(|subject| !waiting.contains_key(subject));
     }
 
     /// With an address the kernel removes the routes that need it, also those that `notify_master` has added. The
@@ -156,7 +183,7 @@ impl Role {
             log::info!("({name}) an address was put back: scripts are told MASTER again");
             let notify = Notify { subject, router, name, kind: NotifyKind::Master, priority };
             let (_, notification) = self.notifications.of(&notify, &self.plan);
-            self.frame.notify(notification);
+            self.frame.defer(notification);
         }
         self.keep_lost_addresses();
     }
@@ -181,7 +208,7 @@ impl Role {
             let Some(kind) = NotifyKind::of_state(state) else { continue };
             let happening = StateChange::Vrrp(kind);
             let scripts = Vec::new();
-            self.frame.notify(Notification { subject, happening, priority, scripts, fifo: true });
+            self.frame.defer(Notification { subject, happening, priority, scripts, fifo: true });
         }
     }
 }

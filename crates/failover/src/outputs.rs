@@ -94,6 +94,7 @@ impl Role {
         for notification in notifications {
             self.notify(&notification);
         }
+        self.send_notifications();
         self.store.put_backlog(&mut self.frame.backlog);
         for router in removed {
             self.kernel.forget(Owner::Router(router));
@@ -248,9 +249,6 @@ impl Role {
             self.kernel.flush(now);
             self.follow_addresses();
         }
-        // Scripts of a BACKUP must not find the addresses and routes of a MASTER.
-        let is_settled = !self.kernel.is_sending() && self.timers.lingering.is_empty();
-        self.frame.defer_notifications(!is_settled);
         if let Some(unmarked) = self.kernel.unmarked() {
             self.store.update(|kept| kept.unmarked = unmarked);
         }

@@ -65,8 +65,8 @@ pub struct Frame {
     pub unsaved_records: Option<Vec<Record>>,
     /// Scripts that wait. A role that notifies sets it before it starts the worker, and saves it.
     pub backlog: Backlog,
-    /// See [`Self::defer_notifications`].
-    deferred: Option<Vec<notify::event::Notification>>,
+    /// See [`Self::defer`].
+    deferred: Vec<notify::event::Notification>,
     /// Why the last reload was refused, if it was.
     pub reload_refused: Option<String>,
     /// FIFOs that this process or an earlier one created: the next process must know that they are
@@ -111,7 +111,7 @@ impl Frame {
             records: Records::starting(now),
             unsaved_records: None,
             backlog: Backlog::default(),
-            deferred: None,
+            deferred: Vec::new(),
             reload_refused: None,
             created_fifos: Vec::new(),
             sockets: Vec::new(),

@@ -54,19 +54,22 @@ impl Frame {
     pub fn notify(&mut self, notification: Notification) {
         if let Some(worker) = &self.worker {
             self.backlog.push(&notification);
-            match &mut self.deferred {
-                Some(deferred) => deferred.push(notification),
-                None => worker.notify(notification),
-            }
+            worker.notify(notification);
         }
     }
 
-    /// Notifications wait from now on, or are sent: scripts must find in the kernel what they are told of.
-    pub fn defer_notifications(&mut self, defer: bool) {
-        if defer {
-            self.deferred.get_or_insert_default();
-        } else if let Some((deferred, worker)) = self.deferred.take().zip(self.worker.as_ref()) {
-            deferred.into_iter().for_each(|notification| worker.notify(notification));
+    /// Keeps a notification for [`Self::send_deferred`]: scripts must find in the kernel what they are told of.
+    pub fn defer(&mut self, notification: Notification) {
+        if self.worker.is_some() {
+            self.backlog.push(&notification);
+            self.deferred.push(notification);
+        }
+    }
+
+    /// Sends what was kept of these subjects, in its order.
+    pub fn send_deferred(&mut self, is_due: impl Fn(&Subject) -> bool) {
+        if let Some(worker) = &self.worker {
+            self.deferred.extract_if(.., |it| is_due(&it.subject)).for_each(|it| worker.notify(it));
         }
     }
 
@@ -182,7 +185,7 @@ impl Frame {
     /// allows.
     pub fn end_threads(&mut self) {
         self.clients = None;
-        self.defer_notifications(false);
+        self.send_deferred(|_| true);
         let left = self.time_for_last_words();
         if let Some(mailer) = &self.mailer {
             mailer.stop(left.min(LAST_MAILS));

@@ -155,6 +155,11 @@ impl Engine {
         self.routers.get(router)?.source
     }
 
+    /// The name of a router's sync group.
+    pub fn group_name(&self, router: RouterId) -> Option<&str> {
+        Some(&self.groups.get(self.routers.get(router)?.group?)?.config.name)
+    }
+
     /// State of a router.
     pub fn state(&self, router: RouterId) -> Option<State> {
         Some(self.routers.get(router)?.state)

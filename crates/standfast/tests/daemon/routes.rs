@@ -19,6 +19,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_gateway_behind_a_route_counts_as_an_uplink", routed_gateway),
     ("those_of_others_stay_when_a_reload_removes_a_static_address", static_address),
     ("one_of_notify_backup_finds_its_place_free", after_giving_way),
+    ("those_that_linger_hold_up_their_own_group_alone", beside_lingering),
 ];
 
 /// [`CONFIG`] with more lines in its instance.
@@ -242,4 +243,28 @@ fn after_giving_way(stage: &mut Stage) {
     stage.start_second(&CONFIG.replace("priority 200", "priority 250"));
     let status = || Some(stage.lab.read(1, "/run/status")).filter(|it| !it.is_empty());
     assert_eq!(wait_until(LIMIT, status).as_deref(), Some("0\n"));
+}
+
+/// A and B are a group, and give way before C. The addresses of A stay longest.
+fn beside_lingering(stage: &mut Stage) {
+    let more: String = (1..=500).map(|last| format!("2001:db8::1:{last}/128\n")).collect();
+    let other = |name: &str, id: u8| {
+        let named =
+            CONFIG.replace(" A ", &format!(" {name} ")).replace("id 51", &format!("id {id}"));
+        named.replace("100/24", &format!("{id}/24"))
+    };
+    let (b, c) = (other("B", 52), other("C", 53));
+    let a = with(&format!("virtual_ipaddress_excluded {{\n{more}}}"));
+    stage.write("/run/reader", "cat /run/fifo > /run/lines");
+    stage.start(&format!(
+        "global_defs {{\n vrrp_notify_fifo /run/fifo\n vrrp_notify_fifo_script \"/bin/sh /run/reader\" root\n}}\n\
+         vrrp_sync_group G {{\n group {{\n A\n B\n }}\n}}\n{a}{b}{c}"
+    ));
+    let told = |stage: &Stage| stage.lab.read(1, "/run/lines");
+    wait_until(LIMIT, || told(stage).matches("MASTER").nth(3).map(drop)).expect("masters");
+    let before = told(stage).len();
+    stage.start_second(&format!("{CONFIG}{b}{c}").replace("priority 200", "priority 250"));
+    let all = || Some(told(stage).split_off(before)).filter(|it| it.matches("BACKUP").count() >= 4);
+    let lines = wait_until(LIMIT, all).expect("backups");
+    assert!(lines.starts_with("INSTANCE \"C\" BACKUP"), "{lines}");
 }
