@@ -33,7 +33,7 @@ pub(crate) fn without_secrets<'f, L: Language>(
 /// The words of a place that the finding says and the line does not show; all of them in a definition that is used as
 /// a secret. Other lines are not asked: there may be a finding for each.
 fn secret_words<'s, L: Language>(
-    finding: &Finding<L>,
+    finding: &'s Finding<L>,
     span: Span,
     sources: &'s SourceMap,
 ) -> Option<Vec<&'s str>> {
@@ -46,7 +46,15 @@ fn secret_words<'s, L: Language>(
         LazyCell::new(|| sources.trail(span).any(|step| is_secret_use::<L>(step, sources)));
     let is_shown = |word: &str| masked.split(is_border).any(|it| it == word) && !*is_in_secret;
     let is_secret = |word: &&str| word.len() >= SHORTEST && says(finding, word) && !is_shown(word);
-    Some(written.split(is_border).filter(is_secret).collect())
+    let hides = |_: &&str| !masked.contains(written) || *is_in_secret;
+    let texts = expanded(written, &finding.message).filter(hides).into_iter().chain([written]);
+    Some(texts.flat_map(|it| it.split(is_border)).filter(is_secret).collect())
+}
+
+/// What has become of a word with a definition in it, such as `auth_pass=$A`, if the message quotes it.
+fn expanded<'m>(written: &str, message: &'m str) -> Option<&'m str> {
+    let (start, _) = written.split_once('$').filter(|(start, _)| !start.is_empty())?;
+    message[message.find(&format!("`{start}"))?..].split_whitespace().next()
 }
 
 /// Whether a definition is used where its line has a secret.

@@ -174,6 +174,13 @@ fn no_finding_quotes_a_secret() {
     for line in [
         "auth_pass Pa$$geheim",
         "auth_pass=geheim",
+        "AUTH-PASS=geheim",
+        "password=geheim",
+        "smtp_login=me geheim",
+        "$A=geheim\nauth_pass=$A",
+        "$A=geheim\nauth_pass:x${A}y",
+        "$A=geheim\n$B=auth_pass=$A\n$B",
+        "~LST(p, geheim) auth_pass=$p",
         "~LST(p, geheim1234) auth_pass $p",
         "auth_pass a}geheim",
         "$PASS=a$geheim\nauth_pass $PASS",

@@ -152,7 +152,15 @@ fn secret_start(line: &str, definitions: &HashSet<&str>) -> usize {
 /// Where the secret of the setting starts with which this text begins, perhaps behind a condition.
 fn secret_of_setting(text: &str) -> Option<usize> {
     let words = text.split_ascii_whitespace().skip_while(|word| word.starts_with('@'));
-    let words = words.take(3).collect::<Vec<_>>();
+    let mut words = words.take(3).collect::<Vec<_>>();
+    // `password=x`, as other languages have it. `key=` may be anything.
+    if let Some((keyword, value)) = words.first().and_then(|it| it.split_once('='))
+        && keyword != "key"
+        && !keyword.contains('$')
+    {
+        words.splice(..1, [keyword, value]);
+        words.truncate(3);
+    }
     let position = |word: &str| word.as_ptr() as usize - text.as_ptr() as usize;
     match words[..] {
         [word, secret, ..] if is_like_auth_pass(word) => Some(position(secret)),
