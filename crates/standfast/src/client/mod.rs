@@ -53,8 +53,8 @@ pub(crate) enum Error {
     },
     /// It stands still.
     #[error(
-        "the daemon stands still: a signal (SIGSTOP) or a debugger holds process {0}, and other nodes take \
-         over.\nkill -CONT {0} lets it go on"
+        "the daemon stands still: a signal (SIGSTOP) or a debugger holds process {0}. Its roles keep \
+         their addresses and servers unless they are held too.\nkill -CONT {0} lets it go on"
     )]
     Held(u32),
     /// The connection failed.
@@ -274,10 +274,11 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
 fn silent(status: &Status) -> Option<String> {
     let role = status.daemon.roles.iter().find(|role| role.state == RoleState::Silent)?;
     let name = &role.name;
+    let consequence = if name == "failover" { ", and other nodes take over" } else { "" };
     Some(match role.pid {
         Some(pid) if sys::process::is_held(pid) => format!(
-            "the {name} role stands still: a signal (SIGSTOP) or a debugger holds process {pid}, and other \
-             nodes take over.\nkill -CONT {pid} lets it go on"
+            "the {name} role stands still: a signal (SIGSTOP) or a debugger holds process {pid}{consequence}.\n\
+             kill -CONT {pid} lets it go on"
         ),
         _ => format!(
             "the {name} role does not answer; journalctl -u standfast -u keepalived -n 50 may say why"

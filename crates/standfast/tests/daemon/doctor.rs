@@ -4,7 +4,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, VIP};
+use crate::stage::{CONFIG, LIMIT, Stage, VIP, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_firewall_that_drops_vrrp", firewall),
@@ -78,7 +78,10 @@ fn held(stage: &mut Stage) {
     assert!(errors(stage).is_empty());
     stage.daemon().signal(Signal::SIGSTOP);
     let found = wait_until(LIMIT, || errors(stage).into_iter().next());
+    let told = text(&stage.run("standfast", &["status"]).stderr);
+    stage.wait_advert();
     stage.daemon().signal(Signal::SIGCONT);
+    assert!(told.contains("Its roles keep their addresses"), "{told}");
     assert_eq!(found.as_deref(), Some("daemon-reports"));
 }
 
