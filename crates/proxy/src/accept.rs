@@ -512,12 +512,13 @@ pub(crate) fn refuse(
     let mut txn =
         crate::transaction::Transaction::new(world, front, connection(context, ends, None), true);
     (txn.client.error, txn.client.tls_error) = crate::tls::failure(error);
+    txn.record.tls = true;
     txn.count_front(|counters| &counters.tls[2]);
     context.bound.front.front.failures.handshake(error);
     context.world.logger().refused(
         &context.bound.front.config,
         &txn.plain(),
-        "SSL handshake failure",
+        txn.client.error_text(),
     );
 }
 

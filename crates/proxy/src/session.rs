@@ -191,6 +191,7 @@ pub(crate) async fn begin(
     let config = Arc::clone(&front.config);
     let mut timer = Timer::default();
     timer.served.clone_from(&txn.served);
+    txn.record.tls = bind_state.tls.is_some();
 
     if let Some(socket) = stream.options().filter(|_| config.options.smart_accept) {
         let _ = socket.set_tcp_quickack(false);
@@ -299,25 +300,19 @@ async fn secure(
                 false => process.key_rate.count(),
             }
             txn.client.tls = Some(session);
-            txn.record.tls = true;
             Some(stream)
         }
         Ok(Err(error)) if tls::Proven::is(&error) => None,
         failed => {
-            let (why, numbers) = match failed {
-                Err(Elapsed) => ("Timeout during SSL handshake", (26, 0)),
+            (txn.client.error, txn.client.tls_error) = match failed {
+                Err(Elapsed) => (26, 0),
                 Ok(Err(error)) => {
                     txn.front.front.failures.handshake(&error);
-                    let numbers = tls::failure(&error);
-                    let why = match numbers.0 {
-                        24 => "Connection closed during SSL handshake",
-                        _ => "SSL handshake failure",
-                    };
-                    (why, numbers)
+                    tls::failure(&error)
                 }
-                Ok(Ok(_)) => ("SSL handshake failure", (34, 0)),
+                Ok(Ok(_)) => (34, 0),
             };
-            (txn.client.error, txn.client.tls_error) = numbers;
+            let why = txn.client.error_text();
             txn.count_front(|counters| &counters.tls[2]);
             txn.world.logger().refused(&txn.front.config, &txn.plain(), why);
             None

@@ -155,7 +155,7 @@ pub(crate) fn failure(error: &io::Error) -> (u8, u32) {
         None => return (34, 0),
         Some(Error::AlertReceived(alert)) => 1000 + u32::from(u8::from(*alert)),
         Some(Error::NoCertificatesPresented) => 199,
-        Some(Error::InvalidCertificate(_)) => 134,
+        Some(Error::InvalidCertificate(_)) => return (31, OPENSSL | 134),
         Some(Error::InvalidMessage(_)) => 267,
         Some(Error::PeerIncompatible(Lacks::NoCipherSuitesInCommon)) => 193,
         Some(Error::PeerIncompatible(Lacks::NoKxGroupsInCommon)) => 193,

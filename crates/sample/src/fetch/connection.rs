@@ -272,24 +272,31 @@ fn local<'a>(inputs: &Inputs<'_>, address: Option<SocketAddr>) -> Found<'a> {
 }
 
 fn error<'a>(connection: &Connection) -> Found<'a> {
-    let text = match connection.error {
-        0 => "Success",
-        11 => "Connection closed while waiting for PROXY protocol header",
-        13 => "Timeout while waiting for PROXY protocol header",
-        14 => "Truncated PROXY protocol header received",
-        15 => "Received something which does not look like a PROXY protocol header",
-        16 => "Received an invalid PROXY protocol header",
-        17 => "Received an unhandled protocol in the PROXY protocol header",
-        18 => "Connection closed while waiting for NetScaler Client IP header",
-        20 => "Timeout while waiting for a NetScaler Client IP header",
-        21 => "Truncated NetScaler Client IP header received",
-        22 => "Received an invalid NetScaler Client IP magic number",
-        23 => "Received an unhandled protocol in the NetScaler Client IP header",
-        24 => "Connection closed during SSL handshake",
-        26 => "Timeout during SSL handshake",
-        _ => "SSL handshake failure",
-    };
-    Value::text(text.as_bytes()).into()
+    Value::text(connection.error_text().as_bytes()).into()
+}
+
+impl Connection {
+    /// What logs say for [`Self::error`].
+    pub fn error_text(&self) -> &'static str {
+        match self.error {
+            0 => "Success",
+            11 => "Connection closed while waiting for PROXY protocol header",
+            13 => "Timeout while waiting for PROXY protocol header",
+            14 => "Truncated PROXY protocol header received",
+            15 => "Received something which does not look like a PROXY protocol header",
+            16 => "Received an invalid PROXY protocol header",
+            17 => "Received an unhandled protocol in the PROXY protocol header",
+            18 => "Connection closed while waiting for NetScaler Client IP header",
+            20 => "Timeout while waiting for a NetScaler Client IP header",
+            21 => "Truncated NetScaler Client IP header received",
+            22 => "Received an invalid NetScaler Client IP magic number",
+            23 => "Received an unhandled protocol in the NetScaler Client IP header",
+            24 => "Connection closed during SSL handshake",
+            26 => "Timeout during SSL handshake",
+            31 => "SSL client certificate not trusted",
+            _ => "SSL handshake failure",
+        }
+    }
 }
 
 fn error_name<'a>(connection: &Connection) -> Found<'a> {
