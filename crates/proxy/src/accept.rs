@@ -42,6 +42,8 @@ pub(crate) struct Arrival {
     world: Arc<World>,
     counted: Counted,
     served: Arc<Served>,
+    /// See [`ProxyState::arriving`].
+    _arriving: Option<Arc<()>>,
 }
 
 /// What a client is heard through.
@@ -72,7 +74,7 @@ impl From<Talk> for Origin {
 impl Arrival {
     /// Takes it into the event loop of this thread.
     pub(crate) fn arrive(self) -> io::Result<Accepted> {
-        let Self { socket, connection, bind_state, front, world, counted, served } = self;
+        let Self { socket, connection, bind_state, front, world, counted, served, .. } = self;
         let stream = match (socket, connection.source) {
             (Origin::Connection(socket), Some(_)) => {
                 Stream::Plain(std::net::TcpStream::from(socket).into())
@@ -385,7 +387,10 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
     if front.paused.load(Ordering::Relaxed)
         || front.maxconn.load(Ordering::Relaxed) == NOBODY
         || process.is_hurried(is_secured)
-        || front.config.session_rate.is_some_and(|most| front.front.session_rate.reaches(most))
+        || front.config.session_rate.is_some_and(|most| {
+            let arriving = Arc::strong_count(&front.arriving) as u32 - 1;
+            front.front.session_rate.reaches(most.saturating_sub(arriving))
+        })
     {
         return 0;
     }
@@ -463,8 +468,9 @@ pub(crate) fn admit(
         bind_state: Arc::clone(&bound.bind_state),
         front: Arc::clone(&bound.front),
         world: Arc::clone(world),
-        counted: Counted::begin(&bound.front.front),
+        counted: Counted::arrive(&bound.front.front),
         served,
+        _arriving: bound.front.config.session_rate.map(|_| Arc::clone(&bound.front.arriving)),
     };
     let arrived = Box::new((arrival, admitted));
     if worker.number == here() {

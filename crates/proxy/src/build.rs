@@ -295,6 +295,7 @@ fn state(
             Some(old) => Arc::clone(&old.maxconn),
             None => Arc::new(AtomicU32::new(proxy.maxconn.unwrap_or(0))),
         },
+        arriving: Arc::default(),
         paused: front.map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
         waiters,
         pool,

@@ -258,6 +258,7 @@ pub(crate) async fn begin(
         }
     }
     txn.stage = Stage::Request;
+    front.front.count_session();
     txn.count(balance::stick::Data::SessionCount, 1);
     let alpn = txn.client.tls.as_ref().and_then(|tls| tls.alpn.as_deref());
     let speaks = match (bind_state.bind.protocol.as_deref(), alpn) {

@@ -275,6 +275,8 @@ pub struct ProxyState {
     pub maxconn: Arc<AtomicU32>,
     /// It takes no new connections (`disable frontend`, `shutdown frontend`).
     pub paused: Arc<AtomicBool>,
+    /// With `rate-limit sessions`, each client has a share of it from `accept` until its thread looks at it.
+    pub(crate) arriving: Arc<()>,
     /// Which server: weights, slots and queue. Held for the moment of a decision only.
     pub pool: Arc<Mutex<Servers>>,
     /// Who waits in the pool's queues. Locked after the pool, never before.
@@ -469,7 +471,8 @@ pub struct Counters {
     pub queued_max: AtomicU32,
     /// `conn_rate`, `conn_rate_max`, `conn_tot`
     pub connection_rate: Rate,
-    pub(crate) connections_total: AtomicU64,
+    /// All connections, also those that became no session.
+    pub connections_total: AtomicU64,
     /// `cli_abrt`, `srv_abrt`
     pub client_aborts: AtomicU64,
     pub(crate) server_aborts: AtomicU64,
@@ -498,11 +501,20 @@ pub struct Counters {
 impl Counters {
     /// A session begins. Returns how many there are now, with it.
     pub fn begin(&self) -> u32 {
+        self.count_session();
+        self.take_place()
+    }
+
+    fn take_place(&self) -> u32 {
         let now = self.sessions.fetch_add(1, Ordering::Relaxed) + 1;
         raise(&self.sessions_max, now);
+        now
+    }
+
+    /// One more for `stot` and `rate`.
+    pub(crate) fn count_session(&self) {
         self.sessions_total.fetch_add(1, Ordering::Relaxed);
         self.session_rate.count();
-        now
     }
 
     /// It ends.
@@ -624,6 +636,13 @@ impl Counted {
     /// A session begins.
     pub fn begin(counters: &Arc<Counters>) -> Self {
         counters.begin();
+        Self(Arc::clone(counters))
+    }
+
+    /// A frontend's client takes a place. It is a session only once handshake and rules have let it in: those that
+    /// are refused must not use up the rate that is allowed to the others.
+    pub(crate) fn arrive(counters: &Arc<Counters>) -> Self {
+        counters.take_place();
         Self(Arc::clone(counters))
     }
 }

@@ -191,7 +191,7 @@ async fn follow(world: Arc<World>, question: &Question) -> Result<Course, Error>
         ..Connection::default()
     };
     let http = front.config.mode == Mode::Http;
-    let counted = Counted::begin(&front.front);
+    let counted = Counted::arrive(&front.front);
     let bind_state = BindState { bind, tls: None };
     let mut txn = Transaction::new(world, front, client, http);
     let trace = Rc::<Trace>::default();

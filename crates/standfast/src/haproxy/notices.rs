@@ -26,7 +26,7 @@ pub(super) fn stopped(world: &World) {
         let text = format!(
             "Proxy {} stopped (cumulated conns: FE: {}, BE: {}).",
             proxy.config.name,
-            total(&proxy.front),
+            proxy.front.connections_total.load(Relaxed),
             total(&proxy.back)
         );
         tell(world, proxy, level::WARNING, &text);
@@ -84,7 +84,7 @@ pub(super) fn servers(world: &World) {
             proxy.front.sessions.load(Relaxed),
             proxy.back.sessions.load(Relaxed),
             waiting(world, proxy),
-            total(&proxy.front),
+            proxy.front.connections_total.load(Relaxed),
             total(&proxy.back)
         );
         tell(world, proxy, level::NOTICE, &text);
