@@ -87,6 +87,7 @@ impl Logger {
         for ring in &config.rings {
             self.0.rings.resize(&ring.name, ring.size);
         }
+        self.renew_followers(config);
         let followers = config.rings.iter().map(|ring| {
             let servers = ring.servers.iter();
             let outlets = servers
@@ -115,6 +116,24 @@ impl Logger {
             stays
         });
         self.0.seen.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// A server of a ring keeps its outlet, and so the lines that wait, when its settings of TLS change.
+    fn renew_followers(&self, config: &Config) {
+        let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
+        let secured = config.rings.iter().flat_map(|ring| {
+            ring.servers.iter().filter_map(|it| {
+                Some((&ring.name, Sink::Tcp(it.address, it.counted), it.tls.as_deref()?))
+            })
+        });
+        for (ring, sink, tls) in secured.clone() {
+            for outlet in followers.get(ring).into_iter().flatten() {
+                // Another ring may share it, and still want it as it is.
+                if !secured.clone().any(|(_, sink, tls)| outlet.is(&sink, Some(tls))) {
+                    outlet.renew(&sink, tls);
+                }
+            }
+        }
     }
 
     /// Logs that somebody connects: what a frontend without a log format tells, and all that it tells.

@@ -17,7 +17,8 @@ use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, sendmmsg};
 use tokio::sync::Notify;
 
-use super::stream::Stream;
+use super::stream::{Renewable, Stream};
+use crate::state::lock;
 
 /// Bytes that may wait for a target, unless it is the server of a larger ring.
 const ROOM: usize = 4 << 20;
@@ -86,7 +87,7 @@ struct Queue {
 pub(super) struct Outlet {
     sink: Sink,
     /// A server of a ring may speak TLS.
-    tls: Option<Box<ClientTls>>,
+    tls: Option<Renewable>,
     queue: Mutex<Queue>,
     /// There is something to send.
     filled: Condvar,
@@ -104,12 +105,12 @@ impl Outlet {
     ) -> Arc<Self> {
         let outlet = Arc::new(Self {
             sink,
-            tls: tls.cloned().map(Box::new),
+            tls: tls.map(|tls| Arc::new(Mutex::new(Arc::new(tls.clone())))),
             queue: Mutex::default(),
             filled: Condvar::new(),
             emptied: Condvar::new(),
         });
-        let way = Way::open(&outlet.sink, tls, rings);
+        let way = Way::open(&outlet.sink, outlet.tls.as_ref(), rings);
         let (ours, dropped) = (Arc::clone(&outlet), Arc::clone(dropped));
         let started =
             std::thread::Builder::new().name("log".into()).spawn(move || ours.run(way, &dropped));
@@ -125,10 +126,17 @@ impl Outlet {
     /// Whether it leads there, and in that way.
     pub(super) fn is(&self, sink: &Sink, tls: Option<&ClientTls>) -> bool {
         self.sink == *sink
-            && match (&self.tls, tls) {
-                (Some(own), Some(tls)) => crate::tls::is_same(own, tls) && own.sni == tls.sni,
+            && match (self.tls.as_deref().map(lock), tls) {
+                (Some(own), Some(tls)) => crate::tls::is_same(&own, tls) && own.sni == tls.sni,
                 (own, tls) => own.is_none() && tls.is_none(),
             }
+    }
+
+    /// If it leads there by TLS, it does so with these settings from now on, also for the lines that wait.
+    pub(super) fn renew(&self, sink: &Sink, tls: &ClientTls) {
+        if let Some(own) = self.tls.as_ref().filter(|_| self.sink == *sink) {
+            *lock(own) = Arc::new(tls.clone());
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
@@ -210,7 +218,7 @@ enum Way {
 }
 
 impl Way {
-    fn open(sink: &Sink, tls: Option<&ClientTls>, rings: &Arc<Rings>) -> Self {
+    fn open(sink: &Sink, tls: Option<&Renewable>, rings: &Arc<Rings>) -> Self {
         match sink {
             Sink::Udp(to) => Self::Udp(udp(*to).ok(), *to),
             Sink::Unix(path) => Self::local(UnixAddress::from_pathname(path)),

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::model::server::ClientTls;
@@ -11,6 +11,7 @@ use rustls::pki_types::ServerName;
 use sample::Expression;
 
 use super::ends::{Ends, Entry};
+use crate::state::lock;
 use crate::tls;
 
 /// So many bytes are written at once, and again if the connection breaks.
@@ -27,15 +28,26 @@ const LAST_ATTEMPTS: u32 = 30;
 /// Where the connections of this process to servers come from.
 pub(super) static OWN: LazyLock<Ends> = LazyLock::new(Ends::default);
 
+/// How TLS is spoken with a server. Certificates may be replaced while lines wait.
+pub(super) type Renewable = Arc<Mutex<Arc<ClientTls>>>;
+
 /// The way to one server.
 pub(super) struct Stream {
     to: SocketAddr,
     /// The length of each line is told, instead of an end of line.
     counted: bool,
-    tls: Option<(Arc<tls::Connector>, ServerName<'static>)>,
+    tls: Option<Secure>,
     open: Option<Connection>,
     /// The log has told that handshakes fail.
     has_complained: bool,
+}
+
+struct Secure {
+    newest: Renewable,
+    /// What the other two were made of.
+    settings: Arc<ClientTls>,
+    connector: Arc<tls::Connector>,
+    name: ServerName<'static>,
 }
 
 struct Connection {
@@ -50,13 +62,9 @@ impl Stream {
     pub(super) fn new(
         to: SocketAddr,
         counted: bool,
-        tls: Option<&ClientTls>,
+        tls: Option<&Renewable>,
     ) -> Result<Self, String> {
-        let secure = |settings: &ClientTls| {
-            let name = settings.sni.as_ref().and_then(Expression::constant);
-            tls::connecting(settings).map(|config| (config, tls::server_name(name)))
-        };
-        let tls = tls.map(secure).transpose()?;
+        let tls = tls.map(Secure::new).transpose()?;
         Ok(Self { to, counted, tls, open: None, has_complained: false })
     }
 
@@ -81,7 +89,8 @@ impl Stream {
             if bytes.len() < PIECE && lines.peek().is_some() {
                 continue;
             }
-            self.open.take_if(Connection::has_ended);
+            self.open
+                .take_if(|open| open.has_ended() || self.tls.as_ref().is_some_and(Secure::is_old));
             let mut rest = &bytes[..];
             // What was left when it last moved, and when that was.
             let mut moved = (rest.len(), Instant::now());
@@ -123,7 +132,11 @@ impl Stream {
         let own = OWN.enter(socket.local_addr()?);
         socket.set_write_timeout(Some(PATIENCE))?;
         socket.set_read_timeout(Some(PATIENCE))?;
-        let Some((connector, name)) = &self.tls else {
+        if let Some(old) = self.tls.as_mut().filter(|it| it.is_old()) {
+            *old = Secure::new(&old.newest).map_err(io::Error::other)?;
+            self.has_complained = false;
+        }
+        let Some(Secure { connector, name, .. }) = &self.tls else {
             return Ok(Connection { socket, tls: None, _own: own });
         };
         let mut tls =
@@ -138,6 +151,19 @@ impl Stream {
         }
         self.has_complained = false;
         Ok(Connection { socket, tls: Some(Box::new(tls)), _own: own })
+    }
+}
+
+impl Secure {
+    fn new(newest: &Renewable) -> Result<Self, String> {
+        let settings = Arc::clone(&lock(newest));
+        let name = tls::server_name(settings.sni.as_ref().and_then(Expression::constant));
+        let connector = tls::connecting(&settings)?;
+        Ok(Self { newest: Arc::clone(newest), settings, connector, name })
+    }
+
+    fn is_old(&self) -> bool {
+        !Arc::ptr_eq(&self.settings, &lock(&self.newest))
     }
 }
 
