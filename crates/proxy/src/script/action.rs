@@ -164,7 +164,7 @@ async fn go(
         *wakes = stage.wakes.or(*wakes);
         *said = stage.said;
         keep(&txn.plain(), own);
-        answers = match step {
+        answers = match waits.follow(step) {
             Step::Done(values) => {
                 return Ended::Code(values.last().and_then(Datum::int).unwrap_or(0));
             }

@@ -43,7 +43,7 @@ pub(crate) async fn run(world: &Arc<World>, name: &str, words: &[String]) -> Str
         let step = world.without_connection(&variables, |inputs| {
             run.go(&mut Stage::new(world, About::Look(inputs)), &mut own, answers)
         });
-        answers = match step {
+        answers = match waits.follow(step) {
             Step::Done(_) => break,
             Step::Failed(why) => {
                 complain(world, &format!("Lua cli '{name}': {why}."));

@@ -160,7 +160,7 @@ impl Applet {
             let about = About::Rule(&mut self.txn, Received::default());
             let step = run.go(&mut Stage::new(&world, about), &mut own, answers);
             self.told.replace(Some(self.txn.variables.borrow().clone()));
-            answers = match step {
+            answers = match waits.follow(step) {
                 Step::Done(_) => break,
                 Step::Failed(why) => {
                     complain(&world, &format!("Lua applet {mode} '<lua.{}>': {why}.", self.name));

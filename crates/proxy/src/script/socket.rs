@@ -3,6 +3,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -24,20 +25,22 @@ const MANY: u64 = 64;
 static LEFT_OPEN: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
 
 /// Does something with the connection in the first argument. `None`: it has ended.
-pub(super) async fn answer(what: &str, args: &[Datum]) -> Option<Datum> {
+pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Option<Datum> {
     let Datum::Handle(Handle(handle)) = args.first()? else { return None };
-    let connection: &Connection = handle.downcast_ref()?;
+    let connection: Arc<Connection> = Arc::clone(handle).downcast().ok()?;
     let time = args.get(2).and_then(Datum::int).filter(|it| *it > 0);
     match what {
         "ends" => connection.address(args.get(1)?.is_true()).map(Datum::from),
         "write" => {
             let text = args.get(1)?.text()?;
             connection.or_end(within(time, FOREVER, connection.write(&text))).await.ok()?;
+            used.add(&connection, true);
             Some(Datum::Int(text.len() as i64))
         }
         "read" => {
             let mut text = Vec::new();
             let read = connection.or_end(connection.read(args.get(1)?, time, &mut text)).await;
+            used.add(&connection, false);
             // What came before the end or the time-out is an answer too.
             (read.is_ok() || !text.is_empty()).then(|| text.into())
         }
@@ -93,6 +96,53 @@ impl Drop for Opened {
     }
 }
 
+/// The connections that one run of a script was the last to use. If it is broken off or fails, the answers that it has
+/// not read must not go to another one.
+#[derive(Debug, Default)]
+pub(super) struct Used(Vec<Use>);
+
+#[derive(Debug)]
+struct Use {
+    connection: Weak<Connection>,
+    /// See [`Connection::uses`].
+    number: u64,
+    has_asked: bool,
+}
+
+impl Used {
+    /// The script has come to its end: what it leaves to others, it means to.
+    pub(super) fn release(&mut self) {
+        self.0.clear();
+    }
+
+    fn add(&mut self, connection: &Arc<Connection>, has_asked: bool) {
+        let number = connection.uses.fetch_add(1, Relaxed) + 1;
+        self.0.retain(|it| it.if_last().is_some());
+        self.0.push(Use { connection: Arc::downgrade(connection), number, has_asked });
+    }
+}
+
+impl Drop for Used {
+    fn drop(&mut self) {
+        for used in &self.0 {
+            let Some(connection) = used.if_last() else { continue };
+            let has_rest = lock(&connection.side).as_ref().is_some_and(|it| !it.input.is_empty());
+            // A script that reads already is there for the answers to others.
+            if (used.has_asked || has_rest) && connection.reading.try_lock().is_ok() {
+                connection.is_out_of_step.store(true, Relaxed);
+            }
+        }
+    }
+}
+
+impl Use {
+    /// The connection, if it is open and nobody has used it since.
+    fn if_last(&self) -> Option<Arc<Connection>> {
+        let connection = self.connection.upgrade();
+        connection.filter(|it| it.uses.load(Relaxed) == self.number && lock(&it.side).is_some())
+    }
+}
+
 #[derive(Debug, Default)]
 struct Connection {
     /// `None`: it has ended.
@@ -101,6 +151,10 @@ struct Connection {
     reading: Turns<bool>,
     writing: Turns<()>,
     ended: Notify,
+    /// How often scripts have read or written.
+    uses: AtomicU64,
+    /// What comes next was meant for a script that is gone. That is no harm to those that only write.
+    is_out_of_step: AtomicBool,
 }
 
 impl Connection {
@@ -111,10 +165,13 @@ impl Connection {
         Some(address.ok()?.as_socket()?.to_string())
     }
 
-    /// Whether the server has closed it since its last answer. The system would take one more question, but scripts
+    /// Whether it is out of step, or closed since the last answer. The system would take one more question, but scripts
     /// connect again only when `send` fails. A server that is never read may have closed just its own half.
     fn answers_no_more(&self) -> bool {
         let Ok(has_read) = self.reading.try_lock() else { return false };
+        if *has_read && self.is_out_of_step.load(Relaxed) {
+            return true;
+        }
         let mut side = lock(&self.side);
         side.as_mut().filter(|side| *has_read && side.input.is_empty()).is_some_and(|side| {
             let context = &mut Context::from_waker(Waker::noop());
@@ -139,6 +196,9 @@ impl Connection {
     async fn read(&self, pattern: &Datum, time: Option<i64>, text: &mut Vec<u8>) -> Result<(), ()> {
         let mut has_read = self.reading.lock().await;
         *has_read = true;
+        if self.is_out_of_step.load(Relaxed) {
+            return Err(());
+        }
         while text.len() < LARGEST {
             if take(lock(&self.side).as_mut().ok_or(())?, pattern, text) {
                 return Ok(());

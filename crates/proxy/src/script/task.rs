@@ -61,7 +61,7 @@ async fn task(mut run: Driven<'_>, mut world: Arc<World>) {
             world = now;
         }
         let mut stage = Stage::new(&world, About::Nothing);
-        answers = match run.go(&mut stage, &mut own, answers) {
+        answers = match waits.follow(run.go(&mut stage, &mut own, answers)) {
             Step::Done(_) => return,
             Step::Failed(why) => return complain(&world, &format!("Lua task: {why}.")),
             Step::Yield => {

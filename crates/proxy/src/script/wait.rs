@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
-use lua::Datum;
+use lua::{Datum, Step};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::client;
-use super::socket::{self, Opened};
+use super::socket::{self, Opened, Used};
 use crate::stream::{Socket, Stream};
 use crate::tls;
 
@@ -24,9 +24,23 @@ pub(super) const LARGEST: usize = 64 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     sockets: Opened,
+    used: Used,
 }
 
 impl Waits {
+    /// Hears of each step of the run, to tell an end that the script has chosen from any other.
+    pub(super) fn follow(&mut self, step: Step) -> Step {
+        let is_end = match &step {
+            Step::Done(_) => true,
+            Step::Wait(what, _) => matches!(&**what, "done" | "close" | "reply"),
+            Step::Yield | Step::Failed(_) => false,
+        };
+        if is_end {
+            self.used.release();
+        }
+        step
+    }
+
     /// Waits, and says what came of it.
     pub(super) async fn answer(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
         let int = |at: usize| args.get(at).and_then(Datum::int);
@@ -58,7 +72,7 @@ impl Waits {
                 }
             }
             "disconnect" | "ends" | "write" | "read" => {
-                vec![socket::answer(what, args).await.into()]
+                vec![socket::answer(what, args, &mut self.used).await.into()]
             }
             "http" => client::ask(args).await,
             _ => vec![Datum::Nil],
