@@ -74,10 +74,16 @@ async fn exchange(method: &Datum, about: &Datum) -> io::Result<(Head, Vec<u8>)> 
     };
     let url = text("url").ok_or_else(wrong)?;
     let (scheme, rest) = url.split_once("://").ok_or_else(wrong)?;
-    let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let secured = scheme == "https";
+    let (host, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    // As in HAProxy, user and password are not used.
+    let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
+    let method = method.text().unwrap_or_default();
+    let mut request = request(&method, host, path, about);
+    let secured = scheme.eq_ignore_ascii_case("https");
     let tls = if secured { Some(client_tls()?) } else { None };
-    let name = host.split(':').next();
+    // The URL says where the server is, `Host` who it has to be.
+    let name = request.get(b"host").map(String::from_utf8_lossy).unwrap_or_default();
+    let name = name.split(':').next();
     let tls = tls.as_ref().map(|tls| (tls, name));
     let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     let usual = if secured { 443 } else { 80 };
@@ -92,9 +98,26 @@ async fn exchange(method: &Datum, about: &Datum) -> io::Result<(Head, Vec<u8>)> 
             reach(name.trim_matches(['[', ']']), port.unwrap_or(usual), tls).await?
         }
     };
-    let method = method.text().unwrap_or_default();
+    let body = about.get("body").and_then(Datum::text);
+    // A script that passes a request on may copy its fields too.
+    request.remove(b"content-length");
+    request.remove(b"transfer-encoding");
+    if let Some(body) = &body {
+        request.add(b"content-length", body.len().to_string().as_bytes());
+    }
+    request.set(b"connection", b"close");
+    let mut side = Side::new(stream);
+    let mut out = Vec::new();
+    h1::write_head(&request, &mut out);
+    out.extend_from_slice(&body.unwrap_or_default());
+    side.stream.send(&out).await?;
+    ask::answer(&mut side, &method, LARGEST).await
+}
+
+/// A head with the script's fields, and the usual ones that it has left out.
+fn request(method: &[u8], host: &str, path: &str, about: &Datum) -> Head {
     let target = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-    let mut request = Head::request(&method, target.as_bytes(), Version::Http11);
+    let mut request = Head::request(method, target.as_bytes(), Version::Http11);
     for (name, values) in about.get("headers").into_iter().flat_map(Datum::entries) {
         let Some(name) = name.text() else { continue };
         for value in values.entries().iter().filter_map(|(_, value)| value.text()) {
@@ -110,20 +133,7 @@ async fn exchange(method: &Datum, about: &Datum) -> io::Result<(Head, Vec<u8>)> 
     if !request.has(b"accept") {
         request.add(b"accept", b"*/*");
     }
-    let body = about.get("body").and_then(Datum::text);
-    // A script that passes a request on may copy its fields too.
-    request.remove(b"content-length");
-    request.remove(b"transfer-encoding");
-    if let Some(body) = &body {
-        request.add(b"content-length", body.len().to_string().as_bytes());
-    }
-    request.set(b"connection", b"close");
-    let mut side = Side::new(stream);
-    let mut out = Vec::new();
-    h1::write_head(&request, &mut out);
-    out.extend_from_slice(&body.unwrap_or_default());
-    side.stream.send(&out).await?;
-    ask::answer(&mut side, &method, LARGEST).await
+    request
 }
 
 /// Connects to a host. After `chroot` the system finds no names any more; the name servers of the configuration do.

@@ -114,7 +114,10 @@ pub(super) async fn connect(
     let socket = match path {
         Some(path) => Socket::from(UnixStream::connect(path).await?),
         None => {
-            let host = address.trim_start_matches("ipv4@").trim_start_matches("ipv6@");
+            let host = match address.split_once('@') {
+                Some(("ipv4" | "ipv6" | "tcp" | "tcp4" | "tcp6", host)) => host,
+                _ => address,
+            };
             let stream = match (host.parse::<SocketAddr>(), port) {
                 (Ok(whole), None) => TcpStream::connect(whole).await?,
                 (_, Some(port)) => {
