@@ -166,7 +166,8 @@ impl Session {
                 match attempts.last.take() {
                     Some(((place, server), true)) => {
                         let nobody = Wish { server: None, force: false, stays: false, ..wish };
-                        wish = Wish { avoid: Some(place), ..nobody };
+                        let avoid = lock(&back.pool).find(place, |it| it.is(&server));
+                        wish = Wish { avoid, ..nobody };
                         failed = Some(server);
                     }
                     // The pool's place is that of a newer file, if there was a reload meanwhile.
@@ -365,9 +366,18 @@ impl Session {
         if self.own.is_empty() || !(self.own.logs_in() || back.config.options.prefer_last_server) {
             return None;
         }
-        let place = back.servers.iter().position(|server| self.own.lead_to(server))?;
-        let pool = lock(&back.pool);
-        let member = pool.member(place)?;
+        back.servers.iter().enumerate().position(|(place, server)| {
+            self.own.lead_to(server) && {
+                let pool = lock(&back.pool);
+                let place = pool.find(place, |it| it.is(server));
+                place.is_some_and(|place| self.may_stay(back, &pool, place))
+            }
+        })
+    }
+
+    /// The server at this place of the pool keeps a client that has its own connection to it.
+    fn may_stay(&self, back: &ProxyState, pool: &Servers, place: usize) -> bool {
+        let Some(member) = pool.member(place) else { return false };
         // A reload may have made it a backup. Only a login is worth staying there.
         let is_in_reserve = member.backup && pool.usable().0 > 0 && !self.own.logs_in();
         let usable = member.usable == Usable::Yes && member.weight > 0 && !is_in_reserve;
@@ -375,7 +385,7 @@ impl Session {
         let waits = pool.queued_at(place) as u32 + 1;
         let may_wait =
             self.own.logs_in() || back.config.keep_alive_queue.is_none_or(|most| waits < most);
-        (usable && (free || may_wait)).then_some(place)
+        usable && (free || may_wait)
     }
 
     /// A connection that waits for a request such as this one: the client's own, or one that is shared.
