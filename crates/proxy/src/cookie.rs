@@ -33,7 +33,7 @@ pub(crate) fn read(
 ) -> (CookieDates, u8) {
     let dated = cookie.max_idle.is_some() || cookie.max_life.is_some();
     let undated = CookieDates { first: None, refresh: dated };
-    let Some(value) = telling(cookie, proxy, request).map(<[u8]>::to_vec) else {
+    let Some(value) = telling(cookie, proxy, affinity, request).map(<[u8]>::to_vec) else {
         return (undated, b'N');
     };
     hide(cookie, request);
@@ -85,18 +85,30 @@ fn named(cookie: &Cookie, proxy: &ProxyState, id: &[u8]) -> impl Iterator<Item =
     })
 }
 
-/// The value of the cookie. Where a browser has several of the name: the first that names a server.
-fn telling<'a>(cookie: &Cookie, proxy: &ProxyState, request: &'a Head) -> Option<&'a [u8]> {
+/// The value of the cookie. Where a browser has several of the name: the first that names a server which
+/// can be used, or else any server.
+fn telling<'a>(
+    cookie: &Cookie,
+    proxy: &ProxyState,
+    affinity: &Affinity,
+    request: &'a Head,
+) -> Option<&'a [u8]> {
     let all = request.all(b"cookie").flat_map(http::cookie::all);
     let mut values = all.filter(|it| it.name == cookie.name.as_bytes()).map(|it| it.value);
     let first = values.next()?;
     let Some(second) = values.next() else { return Some(first) };
     let end = if cookie.mode == CookieMode::Prefix { b'~' } else { b'|' };
-    let names_server = |value: &&[u8]| {
-        let id = value.split(|&byte| byte == end).next();
-        id.is_some_and(|id| named(cookie, proxy, id).next().is_some())
-    };
-    [first, second].into_iter().chain(values).find(names_server).or(Some(first))
+    let mut unusable = None;
+    for value in [first, second].into_iter().chain(values) {
+        let id = value.split(|&byte| byte == end).next().unwrap_or_default();
+        for place in named(cookie, proxy, id) {
+            if affinity.can_be(proxy, place) {
+                return Some(value);
+            }
+            unusable.get_or_insert(value);
+        }
+    }
+    unusable.or(Some(first))
 }
 
 /// Takes out of every `Cookie` field what servers must not see.
