@@ -230,11 +230,19 @@ pub(crate) fn write(
 
 /// A cache may keep this response, and would give our cookie to others.
 fn is_cacheable(request: &Head, response: &Head) -> bool {
-    let told = |text: &[u8]| {
-        let has = |value: &[u8]| value.windows(text.len()).any(|it| it.eq_ignore_ascii_case(text));
-        response.all(b"cache-control").any(has)
+    let directives = || response.all(b"cache-control").flat_map(http::list::values);
+    // `private="a"` and `no-cache="a"` are about single fields: the response may be kept.
+    let told = |word: &[u8]| directives().any(|it| it.eq_ignore_ascii_case(word));
+    let lasts = |name: &[u8]| {
+        let mut pairs = directives().filter_map(|it| it.split_at_checked(name.len()));
+        pairs.find(|(it, _)| it.eq_ignore_ascii_case(name)).map(|(_, seconds)| seconds != b"0")
     };
-    let is_usual = matches!(request.method(), b"GET" | b"HEAD")
+    let may_guess = || {
+        let hints = [&b"last-modified"[..], b"etag", b"expires"];
+        (told(b"public") || hints.iter().any(|name| response.has(name)))
+            && !response.all(b"pragma").any(|it| it.eq_ignore_ascii_case(b"no-cache"))
+    };
+    let is_usual = matches!(request.method(), b"GET" | b"HEAD" | b"OPTIONS")
         && matches!(
             response.status(),
             200 | 203 | 204 | 206 | 300 | 301 | 404 | 405 | 410 | 414 | 501
@@ -242,10 +250,7 @@ fn is_cacheable(request: &Head, response: &Head) -> bool {
     // `public` lets a cache keep any response: a redirection too.
     (is_usual || told(b"public"))
         && !(told(b"private") || told(b"no-cache") || told(b"no-store"))
-        && (told(b"max-age")
-            || told(b"s-maxage")
-            || told(b"public")
-            || [&b"last-modified"[..], b"etag", b"expires"].iter().any(|name| response.has(name)))
+        && lasts(b"s-maxage=").or_else(|| lasts(b"max-age=")).unwrap_or_else(may_guess)
 }
 
 /// Dates count in steps of 4 seconds, as five digits of 6 bits.
