@@ -58,9 +58,12 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
     };
     let body: Cow<'_, [u8]> = match &reply.content {
         Content::Default => return error(txn, reply.status),
-        // `/dev/null`: the connection closes without a word.
-        Content::Raw(raw) if raw.is_empty() => return None,
-        Content::Raw(raw) => return Some(file(&mut txn.response, reply.status, raw)),
+        Content::Raw(raw) => {
+            // The log tells what the rule says, whatever status the file has.
+            txn.record.status = reply.status;
+            // `/dev/null`: the connection closes without a word.
+            return (!raw.is_empty()).then(|| file(&mut txn.response, reply.status, raw));
+        }
         Content::Elsewhere(place) => {
             let fields = fields(txn);
             let head = &mut txn.response;

@@ -23,6 +23,11 @@ fn now() -> u64 {
         .map_or(0, |since| since.as_secs())
 }
 
+/// It is not only read: responses may change, and logs have letters for it.
+pub(crate) fn is_managed(cookie: &Cookie) -> bool {
+    cookie.mode != CookieMode::Passive || cookie.indirect
+}
+
 /// Reads the cookie of a request, and takes it out where servers must not see it. It says where the client
 /// belongs, unless a rule does. The letter is for the log.
 pub(crate) fn read(

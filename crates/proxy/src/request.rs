@@ -606,7 +606,9 @@ impl Session {
             let letter;
             (self.cookie_dates, letter) =
                 cookie::read(cookie, back, &mut affinity, &mut self.txn.request);
-            self.txn.record.termination[2..].copy_from_slice(&[letter, b'N']);
+            if cookie::is_managed(cookie) {
+                self.txn.record.termination[2..].copy_from_slice(&[letter, b'N']);
+            }
         }
         self.affinity = Some(affinity);
         if let Some((_, header)) = &front.config.unique_id {

@@ -100,6 +100,7 @@ impl Session {
         }
         if let (Some(cookie), Some(server)) = (&back.config.cookie, self.txn.server.clone())
             && has_slot
+            && cookie::is_managed(cookie)
         {
             let affinity = self.affinity.unwrap_or_default();
             let id = server.cookie(cookie);

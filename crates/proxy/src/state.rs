@@ -56,6 +56,15 @@ impl World {
         &self.process.logger
     }
 
+    /// Tells that a frontend takes no new connections, or takes them again: on standard error, and in its log.
+    pub fn log_pause(&self, front: &ProxyState, paused: bool) {
+        let done = if paused { "Paused" } else { "Resumed" };
+        let what = if front.config.kind.is_backend() { "proxy" } else { "frontend" };
+        let text = format!("{done} {what} {}.", front.config.name);
+        log::warn!("{text}");
+        self.logger().event(&front.config.logs, crate::log::level::WARNING, &text);
+    }
+
     /// A variable of the environment, as `setenv` and its like have left it.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
         match self.config.environment.iter().find(|(known, _)| known == name) {

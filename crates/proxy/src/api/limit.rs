@@ -41,8 +41,7 @@ pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
         }
         Ok(frontend) => {
             call.world.process.watchers.tell();
-            let done = if paused { "Paused" } else { "Resumed" };
-            log::warn!("{done} frontend {}.", frontend.config.name);
+            call.world.log_pause(&frontend, paused);
             Ok(String::new())
         }
         Err(answer) => Err(answer),

@@ -2,21 +2,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use haproxy_cfg::model::proxy::Kind;
 use proxy::log::level;
 use proxy::state::{Counters, ProxyState, World};
 use sample::inputs::World as _;
 
 /// They take no new connections, or take them again.
 pub(super) fn paused(world: &World, paused: bool) {
-    let done = if paused { "Paused" } else { "Resumed" };
-    for proxy in &world.proxies {
-        let what = match proxy.config.kind {
-            Kind::Backend => continue,
-            Kind::Frontend => "frontend",
-            Kind::Listen => "proxy",
-        };
-        tell(world, proxy, level::WARNING, &format!("{done} {what} {}.", proxy.config.name));
+    for front in world.proxies.iter().filter(|it| it.config.kind.is_frontend()) {
+        world.log_pause(front, paused);
     }
 }
 
