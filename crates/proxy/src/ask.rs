@@ -226,7 +226,7 @@ impl Session {
             }
             self.txn.response.clear();
             let ended = if again && may_repeat {
-                self.again(back, slot.as_ref(), &mut attempts);
+                self.repeat(back, slot.as_ref(), &mut attempts);
                 drop((link, slot));
                 match self.reach(back, &mut attempts, Framing::None).await {
                     Ok(reached) => {

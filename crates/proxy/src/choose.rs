@@ -39,23 +39,34 @@ pub(crate) struct Attempts {
     began: Millis,
     /// The server that failed last; `true`: another one is to be asked.
     last: Option<(Seat, bool)>,
+    /// The next one is counted as a retry already.
+    is_counted: bool,
 }
 
 impl Session {
     /// What is allowed for a new request.
     pub(crate) fn attempts(&self, back: &ProxyState) -> Attempts {
         let left = self.txn.overrides.retries.unwrap_or(back.config.retries);
-        Attempts { left, began: clock::now(), last: None }
+        Attempts { left, began: clock::now(), last: None, is_counted: false }
     }
 
-    /// Begins one more try. `true`: another server may be asked.
-    pub(crate) fn again(
+    /// Begins one more try of a request that a server has got. That counts as a retry wherever it leads.
+    pub(crate) fn repeat(
         &mut self,
         back: &ProxyState,
         slot: Option<&Slot>,
         attempts: &mut Attempts,
-    ) -> bool {
+    ) {
+        if self.again(back, slot, attempts) {
+            count_try(back, slot.map(|slot| &**slot.server()), |counters| &counters.retries);
+            attempts.is_counted = true;
+        }
+    }
+
+    /// Begins one more try. `true`: another server may be asked.
+    fn again(&mut self, back: &ProxyState, slot: Option<&Slot>, attempts: &mut Attempts) -> bool {
         attempts.left -= 1;
+        attempts.is_counted = false;
         self.txn.record.retries += 1;
         let elsewhere = slot.is_some_and(|slot| self.may_leave(back, slot, attempts.left));
         if !elsewhere {
@@ -97,11 +108,20 @@ impl Session {
     }
 
     /// A try that might ask another server has got this one.
-    fn moved(&mut self, back: &ProxyState, failed: &ServerState, server: &ServerState) {
+    fn moved(
+        &mut self,
+        back: &ProxyState,
+        failed: &ServerState,
+        server: &ServerState,
+        attempts: &Attempts,
+    ) {
         let record = &mut self.txn.record;
         record.queue = -1;
         if server.is(failed) {
-            return count_try(back, Some(failed), |counters| &counters.retries);
+            if !attempts.is_counted {
+                count_try(back, Some(failed), |counters| &counters.retries);
+            }
+            return;
         }
         count_try(back, Some(failed), |counters| &counters.redispatches);
         record.redispatched = true;
@@ -223,7 +243,7 @@ impl Session {
                 if let Some(slot) = &slot
                     && let Some(left) = failed.or_else(|| self.left_home(back, slot))
                 {
-                    self.moved(back, &left, slot.server());
+                    self.moved(back, &left, slot.server(), attempts);
                 }
                 self.settle(back, slot.as_ref());
             }
