@@ -145,11 +145,10 @@ pub(crate) fn let_end(link: Held, patience: Millis) {
 
 impl Drop for Link {
     /// Whoever closes a connection first keeps its port for a minute: under load there would be none left to this
-    /// server. A reset frees it at once, but throws away what the system has not sent yet: the rest of an upload
+    /// server. A reset frees it at once, but throws away what has not arrived yet: the rest of an upload
     /// that the server has answered early.
     fn drop(&mut self) {
-        let is_sending =
-            || self.has_uploaded && self.side.backlog().is_some_and(|it| it.has_unsent);
+        let is_sending = || self.has_uploaded && self.side.backlog().is_some_and(|it| it.has_data);
         if !self.side.stream.is_closed_there() && !is_sending() {
             self.side.stream.reset_on_drop();
         }
@@ -490,6 +489,23 @@ mod tests {
     fn a_server_that_has_answered_early_gets_the_rest_of_the_upload() {
         let (read, written) = read_late(true);
         assert_eq!(read.unwrap(), written);
+    }
+
+    #[test]
+    fn a_packet_of_that_rest_that_is_lost_is_sent_again() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        server.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+        ours.set_nonblocking(true).unwrap();
+        let take_nothing = socket2::SockFilter::new(nix::libc::BPF_RET as u16, 0, 0, 0);
+        SockRef::from(&server).attach_filter(&[take_nothing]).unwrap();
+        ours.write_all(b"rest").unwrap();
+        let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
+        link.has_uploaded = true;
+        drop(link);
+        SockRef::from(&server).detach_filter().unwrap();
+        assert_eq!(std::io::copy(&mut server, &mut std::io::sink()).unwrap(), 4);
     }
 
     #[test]

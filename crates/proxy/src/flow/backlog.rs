@@ -7,6 +7,11 @@ use super::{Flow, Side};
 use crate::clock::{self, Millis};
 use crate::stream::Stream;
 
+/// The state of a connection in which neither side has closed its direction.
+const ESTABLISHED: u8 = 1;
+/// The end of a direction takes so many packets at most: one of TLS, and one of TCP.
+const CLOSING_PACKETS: u32 = 2;
+
 /// Bytes that the system has taken, and the peer has not acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backlog {
@@ -14,6 +19,8 @@ pub(crate) struct Backlog {
     pub pause: Millis,
     /// Some are not even on their way.
     pub has_unsent: bool,
+    /// It is more than the end of our direction, so the peer may still lack data.
+    pub has_data: bool,
 }
 
 impl Side {
@@ -25,7 +32,9 @@ impl Side {
         // Who has vanished gets data again and again; who reads nothing still acknowledges.
         let pause = state.tcpi_last_data_sent.max(state.tcpi_last_ack_recv).into();
         let has_unsent = state.tcpi_notsent_bytes > 0;
-        (has_unsent || state.tcpi_unacked > 0).then_some(Backlog { pause, has_unsent })
+        let closing = if state.tcpi_state == ESTABLISHED { 0 } else { CLOSING_PACKETS };
+        let has_data = has_unsent || state.tcpi_unacked > closing;
+        (has_unsent || state.tcpi_unacked > 0).then_some(Backlog { pause, has_unsent, has_data })
     }
 
     /// When it last took something of its backlog, or of the streams ahead of this one. `None`: there is neither.
