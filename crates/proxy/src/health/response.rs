@@ -21,7 +21,8 @@ pub(super) struct NotHttp;
 
 impl Response {
     /// Looks at what is new in `input`, which begins with the response. Nothing follows if `ended`. The
-    /// head has status 0 until it has come.
+    /// head has status 0 until it has come. As in HAProxy it is the first one, also if that is interim; the body is that
+    /// of the final one.
     pub(super) fn read(
         &mut self,
         input: &[u8],
@@ -29,7 +30,9 @@ impl Response {
         (to_method, limits): (&[u8], &Limits),
         ended: bool,
     ) -> Result<(), NotHttp> {
-        if self.rest.is_none() {
+        while self.rest.is_none() {
+            let (is_first, input) = (self.read == 0, &input[self.read..]);
+            let head = if is_first { &mut *head } else { &mut Head::default() };
             // RTSP, ICAP and SIP answer as HTTP does, under their own names.
             let name = input.iter().take(4).take_while(|byte| byte.is_ascii_uppercase()).count();
             let as_http =
@@ -37,10 +40,12 @@ impl Response {
             let parsed = parse_response(&as_http, head, to_method, limits, true);
             let Some(parsed) = parsed.map_err(|_| NotHttp)? else {
                 head.clear();
-                return if ended { Err(NotHttp) } else { Ok(()) };
+                self.complete = ended;
+                return if ended && is_first { Err(NotHttp) } else { Ok(()) };
             };
-            self.read = parsed.length + input.len() - as_http.len();
-            self.rest = Some(Body::new(parsed.framing));
+            self.read += parsed.length + input.len() - as_http.len();
+            let is_interim = matches!(head.status(), 100 | 102..=199);
+            self.rest = (!is_interim).then(|| Body::new(parsed.framing));
         }
         let Some(rest) = &mut self.rest else { return Ok(()) };
         while self.read < input.len() && !rest.is_done() {
