@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol};
@@ -16,6 +16,16 @@ use crate::worker::here;
 const LISTS: usize = 64;
 /// What was needed at once counts for at least so long.
 const PERIOD: Millis = 5000;
+
+/// For each list, the servers at which something may wait in it: no thread has to look at all servers.
+static OCCUPIED: [Mutex<Vec<Weak<Idle>>>; LISTS] = [const { Mutex::new(Vec::new()) }; LISTS];
+
+/// Closes this thread's connections whose time is over, and those that their servers closed. To be called once a second.
+pub(crate) fn purge() {
+    let mut servers = std::mem::take(&mut *lock(&OCCUPIED[own()]));
+    servers.retain(|idle| idle.upgrade().is_some_and(|idle| idle.purge()));
+    lock(&OCCUPIED[own()]).append(&mut servers);
+}
 
 /// What waits at one server.
 #[derive(Debug, Default)]
@@ -90,6 +100,8 @@ struct List {
     links: Mutex<VecDeque<Held>>,
     /// How many connections of HTTP/2 wait too.
     shared: AtomicU32,
+    /// It is in [`OCCUPIED`]. This changes only while `links` is locked.
+    is_listed: AtomicBool,
 }
 
 /// The list of this thread.
@@ -184,9 +196,9 @@ impl Idle {
 
     /// Keeps a connection for later requests, if it may be needed: each thread keeps one in any case.
     /// `requests` are at the server, the one that ends among them.
-    pub(crate) fn keep(&self, mut link: Held, requests: u32, low: u32) {
-        link.idle = clock::now();
-        let mut list = lock(&self.own_list().links);
+    pub(crate) fn keep(self: &Arc<Self>, link: Held, requests: u32, low: u32) {
+        let List { links, is_listed, .. } = self.own_list();
+        let mut list = lock(links);
         // Looked at with the lock, so that `close` finds what was put there before.
         if self.closed.load(Ordering::Relaxed) {
             return;
@@ -203,18 +215,21 @@ impl Idle {
         }
         self.count.fetch_add(1, Ordering::Relaxed);
         list.push_back(link);
+        if !is_listed.load(Ordering::Relaxed) {
+            is_listed.store(true, Ordering::Relaxed);
+            lock(&OCCUPIED[own()]).push(Arc::downgrade(self));
+        }
     }
 
-    /// Closes this thread's connections that nobody has used for so long, and those that the server
-    /// closed. To be called once a second.
-    pub(crate) fn purge(&self, delay: Millis) {
-        let Some(lists) = self.lists.get().filter(|_| self.count() > 0) else { return };
-        let mut list = lock(&lists[own()].links);
+    /// [`purge`] for this server. `true`: some still wait.
+    fn purge(&self) -> bool {
+        let List { links, is_listed, .. } = self.own_list();
+        let mut list = lock(links);
         let before = list.len();
-        list.retain_mut(|link| {
-            link.idle + link.patience.unwrap_or(delay) > clock::now() && link.is_alive()
-        });
+        list.retain_mut(|link| link.kept_until > clock::now() && link.is_alive());
         self.count.fetch_sub((before - list.len()) as u32, Ordering::Relaxed);
+        is_listed.store(!list.is_empty(), Ordering::Relaxed);
+        !list.is_empty()
     }
 
     /// Closes all, also those that are still in use once they would wait: the server is not there any
@@ -283,10 +298,11 @@ mod tests {
 
     #[test]
     fn connections_of_former_clients_get_fewer_when_fewer_are_needed() {
-        let idle = Idle::default();
+        let idle = Arc::new(Idle::default());
         let keep = |client, low| {
             let mut link = Link::inside(Side::new(Stream::nowhere()));
             link.spec.header = vec![client];
+            link.kept_until = clock::NEVER;
             idle.keep(link, 1, low);
         };
         (0..10).for_each(|client| keep(client, 10));

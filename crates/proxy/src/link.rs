@@ -55,8 +55,8 @@ pub(crate) struct Link {
     pub private: bool,
     /// How many requests it carried.
     pub uses: u32,
-    /// Since when nobody uses it.
-    pub idle: Millis,
+    /// When it is closed if nobody has used it again.
+    pub kept_until: Millis,
     /// What an agent said in its hello (`filter spoe`).
     pub agreed: Agreed,
     /// How long it may wait; `None`: as the server's settings say.
@@ -119,13 +119,15 @@ pub(crate) fn waiting(
 }
 
 /// Keeps a connection for later requests, if the server's settings allow it.
-pub(crate) fn keep(link: Held, server: &ServerState) {
+pub(crate) fn keep(mut link: Held, server: &ServerState) {
     let config = &server.config;
     let most = config.pool_max;
     let used_up = config.max_reuse >= 0 && link.uses > config.max_reuse as u32;
     let full = most >= 0 && server.idle.count() >= most as u32;
     if !(used_up || full) {
         let requests = server.counters.sessions.load(Ordering::Relaxed);
+        let patience = link.patience.unwrap_or(config.pool_purge.as_millis() as Millis);
+        link.kept_until = clock::now().saturating_add(patience);
         server.idle.keep(link, requests, config.pool_low);
     }
 }
@@ -165,7 +167,7 @@ impl Link {
             reused: false,
             private: false,
             uses: 0,
-            idle: 0,
+            kept_until: 0,
             agreed: Agreed::default(),
             patience: None,
             has_uploaded: false,

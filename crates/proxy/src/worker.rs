@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 use crate::accept::{self, Admitted, Arrival, ListenerContext, SharedContext};
 use crate::session::BindState;
 use crate::state::{Listening, ProxyState, World};
-use crate::{background, clock, datagrams, outbox, profile, spoe};
+use crate::{background, clock, datagrams, idle, outbox, profile, spoe};
 
 /// A thread as others see it.
 #[derive(Debug)]
@@ -202,9 +202,7 @@ impl Work {
         if here() == 0 {
             world.process.activity.beat(world);
         }
-        for server in world.servers() {
-            server.idle.purge(server.config.pool_purge.as_millis() as clock::Millis);
-        }
+        idle::purge();
     }
 
     /// Listens on these sockets, and on no others. Who accepts on one of them already goes on.
