@@ -15,8 +15,8 @@ use crate::args::{Arg, Args, Kind};
 use crate::date::Date;
 use crate::fetch::counters::key_of;
 use crate::fetch::message::value_in;
-use crate::fetch::state::{clock, set_variable, variable};
-use crate::inputs::Inputs;
+use crate::fetch::state::{clock, here, set_variable, variable};
+use crate::inputs::{Inputs, ServerStatus};
 use crate::pattern::Method;
 use crate::users::same;
 use crate::value::Type::{self, Address, Binary, Bool, Int, Text};
@@ -349,6 +349,9 @@ pub(super) static ROWS: &[Row] = &[
     })
     .args(2, &[Kind::Text, Kind::Text]),
     // Dates.
+    Row::new(&["date"], Some(Text), Some(Int), |value, _, _| {
+        Some(Value::Int(http::date::read(&value.bytes())?.try_into().ok()?))
+    }),
     Row::new(&["http_date"], Some(Int), Some(Text), |value, args, _| {
         let time = value.to_int()?.saturating_add(args.int(0).unwrap_or(0));
         let (unit, digits) = match args.int(1) {
@@ -432,10 +435,10 @@ pub(super) static ROWS: &[Row] = &[
         Some(Value::Int(i64::from(facts.usable_servers)))
     }),
     Row::new(&["srv_queue"], Some(Text), Some(Int), |value, _, inputs| {
-        let name = value.bytes();
-        let name = std::str::from_utf8(&name).ok()?;
-        let (backend, server) = name.split_once('/').or_else(|| Some((inputs.backend?, name)))?;
-        Some(Value::Int(i64::from(inputs.world.server(backend, server)?.queued)))
+        Some(Value::Int(i64::from(server_named(&value.bytes(), inputs)?.queued)))
+    }),
+    Row::new(&["srv_is_up"], Some(Text), Some(Bool), |value, _, inputs| {
+        Some(Value::Bool(server_named(&value.bytes(), inputs)?.up))
     }),
     Row::new(&["when"], None, None, |value, args, inputs| {
         is_occasion(args, inputs)?.then_some(value)
@@ -443,6 +446,13 @@ pub(super) static ROWS: &[Row] = &[
     .args(1, &[Kind::Word(OCCASIONS), Kind::Acl]),
     Row::new(&["debug"], None, None, |value, _, _| Some(value)).args(0, &[Kind::Text, Kind::Text]),
 ];
+
+/// `backend/server`, or a server of the request's backend.
+fn server_named(name: &[u8], inputs: &Inputs<'_>) -> Option<ServerStatus> {
+    let name = std::str::from_utf8(name).ok()?;
+    let (backend, server) = name.split_once('/').unwrap_or_else(|| (here(inputs, ""), name));
+    inputs.world.server(backend, server)
+}
 
 const CONDITION: Kind = Kind::Word(Conditions::WORDS);
 

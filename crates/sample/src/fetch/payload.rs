@@ -86,6 +86,20 @@ pub(super) static ROWS: &[Row] = &[
         protocols(hello).any(|name| visit(Value::text(name)))
     })
     .needs(PAYLOAD),
+    Row::new(&["req.ssl_cipherlist"], Binary, |inputs, _| {
+        hello(inputs, |hello| list(hello.get(39 + usize::from(*hello.get(38)?)..)?))
+    })
+    .needs(PAYLOAD),
+    Row::new(&["req.ssl_supported_groups"], Binary, |inputs, _| {
+        hello(inputs, |hello| list(extension(hello, 10)?))
+    })
+    .needs(PAYLOAD),
+    Row::new(&["req.ssl_sigalgs"], Binary, |inputs, _| {
+        hello(inputs, |hello| list(extension(hello, 13)?))
+    })
+    .needs(PAYLOAD),
+    Row::new(&["req.ssl_keyshare_groups"], Binary, |inputs, _| hello(inputs, key_groups))
+        .needs(PAYLOAD),
     Row::new(&["req.ssl_ec_ext"], Bool, |inputs, _| {
         hello(inputs, |hello| Some(Value::Bool(extension(hello, 10).is_some())))
     })
@@ -193,6 +207,21 @@ fn protocols(hello: &[u8]) -> impl Iterator<Item = &[u8]> {
         rest = after;
         Some(name)
     })
+}
+
+/// A list of a ClientHello, behind the two bytes of its length.
+fn list(bytes: &[u8]) -> Option<Value<'_>> {
+    Some(Value::Binary(bytes.get(2..2 + usize::from(word(bytes)?))?.into()))
+}
+
+/// The groups for which a ClientHello brings keys.
+fn key_groups(hello: &[u8]) -> Option<Value<'_>> {
+    let (mut rest, mut groups) = (extension(hello, 51)?.get(2..)?, Vec::new());
+    while let Some((group, key)) = rest.split_at_checked(2) {
+        groups.extend_from_slice(group);
+        rest = key.get(2 + usize::from(word(key)?)..)?;
+    }
+    Some(Value::Binary(groups.into()))
 }
 
 /// There is nothing yet, or never will be.
