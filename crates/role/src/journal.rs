@@ -11,6 +11,8 @@
 //! Each role writes its own file, and so does the master of each proxy. So they need no agreement, and events
 //! of thousands of servers do not push out those of the virtual IPs. The supervisor has no threads: what it
 //! knows of the end of a role it tells the next process ([`status::control::Launch::death`]).
+//!
+//! Only proxies may share a file, as after `-sf`. They take turns, and each goes on with the other's numbers.
 
 mod file;
 mod limits;
@@ -30,7 +32,7 @@ use status::journal::{DIED, Entry, PROXY, STOPPED, STOPPING, What};
 use status::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
-use self::file::Keeper;
+use self::file::{Keeper, Turn};
 use self::limits::{Admission, Limits};
 use crate::{Frame, timestamp};
 
@@ -289,6 +291,8 @@ pub fn event(time: Timestamp, severity: Severity, kind: &str, message: String) -
 struct Writer {
     origin: Origin,
     keeper: Keeper,
+    /// Held from the numbering of an event until it is written.
+    turn: Option<Turn>,
     limits: Limits,
     /// The number of the last event.
     number: u64,
@@ -305,6 +309,7 @@ impl Writer {
         let last = file::last_event(&origin.path);
         let mut writer = Self {
             keeper: Keeper::new(origin.path.clone()),
+            turn: None,
             limits: Limits::default(),
             number: last.as_ref().map_or(0, |last| last.number),
             text: Vec::new(),
@@ -373,8 +378,22 @@ impl Writer {
         }
     }
 
+    /// Waits for other proxies with this file, and learns how far they have counted.
+    fn take_turn(&mut self) {
+        if self.origin.role != PROXY || self.turn.is_some() {
+            return;
+        }
+        self.turn = Some(Turn::take(&self.origin.path));
+        if self.keeper.notice_others()
+            && let Some(last) = file::last_event(&self.origin.path)
+        {
+            self.number = self.number.max(last.number);
+        }
+    }
+
     fn flush(&mut self) {
         let is_new = self.keeper.write(&mut self.text, Instant::now());
+        self.turn = None;
         if is_new && !self.has_state {
             self.is_new_file.store(true, Ordering::Relaxed);
         }
@@ -404,21 +423,32 @@ impl Writer {
                 let up = timestamp(Duration::from_nanos(input.time.mono.nanos()));
                 self.put(&self.entry(0, up, Routers::default(), 0, What::Input(input)));
             }
-            Item::Webhooks(config) => match (config(), &self.webhooks) {
-                (Ok(Some(config)), Some(webhooks)) => webhooks.reload(config),
-                (Ok(Some(config)), None) => self.start_webhooks(config),
-                (Ok(None), _) => {
-                    self.webhooks = None;
-                    // A URL that comes back is a new one. Mostly there is no such file.
-                    let _ = std::fs::remove_file(self.progress());
+            Item::Webhooks(config) => {
+                // Finding them out may take long, and nobody shall wait for a turn meanwhile.
+                if self.turn.is_some() {
+                    self.flush();
                 }
-                (Err(error), _) => log::warn!("webhooks stay as they are: {error}"),
-            },
+                self.set_webhooks(config());
+            }
+        }
+    }
+
+    fn set_webhooks(&mut self, config: io::Result<Option<WebhookConfig>>) {
+        match (config, &self.webhooks) {
+            (Ok(Some(config)), Some(webhooks)) => webhooks.reload(config),
+            (Ok(Some(config)), None) => self.start_webhooks(config),
+            (Ok(None), _) => {
+                self.webhooks = None;
+                // A URL that comes back is a new one. Mostly there is no such file.
+                let _ = std::fs::remove_file(self.progress());
+            }
+            (Err(error), _) => log::warn!("webhooks stay as they are: {error}"),
         }
     }
 
     /// Starts the webhooks with the events that an earlier process could not deliver.
     fn start_webhooks(&mut self, config: WebhookConfig) {
+        self.take_turn();
         self.flush();
         // Where this fails, so does the writing of the journal, which says why.
         let _ = file::make_directory(&self.origin.path);
@@ -439,6 +469,7 @@ impl Writer {
     }
 
     fn write(&mut self, record: Record, up: Timestamp, routers: Routers, repeated: u64) {
+        self.take_turn();
         self.number += 1;
         let entry = self.entry(self.number, up, routers, repeated, What::Event(record));
         self.put(&entry);
@@ -455,7 +486,7 @@ impl Writer {
         let Origin { path, role, .. } = &self.origin;
         // Several proxies on a machine have the same role.
         let of = path.file_stem().and_then(|name| name.to_str()).filter(|_| role == PROXY);
-        // Nodes may have one name, and a number comes again where two processes write, or the file was lost.
+        // Nodes may have one name, and a number comes again where the file was lost.
         let (node, number, time) = (&entry.node, entry.number, event.time.micros);
         Some(Post {
             number,

@@ -13,6 +13,25 @@ const RETRY: Duration = Duration::from_secs(10);
 /// Text that waits for the disk, in bytes. Beyond it the oldest lines go.
 const WAITING: usize = 1 << 20;
 
+/// The right to add to a file that several processes write. The lock is on a file beside it, which is never renamed.
+pub(super) struct Turn(Option<File>);
+
+impl Turn {
+    /// Waits for it. Where there can be no lock, events are written without one.
+    pub(super) fn take(journal: &Path) -> Self {
+        let path = journal.with_extension("lock");
+        let file = make_directory(&path).and_then(|()| sys::fsafe::append(&path, 0o600));
+        Self(file.ok().filter(|file| file.lock().is_ok()))
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        // A child that is being started may have the descriptor too.
+        let _ = self.0.as_ref().map(File::unlock);
+    }
+}
+
 /// Writes the file.
 pub(super) struct Keeper {
     path: PathBuf,
@@ -33,6 +52,15 @@ impl Keeper {
     /// When [`Self::write`] is to be called again, although there is nothing new.
     pub(super) fn retry_in(&self, now: Instant) -> Option<Duration> {
         self.retry_at.map(|at| at.saturating_duration_since(now))
+    }
+
+    /// Whether somebody else may have written since we did. The file is then opened anew.
+    pub(super) fn notice_others(&mut self) -> bool {
+        let is_as_left = |file: &File| {
+            is_at(file, &self.path) && file.metadata().is_ok_and(|it| it.len() == self.size)
+        };
+        self.file = self.file.take().filter(is_as_left);
+        self.file.is_none() && !self.failed
     }
 
     /// Writes whole lines; what cannot be written stays in `text`. Returns whether a new file has begun.

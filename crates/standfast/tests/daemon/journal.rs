@@ -9,13 +9,14 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, send, text, wait_gone};
+use crate::stage::{CONFIG, LIMIT, Reaped, Stage, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_life_is_told_when_no_daemon_runs", life),
     ("two_nodes_have_one_timeline", nodes),
     ("a_daemon_that_is_killed_is_told_by_the_next_one", killed),
     ("a_webhook_gets_what_happened_while_it_was_away", webhook),
+    ("a_proxy_and_its_successor_count_together", succession),
 ];
 
 /// The journal of the failover role.
@@ -171,4 +172,32 @@ fn webhook(stage: &mut Stage) {
     assert!(kinds.contains(&"transition".to_owned()) && kinds.contains(&"stopped".to_owned()));
     assert!(numbers.windows(2).all(|pair| pair[0] < pair[1]), "{numbers:?}");
     assert_eq!(stage.stop(), 0);
+}
+
+/// Starts a proxy with a master.
+fn start_proxy(stage: &Stage, more: &[&str]) -> Reaped {
+    stage.write("/run/haproxy.cfg", "global\n nbthread 1\nlisten web\n bind :80\n");
+    let words = [&["-W", "-f", "/run/haproxy.cfg"], more].concat();
+    Reaped(stage.spawn("haproxy", &words, &[]))
+}
+
+/// The proxy's journal, once it has so many events of a kind.
+fn wait_proxy_events(stage: &Stage, kind: &str, count: usize) -> Vec<serde_json::Value> {
+    let read = || {
+        let text = stage.lab.read(1, "/run/lib/proxy.journal");
+        let all: Vec<serde_json::Value> = text.lines().flat_map(serde_json::from_str).collect();
+        (all.iter().filter(|it| it["event"]["kind"] == kind).count() >= count).then_some(all)
+    };
+    wait_until(LIMIT, read).unwrap_or_else(|| panic!("not {count} times {kind}"))
+}
+
+fn succession(stage: &mut Stage) {
+    let first = start_proxy(stage, &[]);
+    wait_proxy_events(stage, "started", 1);
+    let second = start_proxy(stage, &["-sf", &first.0.id().to_string()]);
+    wait_proxy_events(stage, "stopped", 1);
+    send(second.0.id().cast_signed(), Signal::SIGTERM);
+    let all = wait_proxy_events(stage, "stopped", 2);
+    let numbers: Vec<_> = all.iter().filter_map(|it| it["number"].as_u64()).collect();
+    assert_eq!(numbers, (1..=all.len() as u64).collect::<Vec<_>>());
 }
