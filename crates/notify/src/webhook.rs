@@ -14,6 +14,7 @@
 //! (<https://www.standardwebhooks.com>), for which there are libraries in many languages.
 
 mod progress;
+mod published;
 mod request;
 mod sign;
 
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 use keepalived_conf::model::webhook::{Url, Webhooks as Settings};
 use probe::tls;
+use sha2::{Digest, Sha256};
 use tokio::runtime::LocalOptions;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -34,6 +36,7 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use self::progress::Progress;
+pub use self::published::Published;
 use self::request::Failure;
 use crate::Pace;
 
@@ -102,7 +105,7 @@ impl Webhooks {
             builder.enable_all().max_blocking_threads(2).thread_name("webhook-names");
             match builder.build_local(LocalOptions::default()) {
                 Ok(runtime) => {
-                    runtime.block_on(dispatch(config, progress, inbox));
+                    runtime.block_on(dispatch(config, progress, last, inbox));
                     // Do not wait for a hanging DNS lookup.
                     runtime.shutdown_background();
                 }
@@ -135,6 +138,11 @@ impl Webhooks {
         // Fails only if the thread has ended.
         let _ = self.messages.send(message);
     }
+}
+
+/// A short name for a text, which does not give it away.
+fn digest(text: &[u8]) -> String {
+    Sha256::digest(text).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// What all URLs share.
@@ -171,6 +179,7 @@ impl Drop for Target {
 async fn dispatch(
     config: WebhookConfig,
     progress: Progress,
+    mut last: u64,
     mut inbox: UnboundedReceiver<Message>,
 ) {
     let common = Rc::new(Common {
@@ -180,11 +189,10 @@ async fn dispatch(
     });
     let mut targets: Vec<Target> = Vec::new();
     update(&common, &mut targets);
-    let mut last = 0;
     while let Some(message) = inbox.recv().await {
         match message {
             Message::Post(post) => {
-                last = post.number;
+                last = last.max(post.number);
                 let post = Rc::new(post);
                 targets.iter().for_each(|target| target.0.push(&post, &common));
             }

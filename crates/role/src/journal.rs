@@ -26,7 +26,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use notify::webhook::{Post, WebhookConfig, Webhooks};
+use notify::webhook::{Post, Published, WebhookConfig, Webhooks};
 use status::control::Reason;
 use status::journal::{DIED, Entry, PROXY, STOPPED, STOPPING, What};
 use status::{Record, Severity, Timestamp};
@@ -44,6 +44,8 @@ const BATCH: usize = 256 << 10;
 const STACK: usize = 256 << 10;
 /// Maximum time for the last lines at the end.
 const LAST_LINES: Duration = Duration::from_secs(1);
+/// How soon webhooks that the daemon has dropped get no more retries of a proxy's.
+const FOLLOW: Duration = Duration::from_secs(5);
 
 /// The routers that an event is about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +73,7 @@ enum Item {
     Input(Box<Recorded>),
     /// Finding them out may wait for the disk.
     Webhooks(Box<dyn FnOnce() -> io::Result<Option<WebhookConfig>> + Send>),
+    Follow(Box<Published>),
 }
 
 /// What all entries of a process have in common.
@@ -122,6 +125,11 @@ impl Journal {
         config: impl FnOnce() -> io::Result<Option<WebhookConfig>> + Send + 'static,
     ) {
         self.put(Item::Webhooks(Box::new(config)));
+    }
+
+    /// The webhooks change with those of a daemon, from now on.
+    pub fn follow_webhooks(&self, published: Published) {
+        self.put(Item::Follow(Box::new(published)));
     }
 
     fn put(&self, item: Item) {
@@ -300,6 +308,7 @@ struct Writer {
     /// The text has the whole state of the virtual routers.
     has_state: bool,
     webhooks: Option<Webhooks>,
+    published: Option<Published>,
     lost: Arc<AtomicU64>,
     is_new_file: Arc<AtomicBool>,
 }
@@ -315,6 +324,7 @@ impl Writer {
             text: Vec::new(),
             has_state: false,
             webhooks: None,
+            published: None,
             lost,
             is_new_file,
             origin,
@@ -356,10 +366,17 @@ impl Writer {
 
     fn run(mut self, items: &Receiver<Item>) {
         loop {
-            let first = match self.keeper.retry_in(Instant::now()) {
+            let look = (self.published.is_some() && self.webhooks.is_some()).then_some(FOLLOW);
+            let first = match self.keeper.retry_in(Instant::now()).or(look) {
                 None => items.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(pause) => items.recv_timeout(pause),
             };
+            if let Some(published) = &mut self.published
+                && published.refresh()
+            {
+                let config = published.config();
+                self.set_webhooks(config);
+            }
             match first {
                 Ok(item) => self.take(item),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -423,6 +440,7 @@ impl Writer {
                 let up = timestamp(Duration::from_nanos(input.time.mono.nanos()));
                 self.put(&self.entry(0, up, Routers::default(), 0, What::Input(input)));
             }
+            Item::Follow(published) => self.published = Some(*published),
             Item::Webhooks(config) => {
                 // Finding them out may take long, and nobody shall wait for a turn meanwhile.
                 if self.turn.is_some() {

@@ -32,6 +32,18 @@ pub fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
     result
 }
 
+/// Creates a directory that is missing, so that all users reach the sockets in it, whatever our umask.
+///
+/// # Errors
+/// The system's error.
+pub fn make_public_directory(path: &Path) -> io::Result<()> {
+    if path.exists() {
+        return Ok(());
+    }
+    std::fs::create_dir_all(path)?;
+    std::fs::set_permissions(path, Permissions::from_mode(0o755))
+}
+
 /// Sets the umask of this process: permission bits that new files do not get.
 pub fn set_umask(mask: u32) {
     umask(Mode::from_bits_truncate(mask));

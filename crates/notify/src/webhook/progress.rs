@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use keepalived_conf::model::webhook::Url;
-use sha2::{Digest, Sha256};
 
 /// The number of the last event that each URL has taken.
 #[derive(Debug)]
@@ -70,8 +69,7 @@ impl Progress {
 }
 
 fn key(url: &Url) -> String {
-    let text = format!("{url}{}", url.path);
-    Sha256::digest(text.as_bytes()).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    super::digest(format!("{url}{}", url.path).as_bytes())
 }
 
 #[cfg(test)]

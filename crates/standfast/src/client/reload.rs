@@ -84,12 +84,7 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
     let Verdict { difference, refused, incomplete, warnings, generation } =
         answer.value(&[200, 422])?;
     let warnings: String = warnings.iter().map(|text| format!("! {text}\n")).collect();
-    let mut told = format!("{difference}{warnings}{}", waiting_for_the_proxy());
-    if changes_webhooks(&difference) && !proxies::running().is_empty() {
-        told.push_str(
-            "! the proxy keeps its webhooks until it is reloaded: systemctl reload standfast-proxy (or haproxy)\n",
-        );
-    }
+    let told = format!("{difference}{warnings}{}", waiting_for_the_proxy());
     match (refused, dry_run) {
         (None, false) => Ok(format!("{told}configuration {generation} is in force\n")),
         (None, true) if difference.is_empty() => Ok(format!("{told}the text has not changed\n")),
@@ -105,13 +100,6 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
             "{told}refused, configuration {generation} stays: {reason}"
         ))),
     }
-}
-
-/// Whether a line of the webhooks comes or goes. The proxy reads them by itself.
-fn changes_webhooks(difference: &str) -> bool {
-    let changed = difference.lines().filter_map(|line| line.strip_prefix(['+', '-']));
-    let keywords = ["webhook", "webhook_secret", "webhook_ca"];
-    changed.flat_map(str::split_whitespace).any(|word| keywords.contains(&word))
 }
 
 /// A line for each file of a proxy that has changed since it was read. Who has edited it expects this command to put

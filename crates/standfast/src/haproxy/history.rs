@@ -14,7 +14,7 @@ use status::{Record as Event, Severity, Timestamp};
 use sys::signals::Signal;
 
 use super::record::Record;
-use super::virtual_ips::webhooks;
+use super::virtual_ips::{published_webhooks, webhooks};
 use crate::cli::haproxy::Options;
 use crate::difference::{changes, difference};
 
@@ -80,6 +80,7 @@ impl History {
         };
         match Journal::start(origin) {
             Ok(journal) => {
+                journal.follow_webhooks(published_webhooks(options));
                 self.journal = Some(journal);
                 self.call_webhooks(options);
             }

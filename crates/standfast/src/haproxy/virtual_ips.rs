@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use findings::files::ReadError;
 use keepalived_conf::model::Model;
-use notify::webhook::WebhookConfig;
+use notify::webhook::{Published, WebhookConfig};
 use proxy::listen::BindError;
 
 use crate::cli::haproxy::Options;
@@ -85,4 +85,9 @@ fn model(path: &Path) -> Result<Model, ReadError> {
 pub(super) fn webhooks(options: &Options) -> Option<WebhookConfig> {
     let model = model(&VirtualIps::new(options).path).ok()?;
     WebhookConfig::of(&model.global.webhooks)
+}
+
+/// Where the daemon of that file says which ones it has put in force since.
+pub(super) fn published_webhooks(options: &Options) -> Published {
+    Published::of(&VirtualIps::new(options).path)
 }

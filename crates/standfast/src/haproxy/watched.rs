@@ -46,11 +46,7 @@ impl WatchSocket {
     }
 
     fn hidden_in(directory: &Path) -> io::Result<Self> {
-        if !directory.exists() {
-            fs::create_dir_all(directory)?;
-            // Other users have sockets to reach there, whatever our umask.
-            fs::set_permissions(directory, Permissions::from_mode(0o755))?;
-        }
+        sys::fsafe::make_public_directory(directory)?;
         remove_old(directory)?;
         let path = directory.join(format!(".{}", socket_name(std::process::id())));
         let _ = fs::remove_file(&path);

@@ -368,6 +368,7 @@ impl Supervisor {
             starting: None,
         };
         supervisor.save();
+        supervisor.publish_webhooks();
         supervisor.watch_reload_time();
         // The old console ends before the roles that it asks: its clients then turn to the new one, where they would
         // be told that a role has gone.

@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use keepalived_conf::checks::{Environment as _, Interface};
 use keepalived_conf::diagnostic::Diagnostic;
 use keepalived_conf::model::Model;
+use notify::webhook::Published;
 use status::control::{Reason, ToRole};
 use status::proxy::Part;
 
@@ -226,6 +227,7 @@ impl Supervisor {
             role.addresses = (role.kind.listens)(&read.model, &self.paths);
         }
         self.save();
+        self.publish_webhooks();
         self.watch_reload_time();
         let reason = Reason { by: self.asked_by.take(), changes: self.orders.changes() };
         for role in &self.roles {
@@ -342,6 +344,13 @@ impl Supervisor {
             log::debug!("{}: {error}", path.display());
         }
         self.reload_file = begins.then_some(path);
+    }
+
+    /// The proxies of this machine call the same webhooks.
+    pub(super) fn publish_webhooks(&self) {
+        if let Err(error) = Published::of(&self.options.config).set(&self.settings.webhooks) {
+            log::warn!("a proxy keeps its webhooks until it is reloaded: {error}");
+        }
     }
 
     /// `config_save_dir`: saves each applied configuration with a timestamp.

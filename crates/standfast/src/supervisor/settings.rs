@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use keepalived_conf::model::webhook::Webhooks;
 use keepalived_conf::model::{Command, Model, Outside};
 use notify::resolve::{policy, user_name};
 use notify::security;
@@ -46,6 +47,8 @@ pub(crate) struct Settings {
     pub(crate) reload_time: Option<ReloadTime>,
     /// `config_save_dir`.
     pub(crate) save_dir: Option<PathBuf>,
+    /// For the proxies of this machine.
+    pub(crate) webhooks: Webhooks,
     /// The SNMP master agent's unix socket.
     pub(crate) snmp_master: Option<PathBuf>,
     /// `api_group`, and its id.
@@ -104,6 +107,7 @@ impl Settings {
                 ReloadTime { file, repeat }
             }),
             save_dir: global.config_save_dir.clone(),
+            webhooks: global.webhooks.clone(),
             snmp_master: snmp::master_socket(&global.snmp),
             api_group,
             api_group_id,

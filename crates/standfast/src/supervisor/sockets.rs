@@ -106,10 +106,8 @@ impl Listener {
                 Ok(Self { socket: socket.into(), file: None })
             }
             Address::Unix(path) => {
-                if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
-                    fs::create_dir_all(directory)?;
-                    // Those who may connect must reach the socket, whatever our umask.
-                    fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
+                if let Some(directory) = path.parent() {
+                    sys::fsafe::make_public_directory(directory)?;
                 }
                 // The pid file says that no other daemon uses this path.
                 match fs::symlink_metadata(path) {

@@ -23,7 +23,6 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_master_says_so_while_the_balancer_hangs", hung),
     ("who_stalls_or_floods_harms_nobody", hostile),
     ("who_takes_no_answers_gives_way", deaf),
-    ("a_reload_says_that_the_proxy_keeps_its_webhooks", webhooks),
     ("the_latest_of_many_proxies_is_known", many_proxies),
     ("a_plan_compares_a_file_with_its_own_proxy", two_proxies),
     ("its_process_comes_with_clients_and_may_die", on_demand),
@@ -421,16 +420,6 @@ fn start_proxy(stage: &Stage, name: &str, port: u16) -> Reaped {
     let is_known = || (ask(stage, "GET", &target, "").0 == 200).then_some(());
     assert!(wait_until(LIMIT, is_known).is_some(), "the API does not know {name}");
     proxy
-}
-
-fn webhooks(stage: &mut Stage) {
-    stage.start(CONFIG);
-    let _proxy = start_proxy(stage, "web", 80);
-    let hook = "@standfast webhook http://127.0.0.1:9/";
-    stage.write(CONFIG_PATH, &format!("global_defs {{\n {hook}\n}}\n{CONFIG}"));
-    let reload = || text(&stage.run("standfast", &["reload"]).stdout);
-    assert!(reload().contains("the proxy keeps its webhooks"));
-    assert!(!reload().contains("webhooks"));
 }
 
 fn many_proxies(stage: &mut Stage) {

@@ -2,14 +2,14 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Reaped, Stage, send, text, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_life_is_told_when_no_daemon_runs", life),
@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_daemon_that_is_killed_is_told_by_the_next_one", killed),
     ("a_webhook_gets_what_happened_while_it_was_away", webhook),
     ("a_proxy_and_its_successor_count_together", succession),
+    ("the_proxy_calls_the_webhooks_that_the_daemon_has_in_force", followed),
 ];
 
 /// The journal of the failover role.
@@ -137,6 +138,22 @@ fn webhook(stage: &mut Stage) {
     // Nobody listens during the first life.
     stage.start(&config);
     assert_eq!(stage.stop(), 0);
+    let events = receive(stage, port);
+    stage.start(&config);
+    let mut numbers = Vec::new();
+    let mut kinds = Vec::new();
+    while kinds.iter().filter(|kind| *kind == "started").count() < 2 {
+        let event = events.recv_timeout(Duration::from_secs(60)).expect("an event");
+        numbers.push(event["number"].as_u64().expect("a number"));
+        kinds.push(event["event"]["kind"].as_str().expect("a kind").to_owned());
+    }
+    assert!(kinds.contains(&"transition".to_owned()) && kinds.contains(&"stopped".to_owned()));
+    assert!(numbers.windows(2).all(|pair| pair[0] < pair[1]), "{numbers:?}");
+    assert_eq!(stage.stop(), 0);
+}
+
+/// A server for webhooks: the signed events that it gets.
+fn receive(stage: &Stage, port: u16) -> Receiver<serde_json::Value> {
     let (tell, events) = channel();
     stage.lab.node(1).run(move || {
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("the port is free");
@@ -161,17 +178,7 @@ fn webhook(stage: &mut Stage) {
             }
         });
     });
-    stage.start(&config);
-    let mut numbers = Vec::new();
-    let mut kinds = Vec::new();
-    while kinds.iter().filter(|kind| *kind == "started").count() < 2 {
-        let event = events.recv_timeout(Duration::from_secs(60)).expect("an event");
-        numbers.push(event["number"].as_u64().expect("a number"));
-        kinds.push(event["event"]["kind"].as_str().expect("a kind").to_owned());
-    }
-    assert!(kinds.contains(&"transition".to_owned()) && kinds.contains(&"stopped".to_owned()));
-    assert!(numbers.windows(2).all(|pair| pair[0] < pair[1]), "{numbers:?}");
-    assert_eq!(stage.stop(), 0);
+    events
 }
 
 /// Starts a proxy with a master.
@@ -200,4 +207,27 @@ fn succession(stage: &mut Stage) {
     let all = wait_proxy_events(stage, "stopped", 2);
     let numbers: Vec<_> = all.iter().filter_map(|it| it["number"].as_u64()).collect();
     assert_eq!(numbers, (1..=all.len() as u64).collect::<Vec<_>>());
+}
+
+fn followed(stage: &mut Stage) {
+    let config = |port| {
+        let hook = format!("webhook http://127.0.0.1:{port}/\n webhook_secret /run/secret");
+        format!("global_defs {{\n {hook}\n}}\n{CONFIG}")
+    };
+    stage.write("/run/secret", "a secret\n");
+    let [old, new] = [8001, 8002].map(|port| receive(stage, port));
+    let next_of_proxy = |events: &Receiver<serde_json::Value>| {
+        let mut all = std::iter::from_fn(|| events.recv_timeout(LIMIT).ok());
+        all.find(|it| it["role"] == "proxy").expect("an event of the proxy")["event"]["kind"].take()
+    };
+    stage.start(&config(8001));
+    let proxy = start_proxy(stage, &["--keepalived-conf", CONFIG_PATH]);
+    assert_eq!(next_of_proxy(&old), "started");
+    stage.write(CONFIG_PATH, &config(8002));
+    told(stage, &["reload"]);
+    // What is only written does not count.
+    stage.write(CONFIG_PATH, &config(8003));
+    send(proxy.0.id().cast_signed(), Signal::SIGTERM);
+    assert_eq!(next_of_proxy(&new), "stopping");
+    assert!(old.try_iter().all(|it| it["role"] != "proxy"));
 }
