@@ -17,7 +17,9 @@ let touched = false;
 let shown = 0;
 let hasNews = false;
 
-const page = () => location.pathname + location.search;
+// A path alone would inherit `user:token@` from a bookmark, and `fetch` refuses that.
+const here = (path) => location.origin + path;
+const page = () => here(location.pathname + location.search);
 const token = () => sessionStorage.getItem('token');
 const headers = () => (token() ? { Authorization: `Bearer ${token()}` } : {});
 
@@ -114,7 +116,7 @@ function drop(node) {
 function follow() {
   events?.close();
   begun = Date.now();
-  events = new EventSource('/v1/events');
+  events = new EventSource(here('/v1/events'));
   events.onmessage = hurry;
   events.onopen = hurry;
 }
@@ -143,7 +145,7 @@ async function order({ post, ask: question, virtual, real }) {
   const body = JSON.stringify(virtual ? { virtual_server: virtual, real_server: real } : {});
   const sent = { method: 'POST', headers: { ...headers(), 'Content-Type': 'application/json' }, body };
   try {
-    const answer = await (await fetch(post, sent)).json();
+    const answer = await (await fetch(here(post), sent)).json();
     refresh();
     await ask(answer.message ?? `${answer.error}. ${answer.hint ?? ''}`);
   } catch {
@@ -174,7 +176,7 @@ document.addEventListener('input', ({ target }) => {
   const address = new URL(location);
   address.searchParams.set('q', target.value);
   if (!target.value) address.searchParams.delete('q');
-  history.replaceState(null, '', address);
+  history.replaceState(null, '', address.pathname + address.search);
   look(SOON);
 });
 document.addEventListener('submit', (event) => event.target.role === 'search' && event.preventDefault());

@@ -100,6 +100,10 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     browser.wait("document.querySelectorAll('#timeline rect.master').length > 1");
     assert_eq!(browser.complaints, Vec::<String>::new());
 
+    // A bookmark has the token in it.
+    browser.open(&format!("http://wall:{TOKEN}@198.51.100.2:9112/"));
+    browser.wait("!window.isSame && typeof shown === 'number' && shown > 0");
+
     // The daemon of this node is gone: what is shown is no more the present.
     lab.daemon(2).kill_tree();
     browser.wait("document.getElementById('verdict').textContent.startsWith('No answer since')");
