@@ -153,6 +153,17 @@ async function order({ post, ask: question, virtual, real }) {
   }
 }
 
+// Asks for the token, and keeps it if the page that comes with it allows changes.
+async function enter() {
+  const given = await ask('The token in the file of api_token:', true);
+  if (!given) return;
+  const sent = { headers: { Authorization: `Bearer ${given.trim()}` }, cache: 'no-store' };
+  const text = await fetch(page(), sent).then((it) => it.text()).catch(() => '');
+  if (new DOMParser().parseFromString(text, 'text/html').querySelector('#token[value=true]')) {
+    sessionStorage.setItem('token', given.trim());
+  } else await ask('The token was not accepted. Changes need that of api_token, not of api_read_token.');
+}
+
 document.addEventListener('click', async (event) => {
   const link = event.target.closest('a[href^="/?"]');
   if (link && !event.ctrlKey && !event.metaKey && !event.shiftKey) {
@@ -163,10 +174,7 @@ document.addEventListener('click', async (event) => {
   if (button?.dataset.post) order(button.dataset);
   if (button?.id === 'token') {
     if (token()) sessionStorage.removeItem('token');
-    else {
-      const given = await ask('The token in the file of api_token:', true);
-      if (given) sessionStorage.setItem('token', given.trim());
-    }
+    else await enter();
     refresh();
   }
 });

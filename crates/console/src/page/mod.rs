@@ -222,10 +222,11 @@ impl View<'_> {
         };
         put!(
             out,
-            "<p id=\"access\">{} <button type=\"button\" id=\"token\">{}</button></p>\n</footer>\n\
+            "<p id=\"access\">{} <button type=\"button\" id=\"token\" value=\"{}\">{}</button></p>\n</footer>\n\
             <dialog><form method=\"dialog\"><p></p><input type=\"password\" autocomplete=\"off\" aria-label=\"Token\">\
             <button value=\"yes\">OK</button> <button value=\"\" formnovalidate>Cancel</button></form></dialog>\n",
             label,
+            self.may_change,
             value
         );
     }

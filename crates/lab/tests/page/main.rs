@@ -17,6 +17,7 @@ use crate::browser::Browser;
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+const CHANGE_TOKEN: &str = "fedcba9876543210fedcba9876543210";
 
 fn main() -> ExitCode {
     if let Err(error) = standfast_lab::enter() {
@@ -47,6 +48,7 @@ fn config(number: usize, priority: u8) -> String {
             api_node 198.51.100.1
             api_node 198.51.100.2
             api_read_token /run/token
+            api_token /run/change
         }}
         vrrp_instance WEB {{
             interface eth0
@@ -65,9 +67,11 @@ fn config(number: usize, priority: u8) -> String {
 fn failover(subject: &Subject) -> Result<(), LabError> {
     let mut lab = Lab::build_for(Plan { nodes: 2, links: 1 }, &[subject])?;
     for (number, priority) in [(1, 200), (2, 100)] {
-        lab.write(number, "/run/token", TOKEN)?;
-        let token = lab.node(number).outside("/run/token");
-        std::fs::set_permissions(token, Permissions::from_mode(0o600)).expect("permissions");
+        for (path, token) in [("/run/token", TOKEN), ("/run/change", CHANGE_TOKEN)] {
+            lab.write(number, path, token)?;
+            let file = lab.node(number).outside(path);
+            std::fs::set_permissions(file, Permissions::from_mode(0o600)).expect("permissions");
+        }
         lab.start(number, subject, &config(number, priority))?;
         lab.daemon(number).wait_ready(lab.node(number), LIMIT)?;
     }
@@ -100,6 +104,7 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     browser.wait("document.querySelectorAll('#timeline rect.master').length > 1");
     assert_eq!(browser.complaints, Vec::<String>::new());
 
+    tokens(&mut browser);
     // A bookmark has the token in it.
     browser.open(&format!("http://wall:{TOKEN}@198.51.100.2:9112/"));
     browser.wait("!window.isSame && typeof shown === 'number' && shown > 0");
@@ -108,4 +113,23 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     lab.daemon(2).kill_tree();
     browser.wait("document.getElementById('verdict').textContent.startsWith('No answer since')");
     Ok(())
+}
+
+/// Only the token that allows changes is kept; of others the reader is told.
+fn tokens(browser: &mut Browser) {
+    let enter = |browser: &mut Browser, token: &str| {
+        browser.value("document.getElementById('token').click()");
+        browser.value(&format!("document.querySelector('dialog input').value = '{token}'"));
+        browser.value("document.querySelector('dialog button').click()");
+    };
+    for wrong in [TOKEN, "cut off…"] {
+        enter(browser, wrong);
+        browser.wait("document.querySelector('dialog p').textContent.includes('not accepted')");
+        browser.value("window.isClosed = false");
+        browser.value("addEventListener('close', () => (isClosed = true), true)");
+        browser.value("document.querySelector('dialog button').click()");
+        browser.wait("isClosed");
+    }
+    enter(browser, CHANGE_TOKEN);
+    browser.wait("document.body.textContent.includes('You may make changes')");
 }
