@@ -109,7 +109,8 @@ impl Engine {
             self.arm(id, Timer::MasterDown, Some(self.now.mono + wait));
         }
         if refreshes_anew {
-            self.arm(id, Timer::GarpRefresh, (!refresh.is_zero()).then(|| self.now.mono + refresh));
+            // The first one at once: it is often written because clients have a stale entry now.
+            self.arm(id, Timer::GarpRefresh, (!refresh.is_zero()).then_some(self.now.mono));
         }
         self.watch_master(id);
         let renamed = before.name != self.routers[id].config.name;

@@ -194,7 +194,7 @@ fn a_reload_that_lowers_the_priority_moves_the_master() {
 #[test]
 fn a_reload_begins_and_ends_periodic_announcements() {
     let mut lan = settled(pair(150, 100));
-    for (refresh, expected) in [(2000, 5), (60_000, 0), (1000, 10), (0, 0)] {
+    for (refresh, expected) in [(2000, 6), (60_000, 1), (1000, 11), (0, 0)] {
         let mut config = lan.nodes[0].config.clone();
         config.routers[0].garp.refresh = ms(refresh);
         lan.input(0, Input::Reload(Box::new(config)));
