@@ -16,7 +16,7 @@ use crate::flow::{Exchange, Flow, Halt, Side};
 use crate::h2;
 use crate::headers;
 use crate::health;
-use crate::link::{self, Held, visitor};
+use crate::link::{self, Held, Link, visitor};
 use crate::request::Rest;
 use crate::script::filter::{self, Sieve};
 use crate::session::{End, Session};
@@ -252,6 +252,28 @@ impl Session {
             self.txn.record.bytes_uploaded += up.data;
             return Err(ended);
         }
+    }
+
+    /// No server is asked: the head of the answer stands in [`Transaction::response`], and `side` has its body.
+    pub(crate) fn answered_inside(
+        &mut self,
+        side: Side,
+        framing: Framing,
+        rest: &mut Rest,
+    ) -> Asked {
+        // Nobody reads the request's body.
+        let mut up = Flow::message(Framing::None);
+        if !headers::consume(&mut self.client.input, std::mem::take(&mut rest.body)) {
+            up.abandon();
+        }
+        let parsed = Parsed {
+            length: 0,
+            framing,
+            keep_alive: false,
+            upgrade: false,
+            expects_continue: false,
+        };
+        Asked { link: Link::inside(side), slot: None, up, parsed, interim: 0 }
     }
 
     /// The head of the request for the server that gets it. It has gone already where heads have a way of

@@ -56,7 +56,7 @@ impl Session {
     pub(crate) async fn exchange(
         &mut self,
         back: &Arc<ProxyState>,
-        session: Counted,
+        session: Option<Counted>,
         rest: &mut Rest,
     ) -> Result<(), End> {
         // The frontend's word counts on both sides, the backend's only towards servers.
@@ -71,8 +71,8 @@ impl Session {
         let coding = compress::coding(&self.txn.front.config, &back.config, &mut self.txn.request);
         let bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
         self.filter_head(false, bodiless).await?;
-        let asked = match self.recall(rest) {
-            Some(cached) => cached,
+        let asked = match self.report(rest).or_else(|| self.recall(rest)) {
+            Some(own) => own,
             None => self.ask(back, keep_server, rest).await?,
         };
         let Asked { mut link, slot, mut up, parsed, interim } = asked;

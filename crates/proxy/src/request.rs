@@ -216,7 +216,7 @@ impl Session {
     pub(crate) async fn decide(
         &mut self,
         rest: &mut Rest,
-    ) -> Result<(Arc<ProxyState>, Counted), End> {
+    ) -> Result<(Arc<ProxyState>, Option<Counted>), End> {
         let front = Arc::clone(&self.txn.front);
         let mut proof = challenges::page(&self.txn.request);
         if proof.is_none() && nodes::may_know(&self.txn) {
@@ -239,12 +239,13 @@ impl Session {
         self.rules(&front, rest).await?;
 
         let back = match self.txn.back.clone().filter(|_| inspected) {
-            Some(chosen) => chosen,
             // No server will be asked.
+            _ if self.txn.reporting.is_some() => Arc::clone(&front),
+            Some(chosen) => chosen,
             None if self.txn.is_cached() => Arc::clone(&front),
             None => self.choose_backend()?,
         };
-        let session = Counted::begin(&back.back);
+        let session = self.txn.back.as_ref().map(|back| Counted::begin(&back.back));
         if !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back);
             self.announce(Some(&back), Event::BackendTcp, Arrived(None, rest.body)).await;
@@ -471,7 +472,7 @@ impl Session {
                 }
                 Verdict::Prometheus => {
                     self.answer_here();
-                    return Err(Box::pin(service::metrics(&mut self.txn)).await);
+                    return service::metrics(&mut self.txn);
                 }
                 Verdict::Ask(service) => {
                     if let Err(end) = Box::pin(self.authorize(service)).await {
@@ -510,12 +511,14 @@ impl Session {
             }
         }
         if service::is_asked(config, &self.txn.request) {
-            self.body(clock::span(config.timeouts.request), None, rest).await?;
+            if self.txn.request.method() == b"POST" {
+                self.body(clock::span(config.timeouts.request), None, rest).await?;
+            }
             self.answer_here();
             let input = self.client.input.bytes();
-            let body = headers::is_complete(input, rest.body)
-                .then(|| headers::payload(input, rest.body).into_owned());
-            return Err(Box::pin(service::statistics(proxy, &mut self.txn, body)).await);
+            let body =
+                headers::is_complete(input, rest.body).then(|| headers::payload(input, rest.body));
+            return service::statistics(proxy, &mut self.txn, body.as_deref());
         }
         for (redirect, when) in &config.redirects {
             if rules::applies(when, &self.txn, Received::default())

@@ -75,8 +75,10 @@ impl Session {
         self.remember_answer(back, coming);
         let body = Arrived(Some(&*coming.server), coming.framing);
         self.announce(Some(back), Event::HttpResponse, body).await;
-        for proxy in both {
-            self.answer_rules(&proxy.config.response_rules, None, coming).await?;
+        if self.txn.reporting.as_ref().is_none_or(|it| it.report.is_ruled()) {
+            for proxy in both {
+                self.answer_rules(&proxy.config.response_rules, None, coming).await?;
+            }
         }
         if back.config.options.check_cache
             && checkcache::leaks_cookie(&self.txn.request, &self.txn.response)
@@ -307,7 +309,6 @@ impl Session {
         let mut out = Vec::with_capacity(512 + body.len());
         self.begin_answer(framing, &mut out);
         out.extend(body);
-        let _unsent = crate::service::Unsent::count(out.len());
         self.responded();
         self.txn.record.active = self.since_request();
         self.mark();

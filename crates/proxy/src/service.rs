@@ -1,50 +1,32 @@
-//! Services of our own that answer requests: the statistics page and the metrics.
+//! Services of our own that answer requests: the statistics page and the metrics. What they report goes the way of a
+//! server's answer, with compression, limits of bandwidth and time-outs.
 
+use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use balance::stick::Data;
 use haproxy_cfg::model::Proxy;
+use http::h1::Framing;
 use http::{Head, Version};
-use tokio::sync::Semaphore;
 
 use crate::answer;
+use crate::ask::Asked;
+use crate::flow::Side;
+use crate::guarded::guarded;
+use crate::request::Rest;
 use crate::rules::{self, Received, Verdict};
-use crate::session::End;
-use crate::state::{ProxyState, World};
+use crate::session::{End, Session};
+use crate::state::ProxyState;
 use crate::stats;
+use crate::stats::report::{PIECE, Report};
+use crate::stream::Stream;
 use crate::transaction::Transaction;
 
-/// Frontends, backends and servers of which the thread that serves the client can tell at once.
-const FEW: usize = 100;
-
-/// So many long ones are written at the same time: each takes memory.
-static PAGES: Semaphore = Semaphore::const_new(2);
-
-/// Bytes of long answers of our own that clients have not taken yet.
-static UNSENT: AtomicUsize = AtomicUsize::new(0);
-/// With more than that no further page is written: clients that read nothing would use up the memory.
-const MOST_UNSENT: usize = 128 << 20;
-/// A shorter answer takes no more than the buffer of any other request.
-const LONG: usize = 64 << 10;
-
-/// Counts in [`UNSENT`] until it is dropped.
-pub(crate) struct Unsent(usize);
-
-impl Unsent {
-    /// `None`: an answer of this length does not count.
-    pub(crate) fn count(length: usize) -> Option<Self> {
-        (length > LONG).then(|| {
-            UNSENT.fetch_add(length, Ordering::Relaxed);
-            Self(length)
-        })
-    }
-}
-
-impl Drop for Unsent {
-    fn drop(&mut self) {
-        UNSENT.fetch_sub(self.0, Ordering::Relaxed);
-    }
+/// A report that answers a request, with the head of that answer.
+#[derive(Debug)]
+pub(crate) struct Reporting {
+    pub head: Head,
+    pub report: Report,
 }
 
 /// Whether a request is for the statistics page of this proxy.
@@ -53,12 +35,15 @@ pub(crate) fn is_asked(config: &Proxy, request: &Head) -> bool {
 }
 
 /// Answers it. `body`: that of the request, if all of it came.
-pub(crate) async fn statistics(
+///
+/// # Errors
+/// The answer is no report.
+pub(crate) fn statistics(
     proxy: &ProxyState,
     txn: &mut Transaction,
-    body: Option<Vec<u8>>,
-) -> End {
-    let Some(settings) = &proxy.config.stats else { return End::Close };
+    body: Option<&[u8]>,
+) -> Result<(), End> {
+    let Some(settings) = &proxy.config.stats else { return Err(End::Close) };
     txn.record.server = Some("<STATS>".into());
     let mut at = 0;
     while at < settings.rules.len() {
@@ -70,7 +55,7 @@ pub(crate) async fn statistics(
                 if denied || matches!(txn.response.status(), 401 | 407) {
                     txn.count(Data::ErrorCount, 1);
                 }
-                return End::Answer(body);
+                return Err(End::Answer(body));
             }
             Verdict::Wait => at += 1,
             _ => {}
@@ -78,83 +63,61 @@ pub(crate) async fn statistics(
     }
     if !stats::is_authorized(settings, &txn.request) {
         txn.count(Data::ErrorCount, 1);
-        return End::Answer(answer::authenticate(txn, &settings.realm));
+        return Err(End::Answer(answer::authenticate(txn, &settings.realm)));
     }
     let admin =
         settings.admin.iter().any(|when| rules::holds(when.as_ref(), txn, Received::default()));
-    let (config, request) = (Arc::clone(&proxy.config), txn.request.clone());
-    let write =
-        move |world: &World| stats::answer(world, &config, &request, body.as_deref(), admin);
-    let answer = aside(&txn.world, write).await;
-    (txn.record.queue, txn.record.connect, txn.record.response) = (0, 0, 0);
-    match answer {
-        Some(Some(answer)) => End::Answer(Some(take(txn, answer))),
-        Some(None) => End::Close,
-        None => End::Answer(answer::error(txn, 503)),
-    }
+    let answer = stats::answer(&txn.world, &proxy.config, &txn.request, body, admin);
+    take(txn, answer.ok_or(End::Close)?)
 }
 
 /// `use-service prometheus-exporter`
-pub(crate) async fn metrics(txn: &mut Transaction) -> End {
-    let request = txn.request.clone();
-    let answer = aside(&txn.world, move |world| stats::prometheus(world, &request)).await;
+///
+/// # Errors
+/// The answer is no report.
+pub(crate) fn metrics(txn: &mut Transaction) -> Result<(), End> {
     txn.record.server = Some("<PROMEX>".into());
+    take(txn, stats::prometheus(&txn.request))
+}
+
+fn take(txn: &mut Transaction, answer: stats::Answer) -> Result<(), End> {
     (txn.record.queue, txn.record.connect, txn.record.response) = (0, 0, 0);
-    match answer {
-        Some(answer) => End::Answer(Some(take(txn, answer))),
-        None => End::Answer(answer::error(txn, 503)),
-    }
-}
-
-/// Writes about all objects. Where there are many that takes long: another thread does it, so that other clients
-/// need not wait. `None`: there is no memory or no thread for it.
-async fn aside<T: Send + 'static>(
-    world: &Arc<World>,
-    write: impl FnOnce(&World) -> T + Send + 'static,
-) -> Option<T> {
-    let objects: usize = world.proxies.iter().map(|proxy| 1 + proxy.servers.len()).sum();
-    let has_room = || UNSENT.load(Ordering::Relaxed) <= MOST_UNSENT;
-    if objects <= FEW {
-        return has_room().then(|| write(world));
-    }
-    let _turn = PAGES.acquire().await.ok().filter(|_| has_room())?;
-    let world = Arc::clone(world);
-    sys::blocking::call(move || Ok(write(&world))).await.ok()
-}
-
-fn take(txn: &mut Transaction, answer: stats::Answer) -> answer::Body {
-    let head = &mut txn.response;
+    let mut head = Head::default();
     head.begin_response(answer.status, http::reason(answer.status).as_bytes(), Version::Http11);
-    head.add(b"content-length", answer.body.len().to_string().as_bytes());
     for (name, value) in &answer.headers {
         head.add(name.as_bytes(), value.as_bytes());
     }
-    answer.body
+    match answer.body {
+        stats::Body::Report(report) => {
+            txn.reporting = Some(Rc::new(Reporting { head, report }));
+            Ok(())
+        }
+        stats::Body::Short(body) => {
+            head.add(b"content-length", body.len().to_string().as_bytes());
+            txn.response = head;
+            Err(End::Answer(Some(body.into())))
+        }
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::path::PathBuf;
-
-    use haproxy_cfg::{Memory, Options};
-
-    use super::*;
-    use crate::state::Process;
-
-    #[test]
-    fn no_page_is_written_while_too_many_wait_for_their_clients() {
-        for servers in [1, FEW] {
-            let path = PathBuf::from("haproxy.cfg");
-            let text = format!("listen a\n bind :80\n server-template s {servers} 127.0.0.1:80\n");
-            let files = Memory::new().with(&path, text.as_bytes());
-            let config = haproxy_cfg::load(&[path], &Options::default(), &files).config.unwrap();
-            let world = Arc::new(World::new(Arc::new(config), Arc::new(Process::new()), None, 1));
-            let runtime = crate::worker::runtime().unwrap();
-            let is_written = || runtime.block_on(aside(&world, |_| ())).is_some();
-            let waiting = Unsent::count(MOST_UNSENT + 1);
-            assert!(!is_written());
-            drop(waiting);
-            assert!(is_written());
+impl Session {
+    /// The report that answers the request, as if a server had given it.
+    pub(crate) fn report(&mut self, rest: &mut Rest) -> Option<Asked> {
+        let reporting = self.txn.reporting.clone()?;
+        self.txn.response.clone_from(&reporting.head);
+        let framing = match self.txn.request.version() {
+            _ if rest.head_only => Framing::None,
+            Version::Http10 => Framing::UntilClose,
+            _ => Framing::Chunked,
+        };
+        // A piece ends with the object that has filled it.
+        let (ours, theirs) = tokio::io::duplex(PIECE + PIECE / 4);
+        if framing != Framing::None {
+            let world = Arc::clone(&self.txn.world);
+            // It ends when our end of the pipe is dropped.
+            let writing = async move { reporting.report.send(&world, theirs, framing).await };
+            tokio::task::spawn_local(guarded(writing));
         }
+        Some(self.answered_inside(Side::new(Stream::Plain(ours.into())), framing, rest))
     }
 }

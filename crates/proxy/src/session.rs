@@ -377,6 +377,8 @@ impl Session {
     pub(crate) fn letters(&mut self, &[cause, phase]: &[u8; 2]) {
         let record = &mut self.txn.record;
         let letters = match self.timer.cut() {
+            // `LR` stays: health checks take only the beginning of a report.
+            None if self.txn.reporting.is_some() => return,
             None => [cause, phase],
             // As in HAProxy, also while the head of the answer is awaited.
             Some(GIVEN_UP) if record.connect >= 0 => *b"CD",

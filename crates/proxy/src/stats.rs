@@ -4,11 +4,12 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `column` | each column: for which objects it is, where it comes from, what it means |
-//! | `object` | frontends, servers and backends at one moment |
+//! | `object` | frontends, servers and backends |
 //! | `info` | numbers of the process |
 //! | `output` | CSV, typed lines, JSON |
 //! | `page` | the page for people |
 //! | `prometheus` | metrics |
+//! | `report` | how long answers are written piece by piece |
 
 mod column;
 pub(crate) mod info;
@@ -17,8 +18,11 @@ pub(crate) mod object;
 pub(crate) mod output;
 mod page;
 mod prometheus;
+pub(crate) mod report;
 mod value;
 pub(crate) mod view;
+
+use std::sync::Arc;
 
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Stats;
@@ -27,28 +31,38 @@ use sample::base64;
 
 use crate::api::order::{self, Order};
 use crate::state::World;
-use object::{Selection, objects};
+use object::Selection;
 use output::Form;
+use report::Report;
 
 pub use info::VERSION;
 pub(crate) use value::Value;
 
 /// An answer of our own: status, header fields, body. `content-length` is up to the session.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+#[derive(Debug)]
+pub(crate) struct Answer {
     /// Its status.
     pub status: u16,
     /// Names in lower case.
     pub headers: Vec<(&'static str, String)>,
     /// Its body.
-    pub body: Vec<u8>,
+    pub body: Body,
+}
+
+/// Of an [`Answer`].
+#[derive(Debug)]
+pub(crate) enum Body {
+    /// A refusal, or nothing.
+    Short(&'static str),
+    /// It has yet to be written.
+    Report(Report),
 }
 
 impl Answer {
-    fn new(status: u16, kind: &str, body: impl Into<Vec<u8>>) -> Self {
+    fn new(status: u16, kind: &str, body: Body) -> Self {
         let headers =
             vec![("cache-control", "no-cache".to_owned()), ("content-type", kind.to_owned())];
-        Self { status, headers, body: body.into() }
+        Self { status, headers, body }
     }
 
     fn with(mut self, name: &'static str, value: String) -> Self {
@@ -78,9 +92,9 @@ pub fn is_authorized(settings: &Stats, head: &Head) -> bool {
 
 /// Answers a request for which [`is_wanted`] holds. `body` is that of a POST, if it is whole; `admin` says
 /// whether one of the conditions of `stats admin` holds.
-pub fn answer(
+pub(crate) fn answer(
     world: &World,
-    proxy: &Proxy,
+    proxy: &Arc<Proxy>,
     head: &Head,
     body: Option<&[u8]>,
     admin: bool,
@@ -90,7 +104,9 @@ pub fn answer(
         let page = "<html><body><h1>401 Unauthorized</h1>\n\
                     You need a valid user and password to access this content.\n</body></html>\n";
         let realm = format!("Basic realm=\"{}\"", settings.realm);
-        return Some(Answer::new(401, "text/html", page).with("www-authenticate", realm));
+        return Some(
+            Answer::new(401, "text/html", Body::Short(page)).with("www-authenticate", realm),
+        );
     }
     let target = String::from_utf8_lossy(head.path_and_query()).into_owned();
     let wanted = Wanted::parse(target.strip_prefix(&settings.uri).unwrap_or_default());
@@ -104,10 +120,10 @@ pub fn answer(
             None => "EXCD",
         };
         let place = format!("{};st={outcome}{}", settings.uri, wanted.suffix());
-        return Some(Answer::new(303, "text/plain", "").with("location", place));
+        return Some(Answer::new(303, "text/plain", Body::Short("")).with("location", place));
     }
     if wanted.schema {
-        return Some(Answer::new(200, "application/json", format!("{}\n", output::schema())));
+        return Some(Answer::new(200, "application/json", Body::Report(Report::Schema)));
     }
     let mut selection = Selection {
         up: wanted.up,
@@ -130,35 +146,29 @@ pub fn answer(
         }
         selection.proxies = found;
     }
-    let all = objects(world, &selection);
-    let mut answer = match wanted.form {
-        Some(Form::Plain) => {
-            Answer::new(200, "text/plain", output::objects(&all, Form::Plain, false))
-        }
-        Some(Form::Typed) => {
-            Answer::new(200, "text/plain", output::objects(&all, Form::Typed, false))
-        }
-        Some(Form::Json) => {
-            Answer::new(200, "application/json", output::objects(&all, Form::Json, false))
-        }
-        None => Answer::new(200, "text/html", page::render(world, settings, &wanted, &all, admin)),
+    let refresh = settings.refresh.filter(|_| !wanted.no_refresh);
+    let (kind, report) = match wanted.form {
+        Some(Form::Json) => ("application/json", Report::Objects(selection, Form::Json)),
+        Some(form) => ("text/plain", Report::Objects(selection, form)),
+        None => ("text/html", Report::Page { proxy: Arc::clone(proxy), wanted, selection, admin }),
     };
-    if let Some(refresh) = settings.refresh.filter(|_| !wanted.no_refresh) {
+    let mut answer = Answer::new(200, kind, Body::Report(report));
+    if let Some(refresh) = refresh {
         answer = answer.with("refresh", refresh.as_secs().to_string());
     }
     Some(answer)
 }
 
 /// Answers a scrape of `use-service prometheus-exporter`.
-pub fn prometheus(world: &World, head: &Head) -> Answer {
+pub(crate) fn prometheus(head: &Head) -> Answer {
     match prometheus::Query::parse(head.query().unwrap_or_default()) {
         Some(query) => {
-            Answer::new(200, "text/plain; version=0.0.4", prometheus::render(world, &query))
+            Answer::new(200, "text/plain; version=0.0.4", Body::Report(Report::Metrics(query)))
         }
         None => {
             let page = "<html><body><h1>400 Bad request</h1>\n\
                         Your browser sent an invalid request.\n</body></html>\n";
-            Answer::new(400, "text/html", page)
+            Answer::new(400, "text/html", Body::Short(page))
         }
     }
 }
@@ -171,7 +181,7 @@ fn scope(settings: &Stats, proxy: &Proxy) -> Vec<String> {
 
 /// What follows `stats uri`: `;csv`, `;up`, `;norefresh`, `;st=DONE`, `;scope=be`, also `?scope=be`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Wanted {
+pub(crate) struct Wanted {
     form: Option<Form>,
     /// `;json-schema`: what `;json` looks like.
     schema: bool,

@@ -192,7 +192,8 @@ impl Session {
 
     /// How long client and server may be silent; `tunnel`: nobody inspects what goes through.
     pub(crate) fn silence_limits(&self, back: &ProxyState, tunnel: bool) -> SilenceLimits {
-        let may_leave = back.config.options.abort_on_close;
+        // Scripts that ask for statistics often close their direction at once.
+        let may_leave = back.config.options.abort_on_close && self.txn.reporting.is_none();
         // Datagrams have no end that the server could be told.
         let may_listen = back.config.mode != Mode::Udp;
         let (front, back) = (&self.txn.front.config.timeouts, &back.config.timeouts);
@@ -203,10 +204,10 @@ impl Session {
             _ => None,
         };
         let client = both.unwrap_or_else(|| self.txn.client_timeout());
-        let server = match &self.txn.service {
-            // A script takes the time that it needs.
-            Some(_) => NEVER,
-            None => both.or(overrides.0).unwrap_or_else(|| span(back.server)),
+        let server = match self.txn.service.is_some() || self.txn.reporting.is_some() {
+            // A service of our own takes the time that it needs.
+            true => NEVER,
+            false => both.or(overrides.0).unwrap_or_else(|| span(back.server)),
         };
         let fin = |own: Option<std::time::Duration>, usual| {
             own.map_or(usual, |own| own.as_millis() as u64)

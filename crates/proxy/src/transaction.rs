@@ -23,6 +23,7 @@ use crate::clock::{self, Millis};
 use crate::rules::{counted_in, sets_early, would_reject};
 use crate::script::filter;
 use crate::script::service::Service;
+use crate::service::Reporting;
 use crate::spoe::EngineRun;
 use crate::state::{Counters, ProxyState, ServerState, World, count};
 use crate::trace::Trace;
@@ -95,6 +96,8 @@ pub struct Transaction {
     pub rewriting: [Rewriting; 2],
     /// `use-service lua.name`: who answers in a server's place.
     pub(crate) service: Option<Box<Service>>,
+    /// The statistics or metrics that answer in a server's place.
+    pub(crate) reporting: Option<Rc<Reporting>>,
     /// `filter lua.name`
     pub(crate) filters: Option<filter::Shared>,
     /// What scripts have said to the server before there was one.
@@ -555,6 +558,7 @@ impl SessionState {
             body: Vec::new(),
             private: RefCell::default(),
             service: None,
+            reporting: None,
             filters: None,
             ahead: Vec::new(),
             rewriting: Default::default(),

@@ -241,7 +241,10 @@ async fn request(session: &mut Session, trace: &Trace) -> Result<Arc<ProxyState>
         return Err(if status == 0 { End::Close } else { session.error(status) });
     };
     trace.rest(&session.txn);
-    session.decide(&mut rest).await.map(|(back, _)| back)
+    let (back, _) = session.decide(&mut rest).await?;
+    let Some(reporting) = session.txn.reporting.take() else { return Ok(back) };
+    session.txn.response.clone_from(&reporting.head);
+    Err(End::Answer(Some(reporting.report.whole(&session.txn.world).await.into())))
 }
 
 /// The server that the backend gives.

@@ -299,7 +299,7 @@ fn status(world: &World) -> ProxyStatus {
         if object.kind == Kind::Server && object.proxy.config.mode == Mode::Http {
             errors += counters.response_errors.load(Relaxed);
         }
-        let (name, state) = (object.proxy.config.name.to_string(), object.status.clone());
+        let (name, state) = (object.proxy.config.name.to_string(), object.status().to_owned());
         let failures = counters.failures.now();
         match object.kind {
             Kind::Frontend => status.frontends.push(Frontend { name, state, sessions, failures }),
@@ -320,14 +320,14 @@ fn status(world: &World) -> ProxyStatus {
             }
             Kind::Server => servers.push(Server {
                 name: object.name().into_owned(),
-                address: object.address.clone(),
+                address: object.address(),
                 state,
-                weight: object.weight,
+                weight: object.pool().weight,
                 sessions,
                 requests,
                 errors,
-                changed: object.health.as_ref().map_or(0, |health| health.changed),
-                check: object.health.as_ref().and_then(last_check).unwrap_or_default(),
+                changed: object.changed(),
+                check: object.health().and_then(last_check).unwrap_or_default(),
                 by_hand: by_hand(&object).unwrap_or_default(),
                 failures,
             }),
@@ -359,7 +359,7 @@ fn last_check(health: &HealthView) -> Option<String> {
 
 /// A command that asks a server that is down what its HTTP check asks.
 fn by_hand(object: &Object<'_>) -> Option<String> {
-    let server = object.server.filter(|_| object.status.starts_with("DOWN"))?;
+    let server = object.server.filter(|_| object.status().starts_with("DOWN"))?;
     let CheckKind::Http(steps) = &object.proxy.config.checks.kind else { return None };
     let request = steps.iter().find_map(|step| match &step.action {
         StepAction::Request(request) => Some(request),

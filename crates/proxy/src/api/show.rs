@@ -73,7 +73,7 @@ pub(super) fn statistics(call: &mut Call<'_>) -> Answer {
         selection.server = server.parse::<i64>().ok().and_then(|id| u32::try_from(id).ok());
     }
     let (form, about) = form(words);
-    Ok(output::objects(&objects(&call.world, &selection), form, about))
+    Ok(output::objects(objects(&call.world, &selection), form, about))
 }
 
 /// `show version`
@@ -235,8 +235,8 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
     let now = Time::from_millis(crate::clock::tick());
     let mut out = format!("1\n{STATE_HEADER}\n");
     for proxy in proxies {
-        let pool = PoolView::of(proxy);
-        for (server, seat) in proxy.servers.iter().zip(&pool.servers) {
+        for (place, server) in proxy.servers.iter().enumerate() {
+            let seat = PoolView::of_server(proxy, place);
             state_line(&mut out, proxy, server, seat.user_weight, now);
         }
     }
@@ -247,8 +247,8 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
 pub(crate) fn states(world: &World) -> String {
     let mut out = format!("1\n{STATE_HEADER} configured own configured_port\n");
     for proxy in &world.proxies {
-        let pool = PoolView::of(proxy);
-        for (server, seat) in proxy.servers.iter().zip(&pool.servers) {
+        for (place, server) in proxy.servers.iter().enumerate() {
+            let seat = PoolView::of_server(proxy, place);
             // Without the time, which changes always.
             state_line(&mut out, proxy, server, seat.user_weight, Time::default());
             out.pop();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::UNIX_EPOCH;
 
-use http::h1::{Framing, Parsed, write_chunk_size};
+use http::h1::{Framing, write_chunk_size};
 use tokio::io::ReadBuf;
 
 use super::policy::{self, Key, Purpose};
@@ -13,9 +13,7 @@ use super::variant::Accepts;
 use super::{Cache, Copying, Object};
 use crate::ask::Asked;
 use crate::clock;
-use crate::flow::{Flow, Side};
-use crate::headers;
-use crate::link::Link;
+use crate::flow::Side;
 use crate::request::Rest;
 use crate::session::Session;
 use crate::state::count;
@@ -116,27 +114,14 @@ impl Session {
         (record.queue, record.connect, record.response) = (0, 0, 0);
         self.letters(b"LR");
 
-        // Nobody reads the request's body.
-        let mut up = Flow::message(Framing::None);
-        if !headers::consume(&mut self.client.input, std::mem::take(&mut rest.body)) {
-            up.abandon();
-        }
         let framing = if known || rest.head_only { Framing::None } else { object.framing };
-        let parsed = Parsed {
-            length: 0,
-            framing,
-            keep_alive: false,
-            upgrade: false,
-            expects_continue: false,
-        };
         let mut side = Side::new(Stream::Plain(Reader::new(object, framing).into()));
         if framing != Framing::None {
             // Its beginning is there at once, and leaves together with the head.
             let mut context = Context::from_waker(Waker::noop());
             let _ = side.input.poll_fill(&mut context, &mut side.stream);
         }
-        let link = Link::inside(side);
-        Some(Asked { link, slot: None, up, parsed, interim: 0 })
+        Some(self.answered_inside(side, framing, rest))
     }
 }
 

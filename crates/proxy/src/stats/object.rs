@@ -1,17 +1,19 @@
-//! One object of the statistics (a frontend, a server, a backend) at one moment, and which are wanted.
+//! One object of the statistics (a frontend, a server, a backend), and which are wanted.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use balance::Time;
+use balance::health::State;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Host, Port, Server};
 
 use super::column::{B, F, L, S};
 use super::value::{Value, count, number, of, some, text};
-use super::view::{CheckView, HealthView, PoolView};
-use crate::state::{Counters, Listening, NOBODY, ProxyState, ServerState, World};
+use super::view::{CheckView, HealthView, PoolView, seconds};
+use crate::state::{Counters, Listening, NOBODY, ProxyState, ServerState, World, lock};
+use crate::transaction::time;
 
 /// The kind of an object, with its number in column `type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,29 +38,21 @@ impl Kind {
     }
 }
 
-/// An object with everything that its columns show.
+/// An object with everything that its columns show. What takes a lock is read when a column first asks for it:
+/// metrics visit each object once for each column.
 pub(crate) struct Object<'a> {
     pub(crate) kind: Kind,
+    world: &'a World,
     pub(crate) proxy: &'a ProxyState,
     pub(crate) counters: &'a Counters,
     pub(crate) server: Option<&'a ServerState>,
+    /// Of the server in its backend.
+    place: usize,
     pub(crate) listening: Option<&'a Listening>,
-    pub(crate) health: Option<HealthView>,
-    pub(crate) status: String,
-    pub(super) limit: Option<u32>,
-    pub(super) queued: u32,
-    pub(crate) weight: u32,
-    pub(super) user_weight: u32,
-    pub(super) active: u32,
-    pub(super) backup: u32,
-    pub(super) changed: u32,
-    pub(super) downtime: Option<u32>,
-    pub(super) idle: u32,
-    pub(crate) address: String,
-    pub(super) cookie: String,
+    health: OnceCell<Box<HealthView>>,
+    pool: OnceCell<PoolView>,
     /// Addresses, cookies and algorithms are shown.
-    pub(super) open: bool,
-    now: Time,
+    open: bool,
 }
 
 /// Which objects are wanted.
@@ -94,87 +88,67 @@ impl Default for Selection {
     }
 }
 
-/// The objects that are wanted, in the order of the file: frontend, servers, backend.
-pub(crate) fn objects<'a>(world: &'a World, wanted: &Selection) -> Vec<Object<'a>> {
-    let now = Time::from_millis(crate::clock::tick());
-    let mut all = Vec::new();
-    for proxy in &world.proxies {
+impl Selection {
+    fn has_proxy(&self, proxy: &ProxyState) -> bool {
         let config = &proxy.config;
-        let named =
-            wanted.proxies.is_empty() || wanted.proxies.iter().any(|name| **name == *config.name);
-        if config.disabled || !named || wanted.proxy.is_some_and(|id| id != config.id) {
-            continue;
-        }
-        if config.kind.is_frontend() && wanted.kinds & F != 0 {
-            all.push(frontend(world, proxy, wanted, now));
-        }
-        if config.options.socket_stats && config.kind.is_frontend() && wanted.kinds & L != 0 {
-            let sockets = proxy.listening.iter();
-            let sockets = sockets.filter(|it| wanted.server.is_none_or(|id| id == it.id));
-            all.extend(sockets.map(|it| listener(proxy, it, wanted, now)));
-        }
-        if !config.kind.is_backend() || wanted.kinds & (S | B) == 0 {
-            continue;
-        }
-        let pool = PoolView::of(proxy);
-        for (place, server) in proxy.servers.iter().enumerate() {
-            let health = HealthView::of(server, now);
-            let hidden = wanted.server.is_some_and(|id| id != server.config.id)
-                || (wanted.up && !health.up)
-                || (wanted.no_maintenance && health.maintenance);
-            if wanted.kinds & S != 0 && !hidden {
-                all.push(server_object(proxy, server, health, &pool, place, wanted, now));
-            }
-        }
-        if wanted.kinds & B != 0 {
-            all.push(backend(proxy, wanted, &pool, now));
-        }
+        !config.disabled
+            && (self.proxies.is_empty() || self.proxies.iter().any(|name| **name == *config.name))
+            && self.proxy.is_none_or(|id| id == config.id)
     }
-    all
-}
 
-fn frontend<'a>(world: &World, proxy: &'a ProxyState, wanted: &Selection, now: Time) -> Object<'a> {
-    let limit = frontend_limit(world, proxy);
-    let status = if proxy.config.is_shut_down {
-        "STOP"
-    } else if proxy.paused.load(Relaxed) {
-        "PAUSED"
-    } else if proxy.front.sessions.load(Relaxed) >= limit {
-        "FULL"
-    } else {
-        "OPEN"
-    };
-    Object {
-        limit: Some(limit),
-        status: status.to_owned(),
-        ..plain(Kind::Frontend, proxy, &proxy.front, wanted, now)
+    fn has_server(&self, server: &ServerState) -> bool {
+        self.server.is_none_or(|id| id == server.config.id)
+            && !(self.up && lock(&server.health).state() == State::Stopped)
+            && !(self.no_maintenance && lock(&server.health).is_maintained())
     }
 }
 
-fn listener<'a>(
-    proxy: &'a ProxyState,
-    listening: &'a Listening,
+/// The objects that are wanted, in the order of the file.
+pub(crate) fn objects<'a>(
+    world: &'a World,
     wanted: &Selection,
-    now: Time,
-) -> Object<'a> {
-    let limit = listening.limit.unwrap_or(0);
-    let status = if proxy.paused.load(Relaxed) {
-        "WAITING"
-    } else if limit > 0 && listening.counters.sessions.load(Relaxed) >= limit {
-        "FULL"
-    } else {
-        "OPEN"
+) -> impl Iterator<Item = Object<'a>> {
+    crate::clock::tick();
+    world.proxies.iter().flat_map(move |proxy| objects_of(world, proxy, wanted))
+}
+
+/// Those of one proxy: frontend, listeners, servers, backend.
+pub(super) fn objects_of<'a>(
+    world: &'a World,
+    proxy: &'a ProxyState,
+    wanted: &Selection,
+) -> impl Iterator<Item = Object<'a>> {
+    let config = &proxy.config;
+    let kinds = if wanted.has_proxy(proxy) { wanted.kinds } else { 0 };
+    let in_front = |kind: u8| config.kind.is_frontend() && kinds & kind != 0;
+    let in_back = |kind: u8| config.kind.is_backend() && kinds & kind != 0;
+    let object = move |kind, counters: &'a Counters| Object {
+        kind,
+        world,
+        proxy,
+        counters,
+        server: None,
+        place: 0,
+        listening: None,
+        health: OnceCell::new(),
+        pool: OnceCell::new(),
+        open: wanted.open,
     };
-    Object {
-        listening: Some(listening),
-        limit: Some(limit),
-        status: status.to_owned(),
-        address: match &listening.endpoint {
-            Endpoint::Ip(address) => address.to_string(),
-            _ => "unix".to_owned(),
-        },
-        ..plain(Kind::Listener, proxy, &listening.counters, wanted, now)
-    }
+    let sockets =
+        if in_front(L) && config.options.socket_stats { &proxy.listening[..] } else { &[] };
+    let sockets = sockets.iter().filter(|it| wanted.server.is_none_or(|id| id == it.id));
+    let sockets = sockets
+        .map(move |it| Object { listening: Some(it), ..object(Kind::Listener, &it.counters) });
+    let servers = if in_back(S) { &proxy.servers[..] } else { &[] };
+    let servers = servers.iter().enumerate().filter(|(_, it)| wanted.has_server(it));
+    let servers = servers.map(move |(place, it)| Object {
+        server: Some(it),
+        place,
+        ..object(Kind::Server, &it.counters)
+    });
+    let front = in_front(F).then(|| object(Kind::Frontend, &proxy.front));
+    let back = in_back(B).then(|| object(Kind::Backend, &proxy.back));
+    front.into_iter().chain(sockets).chain(servers).chain(back)
 }
 
 /// How many sessions a frontend may have.
@@ -183,93 +157,6 @@ pub(crate) fn frontend_limit(world: &World, proxy: &ProxyState) -> u32 {
         0 => proxy.config.maxconn.unwrap_or_else(|| world.process.maxconn.load(Relaxed)),
         NOBODY => 0,
         limit => limit,
-    }
-}
-
-fn server_object<'a>(
-    proxy: &'a ProxyState,
-    server: &'a ServerState,
-    health: HealthView,
-    pool: &PoolView,
-    place: usize,
-    wanted: &Selection,
-    now: Time,
-) -> Object<'a> {
-    let config = &server.config;
-    let seen = pool.servers.get(place).copied().unwrap_or_default();
-    let cookie = match &proxy.config.cookie {
-        Some(settings) => server.cookie(settings),
-        None => config.cookie.as_deref().map(std::borrow::Cow::Borrowed),
-    };
-    Object {
-        server: Some(server),
-        status: health.status.clone(),
-        limit: (seen.maxconn > 0).then_some(seen.maxconn),
-        queued: seen.queued,
-        weight: seen.weight,
-        user_weight: seen.user_weight,
-        active: u32::from(!config.backup),
-        backup: u32::from(config.backup),
-        changed: health.changed,
-        downtime: config.check.enabled.then_some(health.downtime),
-        idle: server.idle.count(),
-        address: address(server),
-        cookie: cookie.map(std::borrow::Cow::into_owned).unwrap_or_default(),
-        health: Some(health),
-        ..plain(Kind::Server, proxy, &server.counters, wanted, now)
-    }
-}
-
-fn backend<'a>(
-    proxy: &'a ProxyState,
-    wanted: &Selection,
-    pool: &PoolView,
-    now: Time,
-) -> Object<'a> {
-    let up = pool.active + pool.backup > 0 || proxy.servers.is_empty();
-    Object {
-        status: if up { "UP" } else { "DOWN" }.to_owned(),
-        limit: Some(pool.fullconn),
-        queued: pool.queued,
-        weight: pool.weight,
-        user_weight: pool.user_weight,
-        active: pool.active,
-        backup: pool.backup,
-        changed: whole(now.since(proxy.outages.changed())),
-        downtime: (!proxy.servers.is_empty()).then(|| whole(proxy.outages.total(now))),
-        cookie: proxy.config.cookie.as_ref().map(|cookie| cookie.name.clone()).unwrap_or_default(),
-        ..plain(Kind::Backend, proxy, &proxy.back, wanted, now)
-    }
-}
-
-fn plain<'a>(
-    kind: Kind,
-    proxy: &'a ProxyState,
-    counters: &'a Counters,
-    wanted: &Selection,
-    now: Time,
-) -> Object<'a> {
-    Object {
-        kind,
-        proxy,
-        counters,
-        server: None,
-        listening: None,
-        health: None,
-        status: String::new(),
-        limit: None,
-        queued: 0,
-        weight: 0,
-        user_weight: 0,
-        active: 0,
-        backup: 0,
-        changed: 0,
-        downtime: None,
-        idle: 0,
-        address: String::new(),
-        cookie: String::new(),
-        open: wanted.open,
-        now,
     }
 }
 
@@ -298,6 +185,81 @@ impl Object<'_> {
         }
     }
 
+    /// Of a server.
+    pub(crate) fn health(&self) -> Option<&HealthView> {
+        let server = self.server?;
+        Some(self.health.get_or_init(|| Box::new(HealthView::of(server, time()))))
+    }
+
+    /// Of a backend or a server.
+    pub(crate) fn pool(&self) -> &PoolView {
+        self.pool.get_or_init(|| match self.kind {
+            Kind::Server => PoolView::of_server(self.proxy, self.place),
+            _ => PoolView::of_backend(self.proxy),
+        })
+    }
+
+    /// `status`
+    pub(crate) fn status(&self) -> &str {
+        let is_paused = self.proxy.paused.load(Relaxed);
+        let is_full =
+            || self.limit().is_some_and(|most| self.counters.sessions.load(Relaxed) >= most);
+        match self.kind {
+            Kind::Frontend if self.proxy.config.is_shut_down => "STOP",
+            Kind::Frontend if is_paused => "PAUSED",
+            Kind::Frontend if is_full() => "FULL",
+            Kind::Listener if is_paused => "WAITING",
+            Kind::Listener if self.limit() != Some(0) && is_full() => "FULL",
+            Kind::Frontend | Kind::Listener => "OPEN",
+            Kind::Backend if self.proxy.servers.is_empty() => "UP",
+            Kind::Backend if self.pool().active + self.pool().backup > 0 => "UP",
+            Kind::Backend => "DOWN",
+            Kind::Server => self.health().map_or("", |health| &health.status),
+        }
+    }
+
+    /// `slim`
+    pub(super) fn limit(&self) -> Option<u32> {
+        match self.kind {
+            Kind::Frontend => Some(frontend_limit(self.world, self.proxy)),
+            Kind::Listener => self.listening.map(|it| it.limit.unwrap_or(0)),
+            Kind::Backend => Some(self.pool().limit),
+            Kind::Server => Some(self.pool().limit).filter(|limit| *limit > 0),
+        }
+    }
+
+    /// `lastchg`
+    pub(crate) fn changed(&self) -> u32 {
+        match self.health() {
+            Some(health) => health.changed,
+            None => seconds(time().since(self.proxy.outages.changed())),
+        }
+    }
+
+    /// Connections to a server that wait for requests.
+    pub(super) fn idle(&self) -> u32 {
+        self.server.map_or(0, |server| server.idle.count())
+    }
+
+    /// Of a server or a listener.
+    pub(crate) fn address(&self) -> String {
+        match self.listening.map(|it| &it.endpoint) {
+            Some(Endpoint::Ip(address)) => address.to_string(),
+            Some(_) => "unix".to_owned(),
+            None => self.server.map(address).unwrap_or_default(),
+        }
+    }
+
+    /// The name of a backend's cookie, or the value that stands for a server.
+    pub(super) fn cookie(&self) -> Cow<'_, str> {
+        let cookie = match (self.server, &self.proxy.config.cookie) {
+            (Some(server), Some(settings)) => server.cookie(settings),
+            (Some(server), None) => server.config.cookie.as_deref().map(Cow::Borrowed),
+            (None, settings) => settings.as_ref().map(|it| Cow::Borrowed(&*it.name)),
+        };
+        cookie.unwrap_or_default()
+    }
+
     /// `sid`
     pub(super) fn id(&self) -> u32 {
         let socket = self.listening.map_or(0, |socket| socket.id);
@@ -320,7 +282,7 @@ impl Object<'_> {
 
     /// The health of all servers of its backend.
     pub(super) fn servers(&self) -> Vec<HealthView> {
-        self.proxy.servers.iter().map(|server| HealthView::of(server, self.now)).collect()
+        self.proxy.servers.iter().map(|server| HealthView::of(server, time())).collect()
     }
 
     /// Something of a server's configuration.
@@ -330,7 +292,7 @@ impl Object<'_> {
 
     /// Something that only a server with checks has.
     pub(super) fn checked(&self, read: fn(&HealthView) -> u32) -> Value {
-        match (self.server, &self.health) {
+        match (self.server, self.health()) {
             (Some(server), Some(health)) if server.config.check.enabled => of(read(health)),
             _ => Value::None,
         }
@@ -338,17 +300,26 @@ impl Object<'_> {
 
     /// Something of the last check.
     pub(super) fn check(&self, read: fn(&CheckView) -> Value) -> Value {
-        self.health.as_ref().and_then(|health| health.check.as_ref()).map_or(Value::None, read)
+        self.health().and_then(|health| health.check.as_ref()).map_or(Value::None, read)
     }
 
     /// Something of the agent's last answer.
     pub(super) fn agent(&self, read: fn(&CheckView) -> Value) -> Value {
-        self.health.as_ref().and_then(|health| health.agent.as_ref()).map_or(Value::None, read)
+        self.health().and_then(|health| health.agent.as_ref()).map_or(Value::None, read)
     }
 
     /// Text that not everybody may see.
     pub(super) fn open_text(&self, shown: &str) -> Value {
         if self.open && !shown.is_empty() { text(shown) } else { Value::None }
+    }
+}
+
+/// `downtime`
+pub(super) fn downtime(object: &Object<'_>) -> Value {
+    match object.kind {
+        Kind::Server => object.checked(|health| health.downtime),
+        _ if object.proxy.servers.is_empty() => Value::None,
+        _ => of(seconds(object.proxy.outages.total(time()))),
     }
 }
 
@@ -358,11 +329,6 @@ pub(super) fn times_down(object: &Object<'_>) -> Value {
         Kind::Backend => of(object.proxy.outages.count.load(Relaxed)),
         _ => object.checked(|health| health.times_down),
     }
-}
-
-/// Whole seconds.
-fn whole(time: std::time::Duration) -> u32 {
-    u32::try_from(time.as_secs()).unwrap_or(u32::MAX)
 }
 
 /// `hanafail`: only with `observe`.
@@ -391,7 +357,7 @@ pub(super) fn tracked(server: &Server) -> Value {
 pub(super) fn last_session(object: &Object<'_>) -> Value {
     match object.counters.last_session.load(Relaxed) {
         ..0 => of(-1),
-        last => count(object.now.as_millis().saturating_sub(last.unsigned_abs()) / 1000),
+        last => count(time().as_millis().saturating_sub(last.unsigned_abs()) / 1000),
     }
 }
 

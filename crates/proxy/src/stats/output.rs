@@ -29,76 +29,94 @@ pub(super) fn header() -> String {
 }
 
 /// Objects in one of the forms; `about`: with the meaning of each value, in the typed form.
-pub(crate) fn objects(objects: &[Object<'_>], form: Form, about: bool) -> String {
-    match form {
-        Form::Plain => {
-            let mut out = header();
-            for object in objects {
-                for column in &COLUMNS {
-                    column.value(object).csv(&mut out);
-                    out.push(',');
-                }
-                out.push_str("-,");
-                for column in &MODULES {
-                    column.value(object).csv(&mut out);
-                    out.push(',');
-                }
-                out.push('\n');
-            }
-            out
+pub(crate) fn objects<'a>(
+    objects: impl Iterator<Item = Object<'a>>,
+    form: Form,
+    about: bool,
+) -> String {
+    let mut out = String::new();
+    let mut listing = Listing::begin(&mut out, form, about);
+    objects.for_each(|object| listing.add(&mut out, &object));
+    listing.end(&mut out);
+    out
+}
+
+/// Writes [`objects`] one by one.
+pub(super) struct Listing {
+    form: Form,
+    about: bool,
+    is_empty: bool,
+}
+
+impl Listing {
+    pub(super) fn begin(out: &mut String, form: Form, about: bool) -> Self {
+        match form {
+            Form::Plain => out.push_str(&header()),
+            Form::Typed => {}
+            Form::Json => out.push('['),
         }
-        Form::Typed => {
-            let mut out = String::new();
-            for object in objects {
-                for (position, column) in numbered() {
-                    let value = column.value(object);
-                    if value == Value::None {
-                        continue;
-                    }
-                    let (letter, proxy, id) =
-                        (object.kind.letter(), object.proxy.config.id, object.id());
-                    let (name, tags, kind) = (column.name, column.tags_of(object), column.kind);
-                    let value = value.plain();
-                    let _ = write!(
-                        out,
-                        "{letter}.{proxy}.{id}.{position}.{name}.1:{tags}:{kind}:{value}"
-                    );
-                    end(&mut out, column.about, about);
-                }
-            }
-            out
-        }
-        Form::Json => {
-            let mut out = String::from("[");
-            for object in objects {
-                out.push_str(if out.len() > 1 { ",[" } else { "[" });
-                let head = format!(
-                    r#"{{"objType":"{}","proxyId":{},"id":{},"field""#,
-                    object.kind.word(),
-                    object.proxy.config.id,
-                    object.id()
-                );
-                let mut separator = "";
-                for (position, column) in numbered() {
-                    let value = column.value(object);
-                    if value == Value::None {
-                        continue;
-                    }
-                    let [origin, nature, scope] = tag_words(column.tags_of(object));
-                    let (name, kind, value) = (column.name, column.kind, value.json());
-                    let _ = write!(
-                        out,
-                        "{separator}{head}:{{\"pos\":{position},\"name\":\"{name}\"}},\"processNum\":1,\
-                         \"tags\":{{\"origin\":\"{origin}\",\"nature\":\"{nature}\",\"scope\":\"{scope}\"}},\
-                         \"value\":{{\"type\":\"{kind}\",\"value\":{value}}}}}"
-                    );
-                    separator = ",";
-                }
+        Self { form, about, is_empty: true }
+    }
+
+    pub(super) fn add(&mut self, out: &mut String, object: &Object<'_>) {
+        match self.form {
+            Form::Plain => csv(out, object),
+            Form::Typed => typed(out, object, self.about),
+            Form::Json => {
+                out.push_str(if self.is_empty { "[" } else { ",[" });
+                json(out, object);
                 out.push(']');
             }
-            out.push_str("]\n");
-            out
         }
+        self.is_empty = false;
+    }
+
+    pub(super) fn end(self, out: &mut String) {
+        if self.form == Form::Json {
+            out.push_str("]\n");
+        }
+    }
+}
+
+fn csv(out: &mut String, object: &Object<'_>) {
+    for (columns, behind) in [(&COLUMNS[..], "-,"), (&MODULES, "\n")] {
+        for column in columns {
+            column.value(object).csv(out);
+            out.push(',');
+        }
+        out.push_str(behind);
+    }
+}
+
+/// The columns in which an object has a value, with their numbers.
+fn values(object: &Object<'_>) -> impl Iterator<Item = (usize, &'static Column, Value)> {
+    let all = numbered().map(|(position, column)| (position, column, column.value(object)));
+    all.filter(|(.., value)| *value != Value::None)
+}
+
+fn typed(out: &mut String, object: &Object<'_>, about: bool) {
+    let (letter, proxy, id) = (object.kind.letter(), object.proxy.config.id, object.id());
+    for (position, column, value) in values(object) {
+        let (name, tags, kind) = (column.name, column.tags_of(object), column.kind);
+        let _ = write!(out, "{letter}.{proxy}.{id}.{position}.{name}.1:{tags}:{kind}:{value}");
+        end(out, column.about, about);
+    }
+}
+
+fn json(out: &mut String, object: &Object<'_>) {
+    let (word, proxy, id) = (object.kind.word(), object.proxy.config.id, object.id());
+    let head = format!(r#"{{"objType":"{word}","proxyId":{proxy},"id":{id},"field""#);
+    let mut separator = "";
+    for (position, column, value) in values(object) {
+        let [origin, nature, scope] = tag_words(column.tags_of(object));
+        let (name, kind, value) = (column.name, column.kind, value.json());
+        let _ = write!(
+            out,
+            "{separator}{head}:{{\"pos\":{position},\"name\":\"{name}\"}},\"processNum\":1,\
+             \"tags\":{{\"origin\":\"{origin}\",\"nature\":\"{nature}\",\"scope\":\"{scope}\"}},\
+             \"value\":{{\"type\":\"{kind}\",\"value\":{value}}}}}"
+        );
+        separator = ",";
     }
 }
 
@@ -112,14 +130,14 @@ pub(crate) fn one(
 ) -> Option<Vec<(&'static str, Value)>> {
     let wanted = Selection { proxies: vec![proxy.to_owned()], open: true, ..Selection::default() };
     let all = super::object::objects(world, &wanted);
-    let is_named = |object: &&Object<'_>| {
+    let is_named = |object: &Object<'_>| {
         let server = object.server.map(|server| &*server.config.name);
         server
             .or(object.listening.map(|socket| socket.name.as_deref().map_or("", String::as_str)))
             .is_none_or(|own| own == name)
     };
-    let object = all.iter().filter(|object| object.kind as i64 == kind).find(is_named)?;
-    Some(COLUMNS.iter().map(|column| (column.name, column.value(object))).collect())
+    let object = all.filter(|object| object.kind as i64 == kind).find(is_named)?;
+    Some(COLUMNS.iter().map(|column| (column.name, column.value(&object))).collect())
 }
 
 /// What `show info` has, by name.
@@ -147,7 +165,7 @@ pub(crate) fn info(world: &World, form: Form, about: bool, precise: bool) -> Str
                 "value": { "type": kind, "value": value.json() },
             })),
             Form::Typed => {
-                let _ = write!(out, "{position}.{name}.1:{}:{kind}:{}", fact.tags, value.plain());
+                let _ = write!(out, "{position}.{name}.1:{}:{kind}:{value}", fact.tags);
                 end(&mut out, fact.about, about);
             }
             Form::Plain => {
@@ -155,7 +173,7 @@ pub(crate) fn info(world: &World, form: Form, about: bool, precise: bool) -> Str
                     "Uptime_sec" if precise => {
                         write!(out, "{name}: {:.5}", crate::clock::start().elapsed().as_secs_f64())
                     }
-                    _ => write!(out, "{name}: {}", value.plain()),
+                    _ => write!(out, "{name}: {value}"),
                 };
                 end(&mut out, fact.about, about);
             }

@@ -2,14 +2,17 @@
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
+use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 
+use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Stats;
 
 use super::Wanted;
 use super::column::COLUMNS;
 use super::info::{RELEASED, VERSION, node, uptime};
-use super::object::{Kind, Object};
+use super::object::{Kind, Object, Selection, objects_of};
+use super::report::Pieces;
 use super::value::Value;
 use crate::api::order::Order;
 use crate::state::World;
@@ -27,7 +30,7 @@ impl std::fmt::Display for Html<'_> {
             '&' => f.write_str("&amp;"),
             '"' => f.write_str("&quot;"),
             '\'' => f.write_str("&#39;"),
-            c => write!(f, "{c}"),
+            c => f.write_char(c),
         })
     }
 }
@@ -46,16 +49,41 @@ fn outcome(word: &str) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// The page. Writing to a string cannot fail, so that the results of `write!` are dropped. Monitoring (as Zabbix' template)
-/// looks for the title, `HAProxy version …,` and the time since the start, which are written as HAProxy writes them.
-pub(super) fn render(
+/// The page. Writing to a string cannot fail, so that the results of `write!` are dropped.
+pub(super) async fn write(
+    out: &mut Pieces,
     world: &World,
     settings: &Stats,
     wanted: &Wanted,
-    objects: &[Object<'_>],
+    selection: &Selection,
     admin: bool,
-) -> String {
-    let mut out = String::with_capacity(16 << 10);
+) -> io::Result<()> {
+    top(&mut out.text, world, settings, wanted);
+    let mut is_empty = true;
+    for proxy in &world.proxies {
+        let objects = || objects_of(world, proxy, selection);
+        if objects().next().is_none() {
+            continue;
+        }
+        is_empty = false;
+        let orders = admin && objects().any(|object| object.kind == Kind::Server);
+        begin_section(&mut out.text, &settings.uri, wanted, &proxy.config, orders);
+        for object in objects() {
+            row(&mut out.text, &object, orders);
+            out.pass_on().await?;
+        }
+        end_section(&mut out.text, &proxy.config, orders);
+    }
+    if is_empty {
+        out.text.push_str("<p>No proxy to show.</p>\n");
+    }
+    out.text.push_str("</main></body></html>\n");
+    Ok(())
+}
+
+/// All above the first proxy. Monitoring (as Zabbix' template) looks for the title, `HAProxy version …,` and the time
+/// since the start, which are written as HAProxy writes them.
+fn top(out: &mut String, world: &World, settings: &Stats, wanted: &Wanted) {
     let uri = &settings.uri;
     let name = settings.node.clone().unwrap_or_default();
     let _ = write!(
@@ -72,21 +100,13 @@ pub(super) fn render(
     if let Some(description) = &settings.description {
         let _ = write!(out, "<p>{}</p>", Html(description));
     }
-    process(&mut out, world, settings);
-    links(&mut out, uri, wanted);
+    process(out, world, settings);
+    links(out, uri, wanted);
     out.push_str("</header>\n");
     if let Some((class, text)) = outcome(&wanted.outcome) {
         let _ = writeln!(out, "<p class=\"outcome {class}\" role=\"status\">{text}</p>");
     }
     out.push_str("<main>\n");
-    for group in objects.chunk_by(|a, b| a.proxy.config.id == b.proxy.config.id) {
-        section(&mut out, uri, wanted, group, admin);
-    }
-    if objects.is_empty() {
-        out.push_str("<p>No proxy to show.</p>\n");
-    }
-    out.push_str("</main></body></html>\n");
-    out
 }
 
 fn process(out: &mut String, world: &World, settings: &Stats) {
@@ -146,10 +166,7 @@ const HEADS: [(&str, &str); 15] = [
     ("Down", "how often, and for how long in all"),
 ];
 
-fn section(out: &mut String, uri: &str, wanted: &Wanted, group: &[Object<'_>], admin: bool) {
-    let Some(first) = group.first() else { return };
-    let config = &first.proxy.config;
-    let orders = admin && group.iter().any(|object| object.kind == Kind::Server);
+fn begin_section(out: &mut String, uri: &str, wanted: &Wanted, config: &Proxy, orders: bool) {
     let name = Html(&config.name);
     let _ = write!(out, "<section id=\"{name}\"><h2><a href=\"#{name}\">{name}</a></h2>");
     if let Some(description) = &config.description {
@@ -168,9 +185,10 @@ fn section(out: &mut String, uri: &str, wanted: &Wanted, group: &[Object<'_>], a
         let _ = write!(out, "<th scope=\"col\" title=\"{about}\">{head}</th>");
     }
     out.push_str("</tr></thead><tbody>\n");
-    for object in group {
-        row(out, object, orders);
-    }
+}
+
+fn end_section(out: &mut String, config: &Proxy, orders: bool) {
+    let name = Html(&config.name);
     out.push_str("</tbody></table></div>");
     if orders {
         out.push_str("<p class=\"orders\"><label>Chosen servers: <select name=\"action\"><option value=\"\"></option>");
@@ -233,10 +251,10 @@ fn row(out: &mut String, object: &Object<'_>, orders: bool) {
         let _ = write!(out, "<td class=\"{class}\">{}</td>", Html(text));
     };
     let changed = seconds("lastchg").map(|time| format!(" {time}")).unwrap_or_default();
-    text("state", &format!("{}{changed}", object.status));
+    text("state", &format!("{}{changed}", object.status()));
     let check = match (cell("check_status"), number("check_duration")) {
         (Value::Text(status), Some(millis)) => {
-            format!("{status} in {millis} ms {}", cell("last_chk").plain())
+            format!("{status} in {millis} ms {}", cell("last_chk"))
         }
         (Value::Text(status), None) => status,
         _ => String::new(),
@@ -273,7 +291,7 @@ fn row(out: &mut String, object: &Object<'_>, orders: bool) {
 
 /// The colour of a row.
 fn state_class(object: &Object<'_>) -> &'static str {
-    match &*object.status {
+    match object.status() {
         "OPEN" | "UP" => "up",
         "no check" => "unchecked",
         "FULL" => "changing",

@@ -1,10 +1,13 @@
 //! The exporter for Prometheus (`use-service prometheus-exporter`), with HAProxy's names.
 
-use std::fmt::Write as _;
+use std::borrow::Cow;
+use std::fmt::{Display, Write as _};
+use std::io;
 
 use super::column::{B, COLUMNS, F, L, S};
 use super::info::{FACTS, Info};
 use super::object::{Kind, Object, Selection, objects};
+use super::report::Pieces;
 use super::value::Value;
 use crate::state::World;
 
@@ -116,7 +119,7 @@ const CODES: [&str; 6] = ["1xx", "2xx", "3xx", "4xx", "5xx", "other"];
 
 /// What a scrape asks for: its query.
 #[derive(Clone, Debug)]
-pub(super) struct Query {
+pub(crate) struct Query {
     process: bool,
     tables: bool,
     kinds: u8,
@@ -161,27 +164,25 @@ impl Query {
 }
 
 /// All metrics that a scrape asks for.
-pub(crate) fn render(world: &World, query: &Query) -> String {
-    let mut out = String::new();
+pub(super) async fn write(out: &mut Pieces, world: &World, query: &Query) -> io::Result<()> {
     if query.process {
-        process(&mut out, world);
+        process(&mut out.text, world);
     }
-    let selection = Selection {
-        kinds: query.kinds,
-        no_maintenance: query.no_maintenance,
-        ..Selection::default()
-    };
-    let all = objects(world, &selection);
     for kind in [Kind::Frontend, Kind::Listener, Kind::Backend, Kind::Server] {
-        let mine: Vec<_> = all.iter().filter(|object| object.kind == kind).collect();
-        for metric in METRICS.iter().filter(|metric| metric.of & kind.bit() != 0) {
-            family(&mut out, kind, metric, &mine);
+        let (kinds, no_maintenance) = (query.kinds & kind.bit(), query.no_maintenance);
+        let selection = Selection { kinds, no_maintenance, ..Selection::default() };
+        let metrics = METRICS.iter().filter(|metric| metric.of & kinds != 0);
+        for mut family in metrics.filter_map(|metric| Family::new(kind, metric)) {
+            for object in objects(world, &selection) {
+                family.add(&mut out.text, &object);
+                out.pass_on().await?;
+            }
         }
     }
     if query.tables {
-        tables(&mut out, world);
+        tables(&mut out.text, world);
     }
-    out
+    Ok(())
 }
 
 fn head(out: &mut String, name: &str, kind: &str, about: &str) {
@@ -201,7 +202,7 @@ fn process(out: &mut String, world: &World) {
         let _ = match (fact.read)(&info) {
             Value::Text(version) => writeln!(out, "{name}{{version=\"{}\"}} 1", escape(&version)),
             Value::None => writeln!(out, "{name} NaN"),
-            value => writeln!(out, "{name} {}", value.plain()),
+            value => writeln!(out, "{name} {value}"),
         };
     }
 }
@@ -231,45 +232,65 @@ fn tables(out: &mut String, world: &World) {
     each("haproxy_sticktable_used", about, &|table| table.len(now));
 }
 
-fn family(out: &mut String, kind: Kind, metric: &Metric, objects: &[&Object<'_>]) {
-    let Some(place) = COLUMNS.iter().position(|column| column.name == metric.column) else {
-        return;
-    };
-    let column = &COLUMNS[place];
-    let name = format!("haproxy_{}_{}", kind.word().to_ascii_lowercase(), metric.name);
-    let mut headed = false;
-    for object in objects {
-        let mut line = |label: &str, state: &str, value: &str| {
-            if !headed {
-                headed = true;
-                let about = if metric.about.is_empty() { column.about } else { metric.about };
-                head(out, &name, metric.kind, about);
-            }
-            let _ = write!(out, "{name}{{proxy=\"{}\"", escape(&object.proxy.config.name));
-            if let Some(server) = object.server {
-                let _ = write!(out, ",server=\"{}\"", escape(&server.config.name));
-            }
-            if object.listening.is_some() {
-                let _ = write!(out, ",listener=\"{}\"", escape(&object.name()));
-            }
-            if !label.is_empty() {
-                let _ = write!(out, ",{label}=\"{state}\"");
-            }
-            let _ = writeln!(out, "}} {value}");
+/// The lines of one metric for one kind of objects.
+struct Family {
+    name: String,
+    metric: &'static Metric,
+    /// Of its column.
+    place: usize,
+    is_time: bool,
+    /// Its first line is written.
+    has_begun: bool,
+}
+
+impl Family {
+    fn new(kind: Kind, metric: &'static Metric) -> Option<Self> {
+        let place = COLUMNS.iter().position(|column| column.name == metric.column)?;
+        let name = format!("haproxy_{}_{}", kind.word().to_ascii_lowercase(), metric.name);
+        Some(Self { name, metric, place, is_time: is_time(metric.column), has_begun: false })
+    }
+
+    /// A line without its value; `label`: one more, unless it is empty.
+    fn begin_line(&mut self, out: &mut String, object: &Object<'_>, label: &str, state: &str) {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            let Metric { kind, about, .. } = *self.metric;
+            let about = if about.is_empty() { COLUMNS[self.place].about } else { about };
+            head(out, &self.name, kind, about);
+        }
+        out.extend([&*self.name, "{proxy=\"", &escape(&object.proxy.config.name)]);
+        match object.kind {
+            Kind::Server => out.extend(["\",server=\"", &escape(&object.name())]),
+            Kind::Listener => out.extend(["\",listener=\"", &escape(&object.name())]),
+            Kind::Frontend | Kind::Backend => {}
+        }
+        if !label.is_empty() {
+            out.extend(["\",", label, "=\"", state]);
+        }
+        out.push_str("\"} ");
+    }
+
+    /// The lines of one object.
+    fn add(&mut self, out: &mut String, object: &Object<'_>) {
+        let Self { metric, place, is_time, .. } = *self;
+        let column = &COLUMNS[place];
+        let mut line = |label: &str, state: &str, value: &dyn Display| {
+            self.begin_line(out, object, label, state);
+            let _ = writeln!(out, "{value}");
         };
         let mut states = |names: &[&str], count: &dyn Fn(&str) -> usize| {
             for state in names {
-                line("state", state, &count(state).to_string());
+                line("state", state, &count(state));
             }
         };
         match metric.column {
             "status" => {
-                let names = match kind {
+                let names = match object.kind {
                     Kind::Listener => &["WAITING", "OPEN", "FULL"],
                     Kind::Server => &SERVER_STATES[..],
                     _ => &SERVER_STATES[..2],
                 };
-                states(names, &|state| usize::from(state == word(object)));
+                let now = word(object);
+                states(names, &|state| usize::from(state == now));
             }
             "agg_server_status" | "agg_server_check_status" if !object.proxy.servers.is_empty() => {
                 let servers = object.servers();
@@ -294,7 +315,7 @@ fn family(out: &mut String, kind: Kind, metric: &Metric, objects: &[&Object<'_>]
             }
             "hrsp_1xx" if object.http() => {
                 for (offset, code) in CODES.iter().enumerate() {
-                    line("code", code, &COLUMNS[place + offset].value(object).plain());
+                    line("code", code, &COLUMNS[place + offset].value(object));
                 }
             }
             "hrsp_1xx" => {}
@@ -307,16 +328,16 @@ fn family(out: &mut String, kind: Kind, metric: &Metric, objects: &[&Object<'_>]
                     if column_name == "check_code"
                         && object.server.is_some_and(|server| server.config.check.enabled) =>
                 {
-                    line("", "", "0");
+                    line("", "", &0);
                 }
                 Value::None if matches!(column_name, "check_code" | "check_duration") => {}
                 Value::None
                     if matches!(column_name, "cache_lookups" | "cache_hits" | "intercepted") => {}
-                Value::Number(millis) if is_time(column_name) => {
-                    line("", "", &format!("{}.{:03}000", millis / 1000, millis % 1000));
+                Value::Number(millis) if is_time => {
+                    line("", "", &format_args!("{}.{:03}000", millis / 1000, millis % 1000));
                 }
-                Value::None => line("", "", "NaN"),
-                value => line("", "", &value.plain()),
+                Value::None => line("", "", &"NaN"),
+                value => line("", "", &value),
             },
         }
     }
@@ -331,15 +352,18 @@ fn is_time(column: &str) -> bool {
 /// The state of an object as metrics name it.
 fn word<'a>(object: &'a Object<'_>) -> &'a str {
     if object.kind == Kind::Listener {
-        return &object.status;
+        return object.status();
     }
-    match (&object.health, &*object.status) {
+    match (object.health(), object.status()) {
         (Some(health), _) => health.word,
         (None, "DOWN" | "STOP" | "PAUSED") => "DOWN",
         (None, _) => "UP",
     }
 }
 
-fn escape(label: &str) -> String {
-    label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+fn escape(label: &str) -> Cow<'_, str> {
+    if !label.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
+        return Cow::Borrowed(label);
+    }
+    label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").into()
 }

@@ -1,10 +1,10 @@
 //! Statistics beside those of HAProxy 2.6.12 for the same configuration (`objects.cfg`).
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use haproxy_cfg::{Memory, Options};
 
+use super::object::objects;
 use super::*;
 use crate::state::{Process, World};
 
@@ -19,14 +19,19 @@ fn world() -> World {
 }
 
 fn all(world: &World) -> Vec<object::Object<'_>> {
-    objects(world, &Selection { open: true, ..Selection::default() })
+    objects(world, &Selection { open: true, ..Selection::default() }).collect()
+}
+
+fn body(world: &World, answer: Answer) -> String {
+    let Body::Report(report) = answer.body else { panic!("no report") };
+    crate::worker::runtime().unwrap().block_on(report.whole(world))
 }
 
 #[test]
 fn every_cell_is_haproxys() {
     let theirs = include_str!("tests/haproxy-2.6.12.csv");
     let world = world();
-    let ours = output::objects(&all(&world), Form::Plain, false);
+    let ours = output::objects(all(&world).into_iter(), Form::Plain, false);
     let (mut theirs, mut ours) = (theirs.trim_end().lines(), ours.lines());
     let header = theirs.next().unwrap();
     assert_eq!(ours.next(), Some(header));
@@ -48,7 +53,7 @@ fn every_cell_is_haproxys() {
 #[test]
 fn typed_lines_have_haproxys_tags() {
     let world = world();
-    let ours = output::objects(&all(&world), Form::Typed, false);
+    let ours = output::objects(all(&world).into_iter(), Form::Typed, false);
     let counted = |line: &&str| {
         // Protocol modules have numbers from 103 on.
         let position = line.split('.').nth(3).and_then(|number| number.parse::<u32>().ok());
@@ -75,7 +80,8 @@ fn ask(world: &World, request: &Head, body: &str, admin: bool) -> Answer {
         legends: false,
         scope: Vec::new(),
     });
-    answer(world, &proxy, request, Some(body.as_bytes()), admin).expect("statistics are on")
+    answer(world, &Arc::new(proxy), request, Some(body.as_bytes()), admin)
+        .expect("statistics are on")
 }
 
 fn request(method: &str, target: &str) -> Head {
@@ -98,7 +104,7 @@ fn the_page_wants_its_users() {
     let page = ask(&world, &request("GET", "/stats"), "", false);
     assert_eq!(page.status, 200);
     assert!(page.headers.contains(&("refresh", "10".to_owned())));
-    let text = String::from_utf8(page.body).unwrap();
+    let text = body(&world, page);
     assert!(text.contains("id=\"app\"") && !text.contains("<form"));
     let still = ask(&world, &request("GET", "/stats;norefresh"), "", false);
     assert!(still.headers.iter().all(|(name, _)| *name != "refresh"));
@@ -114,7 +120,7 @@ fn the_page_takes_orders_as_haproxy_does() {
         place.map(|(_, place)| place.clone()).unwrap()
     };
     assert_eq!(order("s=s1&action=maint&b=%233", false), "/stats;st=DENY");
-    let page = String::from_utf8(ask(&world, &request("GET", "/stats"), "", true).body).unwrap();
+    let page = body(&world, ask(&world, &request("GET", "/stats"), "", true));
     assert!(page.contains(r#"name="b" value="app""#), "a reload may change its number");
     assert_eq!(order("s=s1&action=foo&b=app", true), "/stats;st=ERRP");
     assert_eq!(order("s=s1&action=ready", true), "/stats;st=NONE");
@@ -122,7 +128,7 @@ fn the_page_takes_orders_as_haproxy_does() {
     assert_eq!(order("s=s1&s=zz&action=drain&b=app", true), "/stats;st=PART");
     assert_eq!(order("s=s1&action=maint&b=%233", true), "/stats;st=DONE");
     let csv = ask(&world, &request("GET", "/stats;csv;up"), "", true);
-    let csv = String::from_utf8(csv.body).unwrap();
+    let csv = body(&world, csv);
     assert!(!csv.contains("app,s1,") && csv.contains("app,s2,"), "{csv}");
 }
 
@@ -130,7 +136,7 @@ fn the_page_takes_orders_as_haproxy_does() {
 #[test]
 fn metrics_have_haproxys_names() {
     let world = world();
-    let text = String::from_utf8(prometheus(&world, &request("GET", "/metrics")).body).unwrap();
+    let text = body(&world, prometheus(&request("GET", "/metrics")));
     for line in [
         "haproxy_frontend_limit_sessions{proxy=\"web\"} 50",
         "haproxy_frontend_status{proxy=\"web\",state=\"UP\"} 1",
@@ -146,10 +152,10 @@ fn metrics_have_haproxys_names() {
         assert!(text.lines().any(|found| found == line), "{line}");
     }
     assert!(!text.contains("haproxy_frontend_http_requests_total{proxy=\"db\"}"));
-    let some = prometheus(&world, &request("GET", "/metrics?scope=server"));
-    let some = String::from_utf8(some.body).unwrap();
+    let some = prometheus(&request("GET", "/metrics?scope=server"));
+    let some = body(&world, some);
     assert!(some.contains("haproxy_server_") && !some.contains("haproxy_backend_"));
-    assert_eq!(prometheus(&world, &request("GET", "/metrics?scope=foo")).status, 400);
+    assert_eq!(prometheus(&request("GET", "/metrics?scope=foo")).status, 400);
 }
 
 #[test]
@@ -170,4 +176,21 @@ fn averages_count_sessions_that_no_algorithm_has_placed() {
         server.counters.times.add([0, 20, -1, 20]);
     }
     assert_eq!(object::average(server, 1), Value::Number(20));
+}
+
+/// A report is written from the configuration with which it began, and shares the pool with the next one.
+#[test]
+fn a_reload_gives_no_server_the_weight_of_another() {
+    let world = |servers: &str, old: Option<&World>| {
+        let path = PathBuf::from("haproxy.cfg");
+        let text = format!("listen a\n bind :80\n{servers} server s 127.0.0.1:80 weight 7\n");
+        let here = Memory::new().with(&path, text.as_bytes());
+        let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
+        World::new(Arc::new(config), Arc::new(Process::new()), old, 1)
+    };
+    let old = world("", None);
+    let new = world(" server first 127.0.0.1:81 weight 9\n", Some(&old));
+    assert!(Arc::ptr_eq(&old.proxies[0].pool, &new.proxies[0].pool));
+    let text = body(&old, prometheus(&request("GET", "/metrics")));
+    assert!(text.contains("haproxy_server_weight{proxy=\"a\",server=\"s\"} 7\n"));
 }

@@ -1,6 +1,6 @@
 //! Values of the statistics, and how each output writes them.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// A value.
@@ -48,15 +48,6 @@ pub(super) fn text(text: &str) -> Value {
 }
 
 impl Value {
-    /// As it stands in a line of its own.
-    pub(super) fn plain(&self) -> String {
-        match self {
-            Self::None => String::new(),
-            Self::Number(number) => number.to_string(),
-            Self::Text(text) => text.clone(),
-        }
-    }
-
     /// As a cell of CSV: quoted where it must be.
     pub(super) fn csv(&self, out: &mut String) {
         match self {
@@ -80,6 +71,17 @@ impl Value {
             Self::None => serde_json::Value::Null,
             Self::Number(number) => (*number).into(),
             Self::Text(text) => text.as_str().into(),
+        }
+    }
+}
+
+/// As it stands in a line of its own.
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::None => Ok(()),
+            Self::Number(number) => number.fmt(f),
+            Self::Text(text) => text.fmt(f),
         }
     }
 }

@@ -3,31 +3,22 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use balance::Time;
-use balance::health::{Counter, State, Verdict};
+use balance::health::{Counter, Verdict};
 
 use crate::state::{ProxyState, ServerState, lock};
 
-/// The pool at one moment.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct PoolView {
-    pub(crate) queued: u32,
-    pub(crate) weight: u32,
-    pub(crate) user_weight: u32,
-    pub(crate) active: u32,
-    pub(crate) backup: u32,
-    pub(crate) fullconn: u32,
-    pub(crate) servers: Vec<Seat>,
-}
-
-/// A server in the pool.
+/// A backend's pool, or a server's place in it, at one moment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Seat {
+pub(crate) struct PoolView {
     pub(crate) queued: u32,
     /// With slow start.
     pub(crate) weight: u32,
     /// As configured or set.
     pub(crate) user_weight: u32,
-    pub(crate) maxconn: u32,
+    pub(crate) active: u32,
+    pub(crate) backup: u32,
+    /// `fullconn` of a backend, `maxconn` of a server.
+    pub(crate) limit: u32,
 }
 
 fn small(number: usize) -> u32 {
@@ -35,27 +26,34 @@ fn small(number: usize) -> u32 {
 }
 
 impl PoolView {
-    pub(crate) fn of(proxy: &ProxyState) -> Self {
+    pub(crate) fn of_backend(proxy: &ProxyState) -> Self {
         let pool = lock(&proxy.pool);
-        // The pool of a disabled backend is empty. A state file must not say that its servers have no weight.
-        let configured = |server: usize| proxy.servers.get(server).map_or(0, |it| it.config.weight);
-        let user_weight =
-            |server: usize| pool.member(server).map_or_else(|| configured(server), |it| it.weight);
-        let seat = |server: usize| Seat {
-            queued: small(pool.queued_at(server)),
-            weight: pool.weight(server),
-            user_weight: user_weight(server),
-            maxconn: pool.member(server).map_or(0, |member| member.maxconn),
-        };
         let (active, backup) = pool.usable();
+        let in_use = pool.in_use().iter().filter_map(|&server| pool.member(server));
         Self {
             queued: small(pool.queued()),
             weight: pool.total_weight(),
-            user_weight: pool.in_use().iter().map(|&server| user_weight(server)).sum(),
+            user_weight: in_use.map(|member| member.weight).sum(),
             active: small(active),
             backup: small(backup),
-            fullconn: pool.settings().fullconn,
-            servers: (0..proxy.servers.len()).map(seat).collect(),
+            limit: pool.settings().fullconn,
+        }
+    }
+
+    /// `place`: of the server in its backend. After a reload the pool may have it elsewhere.
+    pub(crate) fn of_server(proxy: &ProxyState, place: usize) -> Self {
+        let server = &proxy.servers[place];
+        let pool = lock(&proxy.pool);
+        let place = pool.find(place, |it| it.is(server));
+        let member = place.and_then(|place| pool.member(place));
+        Self {
+            queued: place.map_or(0, |place| small(pool.queued_at(place))),
+            weight: place.map_or(0, |place| pool.weight(place)),
+            // The pool of a disabled backend is empty. A state file must not say that its servers have no weight.
+            user_weight: member.map_or(server.config.weight, |it| it.weight),
+            active: u32::from(!server.config.backup),
+            backup: u32::from(server.config.backup),
+            limit: member.map_or(0, |it| it.maxconn),
         }
     }
 }
@@ -105,8 +103,6 @@ pub(crate) struct HealthView {
     pub(crate) status: String,
     /// The same in one word, as metrics have it: `UP`, `DOWN`, `MAINT`, `DRAIN`, `NOLB`
     pub(crate) word: &'static str,
-    pub(crate) up: bool,
-    pub(crate) maintenance: bool,
     /// Seconds since the last change.
     pub(crate) changed: u32,
     /// Seconds that it was down in all.
@@ -121,7 +117,7 @@ pub(crate) struct HealthView {
 }
 
 /// Whole seconds.
-fn seconds(time: std::time::Duration) -> u32 {
+pub(super) fn seconds(time: std::time::Duration) -> u32 {
     u32::try_from(time.as_secs()).unwrap_or(u32::MAX)
 }
 
@@ -143,8 +139,6 @@ impl HealthView {
         });
         Self {
             word: word.unwrap_or("UP"),
-            up: health.state() != State::Stopped,
-            maintenance: health.is_maintained(),
             changed: seconds(now.since(health.changed())),
             downtime: seconds(record.outages.total(now)),
             failed_checks: record.failures.load(Relaxed),
