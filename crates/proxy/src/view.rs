@@ -134,9 +134,9 @@ impl inputs::World for World {
         let front = self.frontends.get(name).and_then(|place| self.proxies.get(*place));
         let front = front.unwrap_or(proxy);
         let pool = lock(&proxy.pool);
-        let places = 0..proxy.servers.len();
+        let places = (0..).take_while(|place| pool.member(*place).is_some());
         let waiting: usize =
-            pool.queued() + places.clone().map(|place| pool.queued_at(place)).sum::<usize>();
+            pool.queued() + places.map(|place| pool.queued_at(place)).sum::<usize>();
         let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));
         // Backups and drained servers count too, and `maxconn` as it is written.
         let members = (0..).map_while(|place| Some((place, pool.member(place)?)));
@@ -171,6 +171,8 @@ impl inputs::World for World {
         let place = proxy.servers.iter().position(|it| &*it.config.name == server)?;
         let state = &proxy.servers[place];
         let pool = lock(&proxy.pool);
+        // A request that outlasts a reload or `del server` shares the pool, in which servers have moved.
+        let place = pool.find(place, |it| it.is(state)).unwrap_or(usize::MAX);
         Some(ServerStatus {
             id: state.config.id,
             up: pool.member(place).is_some_and(|member| member.usable != Usable::No),

@@ -196,3 +196,13 @@ fn the_weight_of_an_srv_record_ends_when_it_is_to_be_ignored() {
         assert_eq!(lock(&after.proxies[0].pool).weight(0), weight);
     }
 }
+
+#[test]
+fn rules_of_a_request_that_outlasts_a_reload_see_the_server_that_they_name() {
+    let stays = " server b 192.0.2.2:80 weight 7\n";
+    let before = world(&format!("backend x\n server a 192.0.2.1:80\n{stays}"), None);
+    let _after = world(&format!("backend x\n{stays}"), Some(&before));
+    let seen = |name| sample::inputs::World::server(&before, "x", name).unwrap();
+    assert!(seen("b").up && !seen("a").up);
+    assert_eq!(seen("b").weight, 7);
+}
