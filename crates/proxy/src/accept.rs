@@ -189,9 +189,8 @@ impl ListenerContext {
             let _ = socket.set_send_buffer_size(size as usize);
         }
         let _ = sys::accept::set(&*self.bound.socket, Choice::DeferAccept(wanted.defer.into()));
-        if wanted.fast_open {
-            let _ = sys::accept::set(&*self.bound.socket, Choice::FastOpen(FAST));
-        }
+        let pending = if wanted.fast_open { FAST } else { 0 };
+        let _ = sys::accept::set(&*self.bound.socket, Choice::FastOpen(pending));
     }
 }
 

@@ -1,11 +1,12 @@
 //! Listening sockets: bound before privileges go, by the addresses of `bind` and `stats socket` lines.
 
+mod unix;
+
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
 use std::sync::Arc;
 
 use haproxy_cfg::model::Config;
@@ -205,7 +206,7 @@ fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
     let address = match endpoint {
         Endpoint::Ip(address) | Endpoint::Datagram(address) => address,
         // Without its folder no other one can be made, and each reload would be refused.
-        Endpoint::Unix(path) => return path.exists() || !path.with_file_name(".").exists(),
+        Endpoint::Unix(path) => return unix::is_bound(path) || !path.with_file_name(".").exists(),
         Endpoint::Abstract(_) | Endpoint::Descriptor(_) => return true,
     };
     let hears_both = address.is_ipv6() && address.ip().is_unspecified();
@@ -270,7 +271,8 @@ fn adjust(
             socket.listen(queue(bind, backlog))
         }
         Endpoint::Datagram(address) => set_transparent(&socket, *address, bind.transparent),
-        _ => Ok(()),
+        Endpoint::Unix(path) => unix::renew_permissions(bind, path),
+        Endpoint::Abstract(_) | Endpoint::Descriptor(_) => Ok(()),
     }
 }
 
@@ -430,7 +432,7 @@ fn open(
             socket.set_tcp_nodelay(true)?;
             listening(socket, backlog)
         }
-        Endpoint::Unix(path) => open_unix(bind, path, backlog),
+        Endpoint::Unix(path) => unix::open(bind, path, backlog),
         Endpoint::Abstract(name) => {
             let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
             let mut path = vec![0];
@@ -454,33 +456,6 @@ fn listening(socket: Socket, backlog: i32) -> io::Result<Socket> {
     socket.set_nonblocking(true)?;
     socket.listen(backlog)?;
     Ok(socket)
-}
-
-/// Bound beside its place and moved there, so that clients always find one that answers.
-fn open_unix(bind: &Bind, path: &Path, backlog: i32) -> io::Result<Socket> {
-    use std::os::unix::fs::{PermissionsExt as _, chown};
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".{}.tmp", std::process::id()));
-    let beside = Path::new(&beside);
-    let _ = std::fs::remove_file(beside);
-    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.bind(&SockAddr::unix(beside)?)?;
-    let (mode, uid, gid) = bind.permissions;
-    let placed = (|| {
-        if uid.is_some() || gid.is_some() {
-            chown(beside, uid, gid)?;
-        }
-        if let Some(mode) = mode {
-            std::fs::set_permissions(beside, std::fs::Permissions::from_mode(mode))?;
-        }
-        let socket = listening(socket, backlog)?;
-        std::fs::rename(beside, path)?;
-        Ok(socket)
-    })();
-    if placed.is_err() {
-        let _ = std::fs::remove_file(beside);
-    }
-    placed
 }
 
 fn os(bytes: &[u8]) -> &std::ffi::OsStr {
