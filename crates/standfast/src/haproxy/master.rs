@@ -73,6 +73,8 @@ pub(super) struct Master {
     undone: Option<String>,
     /// The state for clients of the master's runtime API.
     pub(super) overview: Shared,
+    /// The sockets of that API.
+    pub(super) api: Listeners,
     /// The programs that run beside the worker.
     pub(super) programs: Programs,
     /// The installed program, until it takes over.
@@ -106,7 +108,8 @@ pub(super) fn run(
     (directory, predecessor): (PathBuf, Option<Predecessor>),
 ) -> u8 {
     let overview = orders::overview();
-    if let Err(error) = orders::start(&options.master_api, &overview) {
+    let mut api = Listeners::default();
+    if let Err(error) = orders::listen(&options.master_api, &mut api, &overview) {
         log::error!("[haproxy.main()] {error}");
         // The worker of the program before would end with us.
         if predecessor.is_none() {
@@ -160,6 +163,7 @@ pub(super) fn run(
         signals,
         starting,
         overview,
+        api,
         programs,
         upgrading: None,
         is_reload_due: false,

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::System;
 use haproxy_cfg::model::bind::{Endpoint, Level};
 use haproxy_cfg::model::{Config, Global};
-use proxy::listen;
+use proxy::listen::{self, Listeners};
 use sys::channel::Channel;
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
@@ -120,11 +120,15 @@ pub(super) fn lock(shared: &Shared) -> MutexGuard<'_, Overview> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Listens on the addresses of `-S`.
+/// Listens on the addresses of `-S`, with the sockets of `listeners` as far as they can still be reached.
 ///
 /// # Errors
 /// An address is invalid or cannot be bound.
-pub(super) fn start(addresses: &[String], shared: &Shared) -> Result<(), String> {
+pub(super) fn listen(
+    addresses: &[String],
+    listeners: &mut Listeners,
+    shared: &Shared,
+) -> Result<(), String> {
     let binds = addresses.iter().map(|it| entrance::read(it, &System));
     let binds = binds.collect::<Result<Vec<_>, _>>()?;
     let level_at = |endpoint: &Endpoint| {
@@ -133,9 +137,9 @@ pub(super) fn start(addresses: &[String], shared: &Shared) -> Result<(), String>
     };
     let global = Global { api: binds.clone(), ..Global::default() };
     let config = Config { global, ..Config::default() };
-    let listeners = listen::bind(&config)
+    let bound = listen::bind_again(&config, listeners, &|_| false)
         .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
-    for listener in listeners.iter() {
+    for (listener, _) in bound.iter().zip(bound.not_in(listeners)).filter(|(_, is_new)| *is_new) {
         let level = level_at(&listener.endpoint);
         let socket = listener.as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
         let shared = Arc::clone(shared);
@@ -144,10 +148,15 @@ pub(super) fn start(addresses: &[String], shared: &Shared) -> Result<(), String>
             .spawn(move || accept(socket, level, &shared))
             .map_err(|error| error.to_string())?;
     }
+    for (listener, _) in listeners.iter().zip(listeners.not_in(&bound)).filter(|(_, left)| *left) {
+        // This ends its thread.
+        let _ = sys::accept::stop_listening(listener);
+    }
+    *listeners = bound;
     Ok(())
 }
 
-/// Serves clients until the process ends.
+/// Serves clients as long as the socket listens.
 fn accept(socket: OwnedFd, level: Level, shared: &Shared) {
     let tcp = TcpListener::from(socket);
     let _ = tcp.set_nonblocking(false);
@@ -164,10 +173,14 @@ fn serve(
     shared: &Shared,
 ) {
     for accepted in clients {
-        let Ok(client) = accepted else {
-            // Probably out of file descriptors.
-            std::thread::sleep(Duration::from_millis(100));
-            continue;
+        let client = match accepted {
+            Ok(client) => client,
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
+            Err(_) => {
+                // Probably out of file descriptors.
+                std::thread::sleep(Duration::from_millis(100));
+                continue;
+            }
         };
         // It waits for its turn, and those behind it wait to be accepted: an order must not be lost.
         while lock(shared).clients.load(Ordering::Relaxed) >= CLIENTS {

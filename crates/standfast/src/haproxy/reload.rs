@@ -125,6 +125,11 @@ impl Master {
         // Who orders one from now on may have changed a file that is read already.
         let waiting = std::mem::take(&mut orders::lock(&self.overview).waiting);
         let renewed = self.renew();
+        // Somebody may have removed the file of a socket.
+        if let Err(error) = orders::listen(&self.options.master_api, &mut self.api, &self.overview)
+        {
+            log::warn!("-S: {error}");
+        }
         // What we needed for reading, the worker needs now, beside its old configuration.
         sys::memory::give_back();
         {
