@@ -127,6 +127,8 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     switch!("option accept-invalid-http-response", BACK, accept_invalid_response),
     switch!("option accept-unsafe-violations-in-http-request", FRONT, accept_invalid_request),
     switch!("option accept-unsafe-violations-in-http-response", BACK, accept_invalid_response),
+    switch!("option http-drop-request-trailers", BACK, drop_request_trailers),
+    switch!("option http-drop-response-trailers", FRONT, drop_response_trailers),
     switch!("option h1-case-adjust-bogus-client", FRONT, adjust_case_client),
     switch!("option h1-case-adjust-bogus-server", BACK, adjust_case_server),
     // ---- logs ---------------------------------------------------------------------------------
@@ -194,15 +196,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     removed!("clitimeout", FRONT, "timeout client", client),
     removed!("srvtimeout", BACK, "timeout server", server),
     // ---- known, and without effect here -------------------------------------------------------
-    ignored(
-        &[
-            "option http-drop-request-trailers",
-            "option http-drop-response-trailers",
-            "option log-steps",
-            "option use-small-buffers",
-        ],
-        ALL,
-    ),
+    ignored(&["option log-steps", "option use-small-buffers"], ALL),
 ];
 
 /// The parameters of `option forwarded`.

@@ -179,6 +179,7 @@ impl Session {
             }
             false => Flow::message(parsed.framing),
         };
+        down.body.drop_trailers(self.txn.front.config.options.drop_response_trailers);
         down.compressor = compressor.filter(|_| !mute);
         down.mute = mute;
         down.copies = self.txn.copies(sent);

@@ -130,7 +130,8 @@ pub(crate) struct Flow {
     written: usize,
     /// So many bytes at the front of the source's buffer go on as they are.
     pass: usize,
-    body: Body,
+    /// Where the message ends.
+    pub body: Body,
     /// The end of the source is passed on as the end of the stream.
     tunnel: bool,
     /// It is a tunnel that `Upgrade` has opened, and ends with the other direction. One of `CONNECT` goes on, as TCP does.

@@ -410,6 +410,10 @@ pub struct Options {
     pub accept_invalid_request: bool,
     /// `option accept-invalid-http-response`
     pub accept_invalid_response: bool,
+    /// `option http-drop-request-trailers`
+    pub drop_request_trailers: bool,
+    /// `option http-drop-response-trailers`
+    pub drop_response_trailers: bool,
     /// `option h1-case-adjust-bogus-client`
     pub adjust_case_client: bool,
     /// `option h1-case-adjust-bogus-server`

@@ -34,6 +34,8 @@ pub struct Body {
     state: State,
     /// The begin of a size line or of the trailers, until the rest comes.
     held: Vec<u8>,
+    /// Its trailers are checked, and do not go on.
+    drops_trailers: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +84,12 @@ impl Body {
             Framing::Chunked => State::Size,
             Framing::UntilClose => State::UntilClose,
         };
-        Self { state, held: Vec::new() }
+        Self { state, held: Vec::new(), drops_trailers: false }
+    }
+
+    /// Whether it goes on without its trailers.
+    pub fn drop_trailers(&mut self, drops: bool) {
+        self.drops_trailers = drops;
     }
 
     /// Whether all of it has come. A body that lasts until the sender closes is never done.
@@ -229,7 +236,8 @@ impl Body {
             consumed += end + 1;
             let last = self.held.strip_suffix(b"\r\n").or_else(|| self.held.strip_suffix(b"\n"));
             if last.is_some_and(|before| before.is_empty() || before.ends_with(b"\n")) {
-                let instead = Some(trailers(&std::mem::take(&mut self.held))?);
+                let checked = trailers(&std::mem::take(&mut self.held))?;
+                let instead = Some(if self.drops_trailers { b"\r\n".to_vec() } else { checked });
                 self.state = State::Done;
                 return Ok(Piece { consumed, data: 0..0, instead });
             }
