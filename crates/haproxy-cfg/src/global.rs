@@ -327,6 +327,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         put(&mut it.tune.buffer, args.size()?.max(1024))
     }),
     field("tune.maxrewrite", SIZE, |it| &mut it.tune.rewrite),
+    field("harden.reject-privileged-ports.tcp", ON_OFF, |it| &mut it.rejects_privileged_ports),
     field("tune.http.maxhdr", range(1, 32767), |it| &mut it.tune.header_fields),
     field("maxcomprate", AMOUNT, |it| &mut it.max_compression),
     field("maxcompcpuusage", range(0, 100), |it| &mut it.max_compression_cpu),
@@ -334,6 +335,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.comp.maxlevel", range(1, 9), |it| &mut it.tune.compression),
     // ---- HTTP/3 -------------------------------------------------------------------------------
     field("no-quic", ON, |it| &mut it.tune.quic.off),
+    field("harden.reject-privileged-ports.quic", ON_OFF, |it| {
+        &mut it.tune.quic.rejects_privileged_ports
+    }),
     field("cluster-secret", text("<text>", "a secret"), |it| &mut it.tune.quic.secret),
     field("tune.quic.frontend.max-idle-timeout", TIME, |it| &mut it.tune.quic.idle),
     field("tune.quic.frontend.max-streams-bidi", range(1, 65535), |it| &mut it.tune.quic.streams),
@@ -561,8 +565,6 @@ const IDLE: &[&str] = &[
     "deviceatlas-separator",
     "force-cfg-parser-pause",
     "h1-do-not-close-on-insecure-transfer-encoding",
-    "harden.reject-privileged-ports.quic",
-    "harden.reject-privileged-ports.tcp",
     "httpclient.resolvers.disabled",
     "httpclient.resolvers.id",
     "httpclient.resolvers.prefer",

@@ -211,6 +211,10 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     rules!("http-request", "http-request", list::REQUEST, |it| it.request_rules),
     rules!("http-response", "", list::RESPONSE, |it| it.response_rules),
     rules!("http-after-response", "", list::AFTER, |it| it.after_rules),
+    key("quic-initial", "<action> [if|unless <condition>]", FRONT, |context, draft, args| {
+        draft.proxy.initial_rules.push(rule::admission(context, args)?);
+        Ok(())
+    }),
     rules!("tcp-request connection", "tcp-request", list::CONNECTION, |it| it.connection_rules),
     rules!("tcp-request session", "tcp-request", list::SESSION, |it| it.session_rules),
     rules!("tcp-request content", "tcp-request", list::CONTENT, |it| it.content_rules.0),
@@ -536,7 +540,6 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             "guid",
             "hash-preserve-affinity",
             "log-steps",
-            "quic-initial",
         ],
         ALL,
     ),

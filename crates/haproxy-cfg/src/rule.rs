@@ -10,7 +10,8 @@ use crate::context::Context;
 use crate::keyword::{Handling, Keyword, similar};
 use crate::lexer::{self, Word};
 use crate::lua_files;
-use crate::model::action::{Action, Redirect, RedirectTo, Reply, Rule};
+use crate::model::When;
+use crate::model::action::{Action, Admission, Redirect, RedirectTo, Reply, Rule};
 
 /// Lists of rules, as bits.
 pub(crate) mod list {
@@ -118,6 +119,21 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
     let condition = context.condition(args)?;
     let (needs, takes) = (context.looked_at, std::mem::take(&mut context.taken));
     Ok(action.map(|action| Rule { place: args.place, action, condition, needs, takes }))
+}
+
+/// What follows `quic-initial`.
+pub(crate) fn admission(
+    context: &mut Context<'_>,
+    args: &mut Args<'_>,
+) -> Result<(Admission, When)> {
+    let admission = args.choice(&[
+        ("accept", Admission::Accept),
+        ("dgram-drop", Admission::Drop),
+        ("reject", Admission::Reject),
+        ("send-retry", Admission::Retry),
+    ])?;
+    context.list = CONNECTION;
+    Ok((admission, context.when(args)?))
 }
 
 /// What stands in the parentheses.

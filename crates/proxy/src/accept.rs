@@ -412,6 +412,9 @@ fn deal(
     client: socket2::Socket,
     source: Option<SocketAddr>,
 ) -> io::Result<()> {
+    if context.world.config.global.rejects_privileged_ports && source.is_some_and(is_privileged) {
+        return Ok(());
+    }
     let destination = match &context.bound.listening.endpoint {
         Endpoint::Ip(address) if !address.ip().is_unspecified() => Some(*address),
         _ if source.is_none() => None,
@@ -424,6 +427,11 @@ fn deal(
     let id = cookie.map(|cookie| Box::new(SocketId { descriptor, cookie }));
     admit(context, Origin::Connection(client), (source, destination), id);
     Ok(())
+}
+
+/// Whether the port is one of the system's services (RFC 6335), which clients do not use.
+pub(crate) fn is_privileged(source: SocketAddr) -> bool {
+    source.port() < 1024
 }
 
 /// Counts a client, and gives it to the thread that has the fewest. `ends`: its address, and the one that it asked.
@@ -506,6 +514,31 @@ fn connection(
     }
 }
 
+/// What expressions see of a client of QUIC that is nobody's yet.
+#[cfg(feature = "http3")]
+fn stranger(
+    context: &ListenerContext,
+    ends: (Option<SocketAddr>, Option<SocketAddr>),
+) -> crate::transaction::Transaction {
+    let (world, front) = (Arc::clone(&context.world), Arc::clone(&context.bound.front));
+    crate::transaction::Transaction::new(world, front, connection(context, ends, None), true)
+}
+
+/// What the rules of `quic-initial` say of a client; `None`: nothing.
+#[cfg(feature = "http3")]
+pub(crate) fn admission(
+    context: &ListenerContext,
+    ends: (Option<SocketAddr>, Option<SocketAddr>),
+) -> Option<haproxy_cfg::model::action::Admission> {
+    use crate::rules::{Received, first_applying};
+    let rules = &context.bound.front.config.initial_rules;
+    if rules.is_empty() {
+        return None;
+    }
+    let txn = stranger(context, ends);
+    first_applying(rules, |(_, when)| when, &txn, Received::default()).map(|(it, _)| *it)
+}
+
 /// Counts and logs a client whose handshake failed before it was anybody's.
 #[cfg(feature = "http3")]
 pub(crate) fn refuse(
@@ -513,9 +546,7 @@ pub(crate) fn refuse(
     ends: (Option<SocketAddr>, Option<SocketAddr>),
     error: &io::Error,
 ) {
-    let (world, front) = (Arc::clone(&context.world), Arc::clone(&context.bound.front));
-    let mut txn =
-        crate::transaction::Transaction::new(world, front, connection(context, ends, None), true);
+    let mut txn = stranger(context, ends);
     (txn.client.error, txn.client.tls_error) = crate::tls::failure(error);
     txn.record.tls = true;
     txn.count_front(|counters| &counters.tls[2]);

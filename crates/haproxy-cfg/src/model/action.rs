@@ -22,6 +22,19 @@ pub struct Rule {
     pub takes: Vec<Expression>,
 }
 
+/// `quic-initial`: what becomes of the first packet of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// `accept`
+    Accept,
+    /// `dgram-drop`: it gets no answer.
+    Drop,
+    /// `reject`: the client is told.
+    Reject,
+    /// `send-retry`: the client must prove its address.
+    Retry,
+}
+
 /// `auth-request`: a service is asked whether the request may go on.
 #[derive(Clone, Debug)]
 pub struct AuthRequest {

@@ -38,6 +38,8 @@ pub struct Global {
     pub max_tls_rate: Option<u32>,
     /// TLS connections at once.
     pub max_tls_connections: Option<u32>,
+    /// `harden.reject-privileged-ports.tcp`: clients whose own port is below 1024 are not served.
+    pub rejects_privileged_ports: bool,
     /// `nbthread`
     pub threads: Option<u32>,
     /// `set-dumpable`: a crash may write the memory of the process to a file.
@@ -228,6 +230,8 @@ impl Default for Tune {
 pub struct Quic {
     /// `no-quic`: nobody listens for them.
     pub off: bool,
+    /// `harden.reject-privileged-ports.quic`: who forges such a port aims our answers at a service, as DNS or NTP.
+    pub rejects_privileged_ports: bool,
     /// `tune.quic.frontend.max-idle-timeout`
     pub idle: Duration,
     /// `tune.quic.frontend.max-streams-bidi`: requests at once.
@@ -249,6 +253,7 @@ impl Default for Quic {
     fn default() -> Self {
         Self {
             off: false,
+            rejects_privileged_ports: true,
             idle: Duration::from_secs(30),
             streams: 100,
             receive: None,

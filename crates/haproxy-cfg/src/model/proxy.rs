@@ -6,7 +6,7 @@ use std::time::Duration;
 use findings::source::Span;
 use sample::{Condition, Expression, Format, Needs};
 
-use super::action::{Redirect, Reply, Rule};
+use super::action::{Admission, Redirect, Reply, Rule};
 use super::bind::Bind;
 use super::check::Checks;
 use super::fcgi::Application;
@@ -68,6 +68,8 @@ pub struct Proxy {
     pub unique_id: Option<(Arc<Format>, Option<String>)>,
 
     // ---- rules, in the order of the phases ----------------------------------------------------
+    /// `quic-initial`
+    pub initial_rules: Vec<(Admission, When)>,
     /// `tcp-request connection`
     pub connection_rules: Vec<Rule>,
     /// `tcp-request session`

@@ -1,6 +1,7 @@
 //! The same over QUIC: the rules of RFC 9114 and 9204 that a client can break, somebody else's client of HTTP/3 with
 //! somebody else's server of HTTP/2 behind the proxy, floods, and the end of the process.
 
+mod admission;
 mod flow;
 
 use std::collections::HashSet;

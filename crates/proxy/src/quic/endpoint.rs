@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use aws_lc_rs::hmac;
 use bytes::BytesMut;
+use haproxy_cfg::model::action::Admission;
 use haproxy_cfg::model::bind::{Congestion, Endpoint as Address};
 use quinn_proto::congestion::{BbrConfig, CubicConfig, NewRenoConfig};
 use quinn_proto::{
@@ -27,7 +28,9 @@ use tokio::task::AbortHandle;
 
 use super::window::{self, Window};
 use super::{Connection, Gate, Handshake, Message, Told};
-use crate::accept::{ListenerContext, SharedContext, admit, current, free_places, refuse};
+use crate::accept::{
+    ListenerContext, SharedContext, admission, admit, current, free_places, is_privileged, refuse,
+};
 use crate::datagrams;
 use crate::stream::Secured;
 use crate::tls::quic::{Crypto, VERSION};
@@ -332,6 +335,11 @@ impl Socket {
 
     /// Takes datagrams that came together from one client; `open`: it may be a new one.
     fn take(&mut self, meta: &RecvMeta, bytes: &[u8], open: bool) {
+        if is_privileged(meta.addr)
+            && current(&self.shared).world.config.global.tune.quic.rejects_privileged_ports
+        {
+            return;
+        }
         for datagram in bytes.chunks(meta.stride.max(1)) {
             match self.ways.take(&self.gate, meta, datagram) {
                 Some(incoming) if open => self.begin(incoming),
@@ -381,22 +389,32 @@ impl Socket {
         }
         let (bind, tune) =
             (&self.context.bound.bind_state.bind, &self.context.world.config.global.tune);
-        // Whoever is nobody must not take the room of the others.
-        let most = tune.quic.retry.min(room / 2);
-        let crowded = self.handshakes.load(Ordering::Relaxed) >= most;
-        let proof = crowded || bind.quic.is_some_and(|quic| quic.proof);
-        if proof && !incoming.remote_address_validated() {
-            if let Ok(answer) = self.ways.endpoint.retry(incoming, &mut self.ways.out) {
-                let _ = self.gate.send(&answer, &self.ways.out);
-            }
-            return;
-        }
         let Address::Datagram(own) = self.context.bound.listening.endpoint else {
             return self.ways.endpoint.ignore(incoming);
         };
         let from = (incoming.remote_address(), incoming.local_ip());
         let asked = incoming.local_ip().map_or(own, |ip| SocketAddr::new(ip, own.port()));
         let ends = (Some(incoming.remote_address()), Some(asked));
+        let must_prove = match admission(&self.context, ends) {
+            None | Some(Admission::Accept) => false,
+            Some(Admission::Retry) => true,
+            Some(Admission::Drop) => return self.ways.endpoint.ignore(incoming),
+            Some(Admission::Reject) => {
+                let answer = self.ways.endpoint.refuse(incoming, &mut self.ways.out);
+                let _ = self.gate.send(&answer, &self.ways.out);
+                return;
+            }
+        };
+        // Whoever is nobody must not take the room of the others.
+        let most = tune.quic.retry.min(room / 2);
+        let crowded = self.handshakes.load(Ordering::Relaxed) >= most;
+        let proof = must_prove || crowded || bind.quic.is_some_and(|quic| quic.proof);
+        if proof && !incoming.remote_address_validated() {
+            if let Ok(answer) = self.ways.endpoint.retry(incoming, &mut self.ways.out) {
+                let _ = self.gate.send(&answer, &self.ways.out);
+            }
+            return;
+        }
         let handshake = Handshake::begin(&self.handshakes);
         let is_proven = incoming.remote_address_validated();
         let ways = &mut self.ways;
