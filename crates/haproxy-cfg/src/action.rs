@@ -349,8 +349,6 @@ const IGNORED: Row = ignored(
         "do-log",
         "ot-group",
         "sc-set-gpc",
-        "set-bc-mark",
-        "set-bc-tos",
         "set-headers-bin",
         "add-headers-bin",
     ],

@@ -212,6 +212,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         set(&mut it.server.namespace, context.namespace(args))
     }),
     field("proto", text("h1|h2|fcgi", "a protocol"), |it| &mut it.server.protocol),
+    field("pool-conn-name", EXPRESSION, |it| &mut it.server.pool_name),
     option("ws", "auto|h1|h2", |_, it, args| {
         it.server.websocket = args.choice(&[
             ("auto", None),
@@ -320,7 +321,6 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("no-check-sni-auto", ""),
     ignored_option("no-strict-maxconn", ""),
     ignored_option("npn", "<protocols>"),
-    ignored_option("pool-conn-name", "<expression>"),
     ignored_option("renegotiate", ""),
     ignored_option("no-renegotiate", ""),
     ignored_option("shard", "<number>"),

@@ -60,6 +60,10 @@ pub(crate) struct ConnectSpec {
     pub tls: Option<Arc<Connector>>,
     /// The name that the server is called by in TLS.
     pub name: Option<String>,
+    /// `pool-conn-name`
+    pool_name: Option<Vec<u8>>,
+    /// `set-bc-tos` and `set-bc-mark`
+    pub marks: (Option<u8>, Option<u32>),
     /// `send-proxy…`: what is said before anything else.
     pub header: Vec<u8>,
     /// What is spoken then.
@@ -136,6 +140,8 @@ impl PartialEq for ConnectSpec {
             && self.interface == other.interface
             && self.namespace == other.namespace
             && self.name == other.name
+            && self.pool_name == other.pool_name
+            && self.marks == other.marks
             && (no_header || self.header == other.header)
             && self.protocol == other.protocol
     }
@@ -174,6 +180,8 @@ impl ConnectSpec {
             namespace: server.and_then(|server| namespace(txn, server)),
             tls: None,
             name: None,
+            pool_name: None,
+            marks: txn.overrides.server_marks,
             header: Vec::new(),
             protocol: Protocol::Plain,
             listener: None,
@@ -205,6 +213,9 @@ impl ConnectSpec {
                 }
                 _ => None,
             });
+        }
+        if let Some(name) = &server.config.pool_name {
+            spec.pool_name = name.eval(&txn.plain()).value().map(|it| it.into_bytes().into_owned());
         }
         if let Some(protocol) = &server.config.send_proxy {
             spec.header = header(txn, protocol)?;
@@ -255,7 +266,7 @@ impl ConnectSpec {
 
     /// A number that equal ones have in common, and others seldom.
     pub(crate) fn digest(&self) -> u64 {
-        let parts = (self.owner, &self.to, self.from, &self.name, &self.header);
+        let parts = (self.owner, &self.to, self.from, &self.name, &self.pool_name, &self.header);
         BuildHasherDefault::<DefaultHasher>::default().hash_one(parts)
     }
 

@@ -375,6 +375,7 @@ pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) 
         socket.set_send_buffer_size(size as usize)?;
     }
     bind_device(socket, spec.interface.as_deref());
+    stream::mark(socket, spec.marks);
     if spec.transparent {
         match to {
             SocketAddr::V4(_) => socket.set_ip_transparent_v4(true)?,

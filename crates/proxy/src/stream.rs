@@ -19,6 +19,17 @@ use crate::cache::Reader;
 use crate::datagrams::Talk;
 use crate::outbox::Tcp;
 
+/// Gives the packets of a socket a type of service and a mark. What the system does not allow stays as it is.
+pub(crate) fn mark(socket: &socket2::SockRef<'_>, (tos, mark): (Option<u8>, Option<u32>)) {
+    if let Some(tos) = tos {
+        let _ = socket.set_tos_v4(tos.into());
+        let _ = socket.set_tclass_v6(tos.into());
+    }
+    if let Some(mark) = mark {
+        let _ = socket.set_mark(mark);
+    }
+}
+
 /// `clitcpka-…` and `srvtcpka-…`: how TCP looks after a peer that is silent.
 pub(crate) fn probe(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()> {
     let mut wanted = TcpKeepalive::new();
@@ -460,14 +471,8 @@ impl Stream {
         if let Self::Http2(stream) = self {
             return stream.mark(marks);
         }
-        let Some(socket) = self.options() else { return };
-        // What the system does not allow stays as it is.
-        if let Some(tos) = marks.0 {
-            let _ = socket.set_tos_v4(tos.into());
-            let _ = socket.set_tclass_v6(tos.into());
-        }
-        if let Some(mark) = marks.1 {
-            let _ = socket.set_mark(mark);
+        if let Some(socket) = self.options() {
+            mark(&socket, marks);
         }
     }
 

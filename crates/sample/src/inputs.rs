@@ -129,6 +129,8 @@ pub struct Overrides {
     pub no_retry: bool,
     /// `set-retries`
     pub retries: Option<u32>,
+    /// `set-bc-tos` and `set-bc-mark`
+    pub server_marks: (Option<u8>, Option<u32>),
     /// `set-log-level`: 0 to 7; `Some(None)`: nothing is logged.
     pub log_level: Option<Option<u8>>,
     /// The last rule that ended its list (`last_rule_file`, `last_rule_line`).

@@ -50,6 +50,14 @@ pub(super) static ROWS: &[Row] = &[
         })
     })
     .also(&["set-fc-mark"]),
+    action!("set-bc-tos", "<0..255 or expression>", REQUEST | CONTENT, |context, args| {
+        set(hexadecimal(context, args, 255)?, |it, tos| it.server_marks.0 = Some(tos as u8))
+    }),
+    action!("set-bc-mark", NUMBER, REQUEST | CONTENT, |context, args| {
+        context.administers_network = true;
+        let mark = hexadecimal(context, args, u32::MAX)?;
+        set(mark, |it, mark| it.server_marks.1 = Some(mark as u32))
+    }),
     action!("set-retries", NUMBER, REQUEST | CONTENT, |context, args| {
         let retries = context.number(args.need("a number or an expression")?)?;
         set(retries, |it, number| it.retries = number.try_into().ok())

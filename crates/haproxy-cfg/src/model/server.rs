@@ -108,6 +108,8 @@ pub struct Server {
     pub namespace: Option<String>,
     /// `proto`
     pub protocol: Option<String>,
+    /// `pool-conn-name`: a connection serves only requests for which this has the same value.
+    pub pool_name: Option<Expression>,
     /// `ws`; `None`: as other requests, but HTTP/1.1 if TLS leaves the choice.
     pub websocket: Option<WebSocket>,
     /// `non-stick`
