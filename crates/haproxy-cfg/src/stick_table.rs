@@ -14,7 +14,7 @@ use crate::reader::Prefix;
 
 /// What follows `stick-table`.
 pub(crate) const ARGUMENTS: &str = "type ip|ipv6|integer|string [len <n>]|binary [len <n>] size <size> \
-                                    [expire <time>] [nopurge] [peers <section>] [srvkey addr|name] [store <data>,…]";
+                                    [expire <time>] [nopurge] [recv-only] [peers <section>] [srvkey addr|name] [store <data>,…]";
 
 /// `stick-table …`
 pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<StickTable, Fault> {
@@ -59,7 +59,7 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
                 context.not_acted_on("stick-table write-to", word.place);
                 args.need("an argument")?;
             }
-            "recv-only" => context.not_acted_on("stick-table recv-only", word.place),
+            "recv-only" => settings.mirrors = true,
             _ => {
                 let known = ["type", "size", "expire", "nopurge", "peers", "srvkey", "store"];
                 let message = format!("stick-table: unknown argument '{}'", word.text);

@@ -121,6 +121,7 @@ mod tests {
             size: 1024,
             expire: None,
             no_purge: false,
+            mirrors: false,
             by_address: false,
             store: store.to_vec(),
         };

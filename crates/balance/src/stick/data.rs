@@ -15,6 +15,8 @@ pub struct Settings {
     pub expire: Option<Duration>,
     /// `nopurge`: a full table takes no new entries, instead of forgetting the oldest.
     pub no_purge: bool,
+    /// `recv-only`: it mirrors the table of a peer, with `conn_cur`.
+    pub mirrors: bool,
     /// `srvkey addr`: servers are known by their addresses, not by their names.
     pub by_address: bool,
     /// `store`
@@ -24,7 +26,15 @@ pub struct Settings {
 impl Settings {
     /// A table of so many keys that stores nothing.
     pub fn new(kind: KeyType, size: usize) -> Self {
-        Self { kind, size, expire: None, no_purge: false, by_address: false, store: Vec::new() }
+        Self {
+            kind,
+            size,
+            expire: None,
+            no_purge: false,
+            mirrors: false,
+            by_address: false,
+            store: Vec::new(),
+        }
     }
 }
 

@@ -8,7 +8,8 @@
 //! let second = Duration::from_secs(1);
 //! let table = Table::new(Settings {
 //!     kind: KeyType::Text(32), size: 100, expire: Some(30 * second), no_purge: false,
-//!     by_address: false, store: vec![Store { data: Data::RequestRate, count: 1, period: 10 * second }],
+//!     mirrors: false, by_address: false,
+//!     store: vec![Store { data: Data::RequestRate, count: 1, period: 10 * second }],
 //! });
 //! let key = Key::from_bytes(KeyType::Text(32), b"anna").unwrap();
 //! table.add(&key, Data::RequestCount, 0, 1, Time::default());

@@ -163,8 +163,9 @@ impl Table {
         let stays = own.map(|own| expires.map_or(own, |expires| expires.min(own)));
         shard.use_again(place, stays.map_or(now, |stays| now + stays));
         let entry = shard.entry(place);
-        // Connections are those of this process.
-        for (data, index, value) in values.into_iter().filter(|it| it.0 != Data::ConnectionsNow) {
+        // Connections are those of this process, where it counts any.
+        let is_taken = |data| data != Data::ConnectionsNow || self.settings.mirrors;
+        for (data, index, value) in values.into_iter().filter(|it| is_taken(it.0)) {
             let Some((place, _)) = self.place(data, index) else { continue };
             match (&mut entry.values[place], value) {
                 (Value::Number(number), Datum::Number(value)) => *number = value,

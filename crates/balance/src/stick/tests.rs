@@ -30,6 +30,7 @@ fn table(size: usize, expire: Option<Duration>, words: &str) -> Table {
         size,
         expire,
         no_purge: false,
+        mirrors: false,
         by_address: false,
         store: store(words),
     })
@@ -111,6 +112,16 @@ fn a_full_table_forgets_the_oldest() {
     table.untrack(&key(3), at(12));
     assert_eq!(table.add(&key(5), Data::Gpc0, 0, 1, at(13)), Some(1));
     assert!(!table.contains(&key(3), at(14)) && table.len(at(14)) == 3);
+}
+
+#[test]
+fn only_a_mirror_learns_the_connections_of_a_peer() {
+    for (mirrors, learned) in [(false, 0), (true, 3)] {
+        let table =
+            Table::new(Settings { mirrors, ..table(2, None, "conn_cur").settings().clone() });
+        table.learn(&key(1), None, [(Data::ConnectionsNow, 0, Datum::Number(3))], at(0));
+        assert_eq!(table.get(&key(1), Data::ConnectionsNow, 0, at(0)), Some(learned));
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ fn table(words: &[(Data, u32, u64)]) -> Arc<Table> {
         size: 10_000,
         expire: Some(30 * SECOND),
         no_purge: false,
+        mirrors: false,
         by_address: false,
         store: store.collect(),
     });

@@ -123,6 +123,7 @@ impl Stage {
             size: 100,
             expire: None,
             no_purge: false,
+            mirrors: false,
             by_address: false,
             store: vec![store(Data::Gpc0), store(Data::ConnectionCount)],
         });
