@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::proxy::TcpProbes;
-use sample::Needs;
 use sample::inputs::{Connection, SocketId};
 use socket2::SockRef;
 use sys::accept::Choice;
@@ -420,11 +419,8 @@ fn deal(
         _ if source.is_none() => None,
         _ => client.local_addr()?.as_socket(),
     };
-    let wanted = context.world.config.needs.contains(Needs::SOCKET);
-    let cookie = wanted.then(|| sys::accept::cookie(&client).ok()).flatten();
-    let descriptor = client.as_raw_fd();
-    context.world.process.reserve.taken(descriptor, &context.world);
-    let id = cookie.map(|cookie| Box::new(SocketId { descriptor, cookie }));
+    let id = context.world.socket_id(&client);
+    context.world.process.reserve.taken(client.as_raw_fd(), &context.world);
     admit(context, Origin::Connection(client), (source, destination), id);
     Ok(())
 }

@@ -203,6 +203,7 @@ impl Session {
                 && link::greeted(&fresh, back, true, &mut self.timer).await.is_ok()
             {
                 link = fresh;
+                link.show(&mut self.txn);
                 let head = self.head_for(&mut link, back, form).await?;
                 if unsent {
                     up.turn(head);

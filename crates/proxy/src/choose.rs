@@ -324,9 +324,7 @@ impl Session {
                         let took = self.txn.record.connect.unsigned_abs();
                         slot.report(Duration::from_millis(took), false);
                     }
-                    self.txn.record.backend_address = link.connection.source;
-                    self.txn.record.server_address = link.connection.destination;
-                    self.txn.outgoing = Some(Arc::clone(&link.connection));
+                    link.show(&mut self.txn);
                     return Ok((link, slot));
                 }
                 Err(why) => why,

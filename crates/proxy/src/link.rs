@@ -181,6 +181,14 @@ impl Link {
         Box::new(link)
     }
 
+    /// It carries this request: expressions and logs see it.
+    pub(crate) fn show(&self, txn: &mut Transaction) {
+        txn.record.backend_address = self.connection.source;
+        txn.record.server_address = self.connection.destination;
+        txn.record.reused = self.reused;
+        txn.outgoing = Some(Arc::clone(&self.connection));
+    }
+
     /// Nobody but this client may use it any more.
     pub(crate) fn keep_private(&mut self) {
         self.private = true;
@@ -297,6 +305,7 @@ async fn make(
             To::Unix(_) => None,
         },
         tls: session,
+        socket: stream.options().and_then(|socket| world.socket_id(&socket)),
         ..Connection::default()
     });
     let mut side = Side::new(stream);

@@ -300,6 +300,7 @@ fn txn(session: &rustls::CommonState) -> Box<inputs::Tls> {
         hello: None,
         keys: None,
         verified: [0; 2],
+        trust: None,
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd as _;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,6 +11,7 @@ use balance::select::Usable;
 use balance::stick::Table;
 use findings::source::Span;
 use haproxy_cfg::model::action::Set;
+use sample::Needs;
 use sample::Value;
 use sample::inputs::{
     self, Bytes, Call, Connection, Overrides, ProcessStatus, ProxyStatus, ServerStatus, SocketId,
@@ -73,6 +75,13 @@ impl World {
             }
         }
         done
+    }
+
+    /// By what expressions ask the system about a connection; `None`: none of them does.
+    pub(crate) fn socket_id(&self, socket: &socket2::Socket) -> Option<Box<SocketId>> {
+        let is_wanted = self.config.needs.contains(Needs::SOCKET);
+        let cookie = is_wanted.then(|| sys::accept::cookie(socket))?.ok()?;
+        Some(Box::new(SocketId { descriptor: socket.as_raw_fd(), cookie }))
     }
 
     /// Only the variables of the file are left. No request misses one of these meanwhile.
@@ -214,6 +223,7 @@ impl inputs::World for World {
             thread: crate::worker::here(),
             host: host().into(),
             connections: self.process.connections.load(Relaxed),
+            quic: cfg!(feature = "http3") && !self.config.global.tune.quic.off,
             uptime: clock::start().elapsed(),
         }
     }

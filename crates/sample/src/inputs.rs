@@ -6,7 +6,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use balance::Time;
@@ -246,9 +246,37 @@ pub struct Tls {
     /// OpenSSL's numbers for what is wrong with its certificate, and with those of its authorities; 0 if all
     /// is well.
     pub verified: [u32; 2],
+    /// Who has judged the client's certificate.
+    pub trust: Option<Arc<Trust>>,
+}
+
+/// The authorities of `ca-file`.
+pub trait Authorities: fmt::Debug + Send + Sync {
+    /// The name of the one with which the chain of a client's certificates ends, in DER.
+    fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>>;
+}
+
+/// The authorities of one session. Its root is looked for when an expression asks, and once: that checks signatures.
+#[derive(Debug)]
+pub struct Trust {
+    authorities: Arc<dyn Authorities>,
+    root: OnceLock<Option<Vec<u8>>>,
+}
+
+impl Trust {
+    /// Nobody has asked yet.
+    pub fn new(authorities: Arc<dyn Authorities>) -> Self {
+        Self { authorities, root: OnceLock::new() }
+    }
 }
 
 impl Tls {
+    /// `ssl_c_r_dn`: the name of the authority in `ca-file` that the other side's certificate leads to, in DER.
+    pub fn root(&self) -> Option<&[u8]> {
+        let Trust { authorities, root } = self.trust.as_deref()?;
+        root.get_or_init(|| authorities.root(&self.peer)).as_deref()
+    }
+
     /// `ssl_c_verify`: the last thing that OpenSSL finds wrong with the other side's chain; 0 if all is well.
     pub fn verdict(&self) -> u32 {
         match self.verified {
@@ -462,6 +490,8 @@ pub struct ProcessStatus {
     pub host: Arc<str>,
     /// Connections now.
     pub connections: u32,
+    /// It was built with HTTP/3, and no `no-quic` turns that off.
+    pub quic: bool,
     /// How long it has been running.
     pub uptime: Duration,
 }

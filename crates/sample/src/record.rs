@@ -82,6 +82,8 @@ pub struct Record {
     pub retries: u32,
     /// See [`Self::retries`].
     pub redispatched: bool,
+    /// The connection to the server had carried other requests.
+    pub reused: bool,
     /// `%sq/%bq`: which turn this one had among those that waited, at the server and in the backend.
     pub queued: [u32; 2],
     /// The start line of the request as it came; `None`: `<BADREQ>`.
@@ -172,6 +174,7 @@ impl Record {
             connections: [0; 4],
             retries: 0,
             redispatched: false,
+            reused: false,
             queued: [0; 2],
             request_line: None,
             unique_id: RefCell::default(),

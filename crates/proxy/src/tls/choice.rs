@@ -324,8 +324,11 @@ impl Choice {
     /// What is known of a session with it: the certificate, and what is wrong with the client's.
     pub(super) fn add_facts(&self, session: &CommonState, tls: &mut inputs::Tls) {
         tls.own = Arc::clone(&self.own);
-        if let Some(clients) = self.clients.as_ref().filter(|clients| clients.is_lenient()) {
-            let chain = session.peer_certificates().unwrap_or_default();
+        let Some((clients, chain)) = self.clients.as_ref().zip(session.peer_certificates()) else {
+            return;
+        };
+        tls.trust = Some(Arc::new(inputs::Trust::new(Arc::clone(clients) as _)));
+        if clients.is_lenient() {
             tls.verified = clients.judge(chain, UnixTime::now());
         }
     }

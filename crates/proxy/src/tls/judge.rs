@@ -17,6 +17,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use sample::inputs::Authorities;
 use sample::x509::{
     Certificate, NETSCAPE_KIND, Purpose, RevocationList, Signed, Violation, is_trusted_for, seconds,
 };
@@ -83,6 +84,8 @@ struct Search<'a> {
     checks: usize,
     /// What is wrong with the best one until now.
     best: Option<Vec<Flaw>>,
+    /// The root of that one.
+    root: Option<Certificate<'a>>,
 }
 
 /// A revocation list.
@@ -153,22 +156,7 @@ impl Judge {
         let Some(leaf) = Certificate::parse(der) else {
             return vec![Flaw { own: true, number: UNSPECIFIED }];
         };
-        let mut search = Search {
-            judge: self,
-            sent: sent.iter().filter_map(|it| Certificate::parse(it)).collect(),
-            purpose,
-            now: now_of(now),
-            chain: vec![(leaf.clone(), false)],
-            checks: CHECKS,
-            best: None,
-        };
-        let is_known = self.knows(der);
-        if !(is_known && is_self_issued(&leaf)) {
-            search.climb();
-        }
-        if is_known && search.best.is_none() {
-            search.reach_root();
-        }
+        let mut search = self.search((der, &leaf), sent, purpose, now);
         search.best.take().unwrap_or_else(|| {
             let is_whole = search.sent.last().is_some_and(is_self_issued);
             let number = if is_whole { SELF_SIGNED_IN_CHAIN } else { NO_ISSUER };
@@ -183,6 +171,34 @@ impl Judge {
                 .then_some(Flaw { number: LEAF_UNVERIFIED, ..first });
             [first].into_iter().chain(second).chain(search.flaws()).chain(revoked).collect()
         })
+    }
+
+    /// Looks for the best chain from a certificate to a root.
+    fn search<'a>(
+        &'a self,
+        (der, leaf): (&[u8], &Certificate<'a>),
+        sent: &'a [impl AsRef<[u8]>],
+        purpose: Purpose,
+        now: UnixTime,
+    ) -> Search<'a> {
+        let mut search = Search {
+            judge: self,
+            sent: sent.iter().filter_map(|it| Certificate::parse(it.as_ref())).collect(),
+            purpose,
+            now: now_of(now),
+            chain: vec![(leaf.clone(), false)],
+            checks: CHECKS,
+            best: None,
+            root: None,
+        };
+        let is_known = self.knows(der);
+        if !(is_known && is_self_issued(leaf)) {
+            search.climb();
+        }
+        if is_known && search.best.is_none() {
+            search.reach_root();
+        }
+        search
     }
 
     /// Looks for who has signed a certificate, among the authorities and the `others` that came with it.
@@ -356,6 +372,7 @@ impl Search<'_> {
         }
         if self.best.as_ref().is_none_or(|best| flaws.len() < best.len()) {
             self.best = Some(flaws);
+            self.root = self.chain.last().map(|(it, _)| it.clone());
         }
     }
 
@@ -540,6 +557,15 @@ impl Clients {
     fn is_ignored(&self, flaw: &Flaw) -> bool {
         let ignored = &self.ignored[usize::from(!flaw.own)];
         ignored.as_ref().is_some_and(|all| all.is_empty() || all.contains(&flaw.number))
+    }
+}
+
+impl Authorities for Clients {
+    fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>> {
+        let (der, sent) = chain.split_first()?;
+        let leaf = Certificate::parse(der)?;
+        let search = self.judge.search((der, &leaf), sent, Purpose::Client, UnixTime::now());
+        Some(search.root?.subject.der.to_vec())
     }
 }
 

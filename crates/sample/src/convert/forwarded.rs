@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::value::Value;
+use crate::value::{Type, Value};
 
 /// Its parameters, with their values out of quotes. `None`: it is malformed.
 fn parameters(element: &[u8]) -> Option<Vec<(&str, &str)>> {
@@ -12,7 +12,6 @@ fn parameters(element: &[u8]) -> Option<Vec<(&str, &str)>> {
         let (name, written) = pair.split_once('=')?;
         let quoted = written.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         let value = quoted.unwrap_or(written);
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
         let may_stand = |it: char| is_plain(it) || quoted.is_some() && "[]:".contains(it);
         let is_valid = match name.to_ascii_lowercase().as_str() {
             "proto" => ["http", "https"].iter().any(|known| known.eq_ignore_ascii_case(value)),
@@ -63,4 +62,36 @@ pub(super) fn node(text: &str) -> Option<(Value<'static>, Option<Value<'static>>
         Some((Err(_), port)) => Some(hidden(port)?),
     };
     Some((name, port))
+}
+
+/// The name of a node: an address as it is, anything else as a hidden name, `unknown` for nothing.
+pub(super) fn node_name(value: Value<'_>) -> Option<Value<'static>> {
+    let text = match value {
+        Value::Address(IpAddr::V4(address)) => address.to_string(),
+        Value::Address(IpAddr::V6(address)) => format!("[{address}]"),
+        Value::Text(text) if text.is_empty() => "unknown".to_owned(),
+        other => hide(other)?,
+    };
+    Some(Value::Text(Cow::Owned(text.into())))
+}
+
+/// The port of a node: a number as it is, anything else as a hidden name.
+pub(super) fn node_port(value: Value<'_>) -> Option<Value<'static>> {
+    let text = match value {
+        Value::Int(port) => port.to_string(),
+        other => hide(other)?,
+    };
+    Some(Value::Text(Cow::Owned(text.into())))
+}
+
+/// `None`: it is empty, or has characters that would end the name.
+fn hide(value: Value<'_>) -> Option<String> {
+    let text = value.cast(Type::Text)?.into_bytes();
+    let text = std::str::from_utf8(&text).ok()?;
+    (!text.is_empty() && text.chars().all(is_plain)).then(|| format!("_{text}"))
+}
+
+/// Whether it needs no quotes.
+fn is_plain(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "._-".contains(character)
 }

@@ -134,7 +134,7 @@ impl Converter {
             "sha2" if !matches!(args.int(0), None | Some(224 | 256 | 384 | 512)) => {
                 Err("unsupported number of bits".to_owned())
             }
-            "aes_gcm_dec" if !matches!(args.int(0), Some(128 | 192 | 256)) => {
+            "aes_gcm_dec" | "aes_gcm_enc" if !matches!(args.int(0), Some(128 | 192 | 256)) => {
                 Err("unsupported number of bits (128, 192 or 256)".to_owned())
             }
             "has_ctl" if controls(args.text(0)).is_none() => {

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use balance::hash::{avalanche, crc32, djb2, sdbm, wt6};
 
 use super::codes::{STANDARD, URL, from_base64, to_base64, to_hex, url_decode, url_encode};
-use super::digest::{ALGORITHMS, crc32c, decrypt, digest, hmac, sha1, xxh3, xxh32, xxh64};
+use super::digest::{ALGORITHMS, crc32c, decrypt, digest, encrypt, hmac, sha1, xxh3, xxh32, xxh64};
 use super::{
     OCCASIONS, Row, controls, fix, forwarded, is_occasion, json, look_up, look_up_groups,
     look_up_key, mqtt, operand, protobuf, text, text_or_variable,
@@ -200,6 +200,8 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["rfc7239_n2np"], Some(Text), Some(Text), |value, _, _| {
         forwarded::node(std::str::from_utf8(&value.bytes()).ok()?)?.1
     }),
+    Row::new(&["rfc7239_nn"], None, Some(Text), |value, _, _| forwarded::node_name(value)),
+    Row::new(&["rfc7239_np"], None, Some(Text), |value, _, _| forwarded::node_port(value)),
     number!("x509_v_err_str", Text, |it| {
         Value::Text(Cow::Owned(verdict_name(it).unwrap_or_else(|| it.to_string()).into_bytes()))
     }),
@@ -292,6 +294,14 @@ pub(super) static ROWS: &[Row] = &[
             .map(|it| Value::Binary(Cow::Owned(it)))
     })
     .args(4, &[Kind::Int, Kind::TextOrVariable, Kind::TextOrVariable, Kind::TextOrVariable]),
+    Row::new(&["aes_gcm_enc"], Some(Binary), Some(Binary), |value, args, inputs| {
+        let given = |at| from_base64(&text_or_variable(args, at, inputs)?, STANDARD);
+        let (hidden, tag) = encrypt(args.int(0)?, [&given(1)?, &given(2)?], &value.bytes())?;
+        let tag = Value::Text(Cow::Owned(to_base64(&tag, STANDARD)));
+        set_variable(inputs, args.variable(3)?, Some(tag));
+        Some(Value::Binary(Cow::Owned(hidden)))
+    })
+    .args(4, &[Kind::Int, Kind::TextOrVariable, Kind::TextOrVariable, Kind::Variable]),
     // Messages of other protocols.
     Row::new(&["fix_is_valid"], Some(Binary), Some(Bool), |value, _, _| {
         fix::is_valid(&value.bytes()).map(Value::Bool)

@@ -20,21 +20,23 @@ const SOCKET: Needs = CLIENT.union(Needs::SOCKET);
 /// Rows of what the system counts for the client's connection.
 macro_rules! system {
     ($name:literal, $it:ident => $value:expr) => {
-        Row::new(&[$name], Int, |inputs, _| tcp(inputs).map(|$it| number($value)).into())
-            .args(0, &[Kind::Text])
-            .needs(SOCKET)
+        Row::new(&[$name], Int, |inputs, _| {
+            tcp(inputs, client(inputs)).map(|$it| number($value)).into()
+        })
+        .args(0, &[Kind::Text])
+        .needs(SOCKET)
     };
 }
 
 /// Likewise, of times: in milliseconds, if nobody says `us`.
 macro_rules! time {
-    ($name:literal, $it:ident => $value:expr) => {
+    ($name:literal, $of:ident, $needs:ident, $it:ident => $value:expr) => {
         Row::new(&[$name], Int, |inputs, args| {
             let unit = |time: u32| if args.int(0) == Some(0) { time } else { (time + 500) / 1000 };
-            tcp(inputs).map(|$it| number(unit($value))).into()
+            tcp(inputs, $of(inputs)).map(|$it| number(unit($value))).into()
         })
         .args(0, &[Kind::Word("us ms")])
-        .needs(SOCKET)
+        .needs($needs.union(Needs::SOCKET))
     };
 }
 
@@ -78,8 +80,13 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["bc_dst_port"], Int, |inputs, _| port(asked(inputs))).needs(SERVER),
     Row::new(&["fc_rcvd_proxy"], Bool, |inputs, _| Value::Bool(inputs.client.proxied).into())
         .needs(CLIENT),
-    time!("fc_rtt", it => it.round_trip.0),
-    time!("fc_rttvar", it => it.round_trip.1),
+    time!("fc_rtt", client, CLIENT, it => it.round_trip.0),
+    time!("fc_rttvar", client, CLIENT, it => it.round_trip.1),
+    time!("bc_rtt", server, SERVER, it => it.round_trip.0),
+    time!("bc_rttvar", server, SERVER, it => it.round_trip.1),
+    Row::new(&["bc_reused"], Bool, |inputs, _| Value::Bool(inputs.record.reused).into())
+        .needs(SERVER),
+    Row::new(&["quic_enabled"], Bool, |inputs, _| Value::Bool(inputs.world.process().quic).into()),
     system!("fc_unacked", it => it.unacknowledged),
     system!("fc_sacked", it => it.selective),
     system!("fc_retrans", it => it.sent_again),
@@ -182,6 +189,10 @@ fn backend<'a>(inputs: &Inputs<'a>) -> &'a str {
     inputs.backend.unwrap_or(inputs.frontend)
 }
 
+fn client<'a>(inputs: &Inputs<'a>) -> Option<&'a Connection> {
+    Some(inputs.client)
+}
+
 fn server<'a>(inputs: &Inputs<'a>) -> Option<&'a Connection> {
     inputs.server
 }
@@ -191,9 +202,9 @@ fn asked(inputs: &Inputs<'_>) -> Option<SocketAddr> {
     server(inputs).and_then(|it| it.destination).or(inputs.record.server_address)
 }
 
-/// What the system knows of the client's connection.
-fn tcp(inputs: &Inputs<'_>) -> Option<TcpState> {
-    inputs.world.tcp(**inputs.client.socket.as_ref()?)
+/// What the system knows of a connection.
+fn tcp(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<TcpState> {
+    inputs.world.tcp(**connection?.socket.as_ref()?)
 }
 
 /// What the PROXY header said.

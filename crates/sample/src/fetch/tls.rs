@@ -176,7 +176,7 @@ static BACK: [Row; 9] = session!(
     "ssl_bc_err",
     "ssl_bc_err_str"
 );
-static REST: [Row; 15] = [
+static REST: [Row; 17] = [
     Row::new(&["ssl_fc_curve"], Text, |inputs, _| curve(client(inputs))).needs(TLS),
     Row::new(&["ssl_bc_curve"], Text, |inputs, _| curve(server(inputs))).needs(SERVER),
     Row::new(&["ssl_c_san"], Text, |inputs, _| {
@@ -188,6 +188,16 @@ static REST: [Row; 15] = [
         client(inputs).and_then(|it| it.sni.as_deref()).map(|it| Value::text(it.as_bytes())).into()
     })
     .needs(TLS),
+    Row::new(&["ssl_bc_sni"], Text, |inputs, _| {
+        server(inputs).and_then(|it| it.sni.as_deref()).map(|it| Value::text(it.as_bytes())).into()
+    })
+    .needs(SERVER),
+    Row::new(&["ssl_c_r_dn"], Text, |inputs, args| {
+        let root = client(inputs).and_then(Tls::root).and_then(x509::Name::split);
+        root.and_then(|(root, _)| name(root, args)).into()
+    })
+    .args(0, NAME)
+    .needs(TLS),
     Row::new(&["ssl_fc_has_sni"], Bool, |inputs, _| {
         Value::Bool(client(inputs).is_some_and(|it| it.sni.is_some())).into()
     })
@@ -197,7 +207,7 @@ static REST: [Row; 15] = [
     })
     .needs(TLS),
     // Early data is not taken.
-    Row::new(&["ssl_fc_has_early"], Bool, |inputs, _| {
+    Row::new(&["ssl_fc_has_early", "ssl_fc_early_rcvd"], Bool, |inputs, _| {
         client(inputs).map(|_| Value::Bool(false)).into()
     })
     .needs(TLS),

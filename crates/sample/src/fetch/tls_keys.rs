@@ -43,12 +43,12 @@ macro_rules! bytes {
 
 /// A secret of TLS 1.3 in hexadecimal digits, as files of keys have it.
 macro_rules! secret {
-    ($name:literal, $label:literal) => {
+    ($of:ident, $needs:ident, $name:literal, $label:literal) => {
         Row::new(&[$name], Text, |inputs, _| {
-            let secret = keys(client(inputs)).and_then(|keys| keys.secret($label));
+            let secret = keys($of(inputs)).and_then(|keys| keys.secret($label));
             secret.map(|secret| owned(to_hex(secret).to_ascii_lowercase())).into()
         })
-        .needs(CLIENT)
+        .needs($needs)
     };
 }
 
@@ -88,13 +88,40 @@ pub(super) static ROWS: &[Row] = &[
     bytes!(server, SERVER, "ssl_bc_server_random", it => Some(&it.server[..])),
     bytes!(server, SERVER, "ssl_bc_session_id", it => Some(&it.session[..])),
     bytes!(server, SERVER, "ssl_bc_session_key", it => it.secret("CLIENT_RANDOM")),
-    secret!("ssl_fc_client_early_traffic_secret", "CLIENT_EARLY_TRAFFIC_SECRET"),
-    secret!("ssl_fc_client_handshake_traffic_secret", "CLIENT_HANDSHAKE_TRAFFIC_SECRET"),
-    secret!("ssl_fc_server_handshake_traffic_secret", "SERVER_HANDSHAKE_TRAFFIC_SECRET"),
-    secret!("ssl_fc_client_traffic_secret_0", "CLIENT_TRAFFIC_SECRET_0"),
-    secret!("ssl_fc_server_traffic_secret_0", "SERVER_TRAFFIC_SECRET_0"),
-    secret!("ssl_fc_exporter_secret", "EXPORTER_SECRET"),
-    secret!("ssl_fc_early_exporter_secret", "EARLY_EXPORTER_SECRET"),
+    secret!(client, CLIENT, "ssl_fc_client_early_traffic_secret", "CLIENT_EARLY_TRAFFIC_SECRET"),
+    secret!(
+        client,
+        CLIENT,
+        "ssl_fc_client_handshake_traffic_secret",
+        "CLIENT_HANDSHAKE_TRAFFIC_SECRET"
+    ),
+    secret!(
+        client,
+        CLIENT,
+        "ssl_fc_server_handshake_traffic_secret",
+        "SERVER_HANDSHAKE_TRAFFIC_SECRET"
+    ),
+    secret!(client, CLIENT, "ssl_fc_client_traffic_secret_0", "CLIENT_TRAFFIC_SECRET_0"),
+    secret!(client, CLIENT, "ssl_fc_server_traffic_secret_0", "SERVER_TRAFFIC_SECRET_0"),
+    secret!(client, CLIENT, "ssl_fc_exporter_secret", "EXPORTER_SECRET"),
+    secret!(client, CLIENT, "ssl_fc_early_exporter_secret", "EARLY_EXPORTER_SECRET"),
+    secret!(server, SERVER, "ssl_bc_client_early_traffic_secret", "CLIENT_EARLY_TRAFFIC_SECRET"),
+    secret!(
+        server,
+        SERVER,
+        "ssl_bc_client_handshake_traffic_secret",
+        "CLIENT_HANDSHAKE_TRAFFIC_SECRET"
+    ),
+    secret!(
+        server,
+        SERVER,
+        "ssl_bc_server_handshake_traffic_secret",
+        "SERVER_HANDSHAKE_TRAFFIC_SECRET"
+    ),
+    secret!(server, SERVER, "ssl_bc_client_traffic_secret_0", "CLIENT_TRAFFIC_SECRET_0"),
+    secret!(server, SERVER, "ssl_bc_server_traffic_secret_0", "SERVER_TRAFFIC_SECRET_0"),
+    secret!(server, SERVER, "ssl_bc_exporter_secret", "EXPORTER_SECRET"),
+    secret!(server, SERVER, "ssl_bc_early_exporter_secret", "EARLY_EXPORTER_SECRET"),
 ];
 
 fn offered<'a>(inputs: &Inputs<'a>) -> Option<&'a Offer> {
