@@ -187,7 +187,9 @@ pub(super) static ROWS: &[Row] = &[
     texts!("param", |it, args| {
         let delimiter = args.text(1).first().copied().unwrap_or(b'&');
         let mut parts = it.split(|&byte| byte == delimiter);
-        parts.find_map(|part| value_in(part, args.text(0), false))?.to_vec()
+        // Unlike `urlp` it finds a name without a value.
+        let alone = |part: &[u8]| (part == args.text(0)).then_some(&b""[..]);
+        parts.find_map(|part| value_in(part, args.text(0), false).or(alone(part)))?.to_vec()
     })
     .args(1, &[Kind::Text, Kind::Text]),
     Row::new(&["rfc7239_is_valid"], Some(Text), Some(Bool), |value, _, _| {
