@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use balance::hash::{Function, HashType};
-use balance::select::Algorithm;
+use balance::select::{Affinity, Algorithm};
 use sample::inputs::Inputs;
 use sample::{Found, Needs};
 
@@ -13,7 +13,7 @@ use crate::keyword::{Table, field, listed, option, options, similar};
 use crate::lexer::Word;
 use crate::model::proxy::RetryOn;
 use crate::model::server::{Cookie, CookieMode};
-use crate::value::{ON, SECONDS, push, put};
+use crate::value::{Choice, ON, SECONDS, push, put};
 
 /// `balance`: how a server is chosen.
 #[derive(Clone, Debug)]
@@ -323,4 +323,9 @@ pub(crate) fn retry_on(context: &mut Context<'_>, args: &mut Args<'_>) -> Result
         }
     }
     Ok(retry)
+}
+
+impl Choice for Affinity {
+    const WORDS: &'static [(&'static str, Self)] =
+        &[("always", Self::Always), ("maxconn", Self::WithRoom), ("maxqueue", Self::WithQueue)];
 }

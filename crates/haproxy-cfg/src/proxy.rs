@@ -287,6 +287,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             Ok(())
         },
     ),
+    field_in("hash-preserve-affinity", BACK, CHOICE, |it| &mut it.proxy.affinity),
     field_in("hash-balance-factor", BACK, range(0, 100_000), |it| &mut it.proxy.balance_factor),
     key("cookie", balancing::COOKIE, BACK, |context, draft, args| {
         draft.proxy.places.cookie = Some(args.place);
@@ -538,7 +539,6 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             "force-be-switch",
             "grace",
             "guid",
-            "hash-preserve-affinity",
             "log-steps",
         ],
         ALL,

@@ -575,6 +575,7 @@ fn pool_settings(proxy: &Proxy, fullconn: u32) -> select::Settings {
         algorithm: proxy.balance.algorithm,
         hash: proxy.hash,
         balance_factor: proxy.balance_factor,
+        affinity: proxy.affinity,
         all_backups: proxy.options.all_backups,
         redispatch: proxy.redispatch != 0 && !proxy.options.persist,
         fullconn: proxy.fullconn.unwrap_or(fullconn),

@@ -19,7 +19,7 @@ mod types;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub use types::{Algorithm, Answer, Member, Settings, Ticket, Usable, Why, Wish};
+pub use types::{Affinity, Algorithm, Answer, Member, Settings, Ticket, Usable, Why, Wish};
 
 use crate::Time;
 use latency::Latency;

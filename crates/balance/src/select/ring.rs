@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::hash::avalanche;
 
-use super::{Algorithm, Pool, SCALE, Server};
+use super::{Affinity, Algorithm, Pool, SCALE, Server};
 
 /// One place for each unit of weight, evenly mixed.
 #[derive(Debug, Default)]
@@ -178,7 +178,9 @@ impl<T> Pool<T> {
         }
         let is_other = |server: &usize| Some(*server) != avoid;
         if self.settings.hash.consistent {
-            let fits = |server: &usize| is_other(server) && self.is_within_balance(*server);
+            let fits = |server: &usize| {
+                is_other(server) && self.is_within_balance(*server) && self.keeps_affinity(*server)
+            };
             let mut servers = self.ring.from(hash).peekable();
             let first = servers.peek().copied();
             return servers.find(fits).or(first);
@@ -188,6 +190,15 @@ impl<T> Pool<T> {
         let mut servers =
             (0..places.len()).map(|step| places[(first + step) % places.len()] as usize);
         servers.find(is_other)
+    }
+
+    /// `hash-preserve-affinity`: the server is not too busy for its own requests.
+    fn keeps_affinity(&self, server: usize) -> bool {
+        match self.settings.affinity {
+            Affinity::Always => true,
+            Affinity::WithRoom => self.has_room(server),
+            Affinity::WithQueue => !self.is_queue_full(server),
+        }
     }
 
     /// `hash-balance-factor`: the server has no more than its share of all requests, times the factor.

@@ -463,6 +463,26 @@ fn a_balance_factor_limits_how_unequal_hashes_may_be() {
 }
 
 #[test]
+fn affinity_says_when_a_hash_leaves_its_busy_server() {
+    let hash = HashType { consistent: true, ..HashType::default() };
+    for (affinity, expected) in [
+        (Affinity::Always, "served waits refused refused"),
+        (Affinity::WithRoom, "served served waits refused"),
+        (Affinity::WithQueue, "served waits served waits"),
+    ] {
+        let members = (1..=2).map(|id| Member { id, maxconn: 1, maxqueue: 1, ..Member::default() });
+        let mut pool: Pool = Pool::new(Settings { hash, affinity, ..by(Algorithm::Hash) }, members);
+        let wish = Wish { hash: Some(12345), ..Wish::default() };
+        let answers = [(); 4].map(|()| match pool.ask(&wish, START) {
+            Answer::Server(_) => "served",
+            Answer::Wait(_) => "waits",
+            Answer::Nobody(_) => "refused",
+        });
+        assert_eq!(answers.join(" "), expected, "{affinity:?}");
+    }
+}
+
+#[test]
 fn who_waits_for_a_server_that_dies_follows_its_hash() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::Hash), members);

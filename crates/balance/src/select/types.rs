@@ -11,6 +11,8 @@ pub struct Settings {
     pub hash: HashType,
     /// `hash-balance-factor`, in percent; 0: off.
     pub balance_factor: u32,
+    /// `hash-preserve-affinity`
+    pub affinity: Affinity,
     /// `option allbackups`
     pub all_backups: bool,
     /// `option redispatch` without `option persist`: who waits for a server that goes down may go to
@@ -20,6 +22,18 @@ pub struct Settings {
     pub fullconn: u32,
     /// Where the numbers of `random` begin.
     pub seed: u64,
+}
+
+/// `hash-preserve-affinity`: how long a request keeps to its server on the ring, before it goes to the next one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Affinity {
+    /// `always`
+    #[default]
+    Always,
+    /// `maxconn`: while it need not wait there.
+    WithRoom,
+    /// `maxqueue`: while it may wait there.
+    WithQueue,
 }
 
 /// `balance`

@@ -97,6 +97,8 @@ pub struct Proxy {
     pub hash: balance::hash::HashType,
     /// `hash-balance-factor`, in percent; 0: off.
     pub balance_factor: u32,
+    /// `hash-preserve-affinity`
+    pub affinity: balance::select::Affinity,
     /// `server` and `server-template` lines; the latter spread out.
     pub servers: Vec<Arc<Server>>,
     /// `use-server`: the place in `servers`, or a name made at run time.
