@@ -47,8 +47,8 @@ pub struct Pool<T = ()> {
     usable: [usize; 2],
     map: Map,
     ring: Ring,
-    /// Position in the round.
-    position: u64,
+    /// How far `roundrobin` has come, in parts of a [`turns::ROUND`].
+    position: i128,
     /// Numbers the changes of servers: among equals the one that changed first has its turn.
     changes: u64,
     /// Sum of slots taken.
@@ -70,8 +70,8 @@ struct Server<T> {
     served: u32,
     /// See [`Pool::dequeued`].
     dequeued: u32,
-    /// When its turn is, in the round; `None`: it has had none yet.
-    turn: Option<u64>,
+    /// The position of its next turn or, while it is not used, how far that was away. `None`: it has had none yet.
+    turn: Option<i128>,
     /// What is left of dividing the round by its weight.
     rest: u32,
     changed: u64,
@@ -163,7 +163,14 @@ impl<T> Pool<T> {
                 Some(known)
             });
             self.servers.push(match known {
-                Some(known) => Server { member, who, ..known },
+                Some(known) => {
+                    let has_risen = member.weight > known.member.weight;
+                    let mut it = Server { member, who, ..known };
+                    if has_risen {
+                        it.limit_wait(self.position);
+                    }
+                    it
+                }
                 None => Server::new(member, who),
             });
         }
@@ -289,10 +296,7 @@ impl<T> Pool<T> {
         if self.servers.get(server).is_none_or(|it| it.member.usable == usable) {
             return Vec::new();
         }
-        self.change(server, |it| {
-            it.member.usable = usable;
-            it.turn = None;
-        });
+        self.change(server, |it| it.member.usable = usable);
         if usable == Usable::OnlyReturning && !self.group.is_empty() {
             self.queues.release(server, false);
             self.hash_again();
@@ -505,6 +509,9 @@ impl<T> Pool<T> {
         let (was_usable, weight_before, share_before) = facts(it);
         change(it);
         let (is_usable, weight, share) = facts(it);
+        if weight > weight_before {
+            it.limit_wait(self.position);
+        }
         let active_before = self.usable[0];
         let usable = &mut self.usable[usize::from(it.member.backup)];
         *usable = *usable + usize::from(is_usable) - usize::from(was_usable);
@@ -514,7 +521,7 @@ impl<T> Pool<T> {
         if it.member.backup || !was_usable && !is_usable {
             return;
         }
-        it.used = is_usable;
+        it.set_used(is_usable, self.position);
         let place = self.group.partition_point(|&other| other < server);
         if was_usable {
             self.total -= weight_before;
@@ -543,11 +550,11 @@ impl<T> Pool<T> {
             let most = if self.settings.all_backups { usize::MAX } else { 1 };
             self.group = usable(true).take(most).collect();
         }
-        self.servers.iter_mut().for_each(|it| it.used = false);
+        self.servers.iter_mut().for_each(|it| it.set_used(false, self.position));
         self.total = 0;
         for &server in &self.group {
             let it = &mut self.servers[server];
-            it.used = true;
+            it.set_used(true, self.position);
             self.total += it.weight();
         }
         self.put_in_order();

@@ -211,6 +211,48 @@ fn a_server_that_was_full_makes_up_for_nothing() {
 }
 
 #[test]
+fn a_server_that_flaps_takes_no_turns_from_the_others() {
+    let mut dice = Dice(1);
+    for _ in 0..100 {
+        let weights: Vec<u32> =
+            (0..3 + dice.below(4)).map(|_| [1, 1, 2, 10, 100][dice.below(5)]).collect();
+        let (flaps, up, down) = (dice.below(weights.len()), 1 + dice.below(4), dice.below(4));
+        let mut pool = pool(by(Algorithm::RoundRobin), &weights);
+        let (mut got, mut due) = (String::new(), vec![0.0; weights.len()]);
+        for (usable, requests) in [(Usable::Yes, up), (Usable::No, down)].repeat(200) {
+            pool.set_usable(flaps, usable);
+            got += &order(&mut pool, vec![Wish::default(); requests]);
+            for &server in pool.in_use() {
+                due[server] +=
+                    f64::from(requests as u32 * weights[server]) / f64::from(pool.total_weight());
+            }
+        }
+        for (number, due) in (1..).zip(due) {
+            let got = got.matches(&number.to_string()).count() as f64;
+            assert!(
+                (got - due).abs() < 3.0 + due / 10.0,
+                "{weights:?}: {number} has {got} of {due}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_higher_weight_counts_at_once() {
+    let by_order: fn(&mut Pool) = |pool| pool.set_weight(2, 256);
+    let by_reload: fn(&mut Pool) = |pool| {
+        let member = Member { weight: 256, ..Member::default() };
+        pool.renew(by(Algorithm::RoundRobin), (0..3).map(|place| (member, (), Some(place))));
+    };
+    for raise in [by_order, by_reload] {
+        let mut pool = pool(by(Algorithm::RoundRobin), &[256, 256, 1]);
+        (0..600).find(|_| order(&mut pool, [Wish::default()]) == "3").expect("a turn");
+        raise(&mut pool);
+        assert!(order(&mut pool, [Wish::default(); 12]).matches('3').count() >= 3);
+    }
+}
+
+#[test]
 fn no_slot_and_no_waiter_is_lost() {
     use Algorithm::{
         First, Hash, LeastConnections, LeastTime, Random, RoundRobin, StaticRoundRobin,

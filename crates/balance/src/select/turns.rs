@@ -2,8 +2,12 @@
 //! requests and ends them: what a choice costs does not grow with the number of servers. Nor does it with `random` and
 //! `leasttime`, as long as some have room.
 
-use super::{Algorithm, Pool, SCALE};
+use super::{Algorithm, Pool, SCALE, Server};
 use crate::Time;
+
+/// The length of a round, in which each server has as many turns as its weight has sixteenths. It is the same whichever
+/// servers take part, so that those that come and go do not shift the turns of the others against each other.
+pub(super) const ROUND: i128 = 1 << 48;
 
 /// `leasttime` compares so many servers for a request, and the next ones for the next.
 const COMPARED: usize = 64;
@@ -11,10 +15,10 @@ const COMPARED: usize = 64;
 /// Where a server stands in the order: the first one that has room is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// `roundrobin`: it has had a turn since it is used.
+    /// `roundrobin`: it has had a turn.
     had_turn: bool,
     /// Its next turn, its load or its id.
-    first: u64,
+    first: i128,
     tie: i64,
     changed: u64,
     server: usize,
@@ -22,8 +26,25 @@ pub(super) struct Rank {
 
 impl Rank {
     /// Where the servers begin whose turn is at this position.
-    fn turn(position: u64) -> Self {
+    fn turn(position: i128) -> Self {
         Self { had_turn: true, first: position, tie: i64::MIN, changed: 0, server: 0 }
+    }
+}
+
+impl<T> Server<T> {
+    /// It enters the group or leaves it. Its turn comes no nearer while it is away: a server that flaps gets its share of
+    /// the requests for which it is there, and none of the others'.
+    pub(super) fn set_used(&mut self, used: bool, position: i128) {
+        if std::mem::replace(&mut self.used, used) != used {
+            self.turn = self.turn.map(|turn| if used { turn + position } else { turn - position });
+        }
+    }
+
+    /// Its weight has risen: it does not wait as long as the old one asked.
+    pub(super) fn limit_wait(&mut self, position: i128) {
+        let from = if self.used { position } else { 0 };
+        let latest = from + ROUND / i128::from(self.weight().max(1));
+        self.turn = self.turn.map(|turn| turn.min(latest));
     }
 }
 
@@ -54,7 +75,7 @@ impl<T> Pool<T> {
             Algorithm::LeastConnections | Algorithm::First => self.order.iter().find_map(first),
             // Those whose position has come; then those that have had no turn yet; then those that would come later.
             _ => {
-                let (all, later) = (Rank::turn(0), Rank::turn(self.position + 1));
+                let (all, later) = (Rank::turn(i128::MIN), Rank::turn(self.position + 1));
                 let come = self.order.range(all..later).find_map(first);
                 let new = || self.order.range(..all).find_map(first);
                 come.or_else(new).or_else(|| self.order.range(later..).find_map(first))
@@ -107,7 +128,7 @@ impl<T> Pool<T> {
     fn rank_of(&self, server: usize) -> Rank {
         let it = &self.servers[server];
         let (had_turn, first, tie, changed) = match self.settings.algorithm {
-            Algorithm::LeastConnections => (false, self.load(server), 0, it.changed),
+            Algorithm::LeastConnections => (false, self.load(server).into(), 0, it.changed),
             Algorithm::First => (false, it.member.id.into(), 0, 0),
             _ => {
                 let weight = i64::from(it.weight());
@@ -144,22 +165,23 @@ impl<T> Pool<T> {
         cheap.min_by_key(|&server| self.servers[server].changed)
     }
 
-    /// A server has had its turn: the next comes after as many positions as all weights are to its own.
+    /// A server has had its turn: the next comes after as many requests as all weights are to its own.
     fn advance(&mut self, server: usize) {
         let (total, position) = (self.total.max(1), self.position);
         let it = &mut self.servers[server];
         let weight = it.weight().max(1);
-        let step = u64::from(total / weight);
+        let request = i128::from(ROUND as u64 / u64::from(total));
+        let step = request * i128::from(total / weight);
         // Turns that it missed while it was full do not come again.
-        let turn = it.turn.filter(|&turn| turn + step + 1 >= position).unwrap_or(position);
+        let turn = it.turn.filter(|&turn| turn + step + request >= position).unwrap_or(position);
         it.rest += total % weight;
         let whole = it.rest >= weight;
         if whole {
             it.rest -= weight;
         }
-        it.turn = Some(turn + step + u64::from(whole));
+        it.turn = Some(turn + step + if whole { request } else { 0 });
         // Where it stands in for servers that are full, their turns pass: they have none to make up for later.
-        self.position = position.max(turn.saturating_sub(step)) + 1;
+        self.position = position.max(turn - step) + request;
     }
 
     /// Requests at a server, there and in its queue, for its weight.
