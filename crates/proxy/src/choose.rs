@@ -378,32 +378,19 @@ impl Session {
         });
     }
 
-    /// The server of a connection that only this client may use, if it is to stay there: after a 401 or
-    /// 407, or with `option prefer-last-server`.
+    /// The server of a connection that only this client may use, if it is to stay there: it logs in with that
+    /// connection, or `option prefer-last-server` is set.
     fn last_server(&self, back: &ProxyState) -> Option<usize> {
-        if self.own.is_empty() || !(self.own.logs_in() || back.config.options.prefer_last_server) {
-            return None;
-        }
-        back.servers.iter().enumerate().position(|(place, server)| {
-            self.own.lead_to(server) && {
-                let pool = lock(&back.pool);
-                let place = pool.find(place, |it| it.is(server));
-                place.is_some_and(|place| self.may_stay(back, &pool, place))
-            }
+        let server_of = |link: &Held| {
+            let place = back.servers.iter().position(|server| link.spec.is_of(server))?;
+            let pool = lock(&back.pool);
+            let now = pool.find(place, |it| it.is(&back.servers[place]))?;
+            may_stay(back, &pool, now, link.private).then_some(place)
+        };
+        let login = self.own.find_latest(|link| link.private.then(|| server_of(link))?);
+        login.or_else(|| {
+            back.config.options.prefer_last_server.then(|| self.own.find_latest(server_of))?
         })
-    }
-
-    /// The server at this place of the pool keeps a client that has its own connection to it.
-    fn may_stay(&self, back: &ProxyState, pool: &Servers, place: usize) -> bool {
-        let Some(member) = pool.member(place) else { return false };
-        // A reload may have made it a backup. Only a login is worth staying there.
-        let is_in_reserve = member.backup && pool.usable().0 > 0 && !self.own.logs_in();
-        let usable = member.usable == Usable::Yes && member.weight > 0 && !is_in_reserve;
-        let free = pool.limit(place).is_none_or(|limit| pool.served(place) < limit);
-        let waits = pool.queued_at(place) as u32 + 1;
-        let may_wait =
-            self.own.logs_in() || back.config.keep_alive_queue.is_none_or(|most| waits < most);
-        usable && (free || may_wait)
     }
 
     /// A connection that waits for a request such as this one: the client's own, or one that is shared.
@@ -615,6 +602,18 @@ pub(crate) fn is_up(back: &ProxyState, place: usize) -> bool {
 fn serves(pool: &Servers, (place, server): &Seat) -> bool {
     let place = pool.find(*place, |it| it.is(server));
     place.and_then(|place| pool.member(place)).is_some_and(|member| member.usable != Usable::No)
+}
+
+/// The server at this place of the pool keeps a client that has its own connection to it.
+fn may_stay(back: &ProxyState, pool: &Servers, place: usize, logs_in: bool) -> bool {
+    let Some(member) = pool.member(place) else { return false };
+    // A reload may have made it a backup. Only a login is worth staying there.
+    let is_in_reserve = member.backup && pool.usable().0 > 0 && !logs_in;
+    let usable = member.usable == Usable::Yes && member.weight > 0 && !is_in_reserve;
+    let free = pool.limit(place).is_none_or(|limit| pool.served(place) < limit);
+    let waits = pool.queued_at(place) as u32 + 1;
+    let may_wait = logs_in || back.config.keep_alive_queue.is_none_or(|most| waits < most);
+    usable && (free || may_wait)
 }
 
 /// Counts something for the backend, and for the server if there is one.

@@ -79,11 +79,10 @@ impl Session {
         self.txn.record.server_status = self.txn.response.status();
         self.judge_answer();
         crate::script::service::learn(&mut self.txn);
-        if matches!(self.txn.response.status(), 401 | 407) {
-            self.own.begin_login();
-            if is_for_the_connection(&self.txn.response) {
-                link.keep_private();
-            }
+        if matches!(self.txn.response.status(), 401 | 407)
+            && is_for_the_connection(&self.txn.response)
+        {
+            link.keep_private();
         }
         // As HAProxy: by what the server sent, whatever rules make of it.
         let coding = coding.filter(|_| {

@@ -42,7 +42,7 @@ impl From<Box<Session>> for Waiting {
         let state = SessionState { world, front, client, served, added };
         let Session { client, timer, own, counted: (counted, _), .. } = *session;
         let Side { stream, input, .. } = client;
-        let nothing = input.is_empty() && own.is_empty() && !own.logs_in();
+        let nothing = input.is_empty() && own.is_empty();
         let more = (!nothing).then(|| Box::new(More { input, own }));
         Self { state, stream, timer, ready: clock::now(), more, counted }
     }
