@@ -104,8 +104,9 @@ struct Tls<'a> {
 }
 
 impl<'a> ConnectSpec<'a> {
-    /// As the server line says, and a `connect` line with its port. It fails if the server has no
-    /// address yet, or TLS cannot be had as configured.
+    /// As the server line says, and a `connect` line with its port. Without `default` that line may lead to another
+    /// service, for which `check-sni` and `check-proto` do not count. It fails if the server has no address yet, or TLS
+    /// cannot be had as configured.
     pub(super) fn new(
         subject: &'a Subject,
         line: Option<&'a Connect>,
@@ -138,9 +139,9 @@ impl<'a> ConnectSpec<'a> {
         let through = line.is_some_and(|line| line.via_socks4) || (default && check.via_socks4);
         let via = server.socks4.filter(|_| through);
         let own = line.and_then(|line| line.protocol.as_ref());
-        let traffic = server.protocol.as_ref().filter(|_| default);
+        let usual = check.protocol.as_ref().or(server.protocol.as_ref()).filter(|_| default);
         let application = subject.proxy.config.application.as_ref();
-        let protocol = match own.or(check.protocol.as_ref()).or(traffic).map(String::as_str) {
+        let protocol = match own.or(usual).map(String::as_str) {
             _ if !http => Protocol::Plain,
             Some("fcgi") if application.is_some() => Protocol::FastCgi(Default::default()),
             None => Protocol::Agreed(Settings::default()),
@@ -151,10 +152,11 @@ impl<'a> ConnectSpec<'a> {
         let as_traffic = check.alpn.is_empty() && (!http || matches!(protocol, Protocol::Http2(_)));
         let inherited = server.tls.as_ref().filter(|_| as_traffic).map(|tls| tls.alpn.as_slice());
         let alpn = line.map(|line| line.alpn.as_slice()).filter(|it| !it.is_empty()).or(inherited);
+        let name = check.sni.as_deref().filter(|_| default);
         let tls = match tls {
             true => Some(Tls {
                 config: subject.tls(alpn)?,
-                name: line.and_then(|line| line.sni.as_deref()).or(check.sni.as_deref()),
+                name: line.and_then(|line| line.sni.as_deref()).or(name),
             }),
             false => None,
         };
