@@ -14,7 +14,7 @@ use haproxy_cfg::model::bind::ServerTls;
 use haproxy_cfg::model::proxy::{BackendChoice, ServerState as StateFile};
 use haproxy_cfg::model::server::{Host, Port, Server};
 use haproxy_cfg::model::stick::StickTable;
-use haproxy_cfg::model::{Config, Proxy};
+use haproxy_cfg::model::{Config, Global, Proxy};
 
 use crate::afresh::{self, demoted};
 use crate::cache::Cache;
@@ -82,7 +82,8 @@ impl World {
                 if !afresh::shares_table(&config, proxy) {
                     heritage.forgotten = Forgotten { demoted: demoted.get(&*proxy.name), marks };
                 }
-                state(&stuck_to, fullconn, proxy, &heritage, states.as_ref())
+                let settings = pool_settings(&config.global, proxy, fullconn);
+                state(&stuck_to, settings, proxy, &heritage, states.as_ref())
             })
             .collect();
         // Each tunnel may keep another state alive, and each `add server` makes one.
@@ -211,7 +212,7 @@ fn keep_table(
 /// `reload`: what the state files say, if this is one.
 fn state(
     stuck_to: &HashSet<&str>,
-    fullconn: u32,
+    settings: select::Settings,
     proxy: &Arc<Proxy>,
     heritage: &Heritage<'_>,
     reload: Option<&States<'_>>,
@@ -244,7 +245,6 @@ fn state(
         .iter()
         .map(|it| server_state(it, known(it).map(|(_, old)| old), lasts(it), &dealt, resolvers))
         .collect();
-    let settings = pool_settings(proxy, fullconn);
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
     let offered = if proxy.disabled { &[][..] } else { &servers };
     // Without any of its servers the name may stand for another application now, as when two backends swap names.
@@ -568,7 +568,7 @@ fn is_weighed_by_records(server: &Server) -> bool {
         && matches!(&server.address.host, Host::Name(name, _) if is_service(name))
 }
 
-fn pool_settings(proxy: &Proxy, fullconn: u32) -> select::Settings {
+fn pool_settings(global: &Global, proxy: &Proxy, fullconn: u32) -> select::Settings {
     /// What is random differs from process to process.
     static SEED: LazyLock<u64> = LazyLock::new(|| u64::from(std::process::id()) << 16);
     select::Settings {
@@ -578,6 +578,7 @@ fn pool_settings(proxy: &Proxy, fullconn: u32) -> select::Settings {
         affinity: proxy.affinity,
         all_backups: proxy.options.all_backups,
         redispatch: proxy.redispatch != 0 && !proxy.options.persist,
+        refuses_stranded: global.written_for.is_at_least("2.8"),
         fullconn: proxy.fullconn.unwrap_or(fullconn),
         seed: *SEED | u64::from(proxy.id),
     }

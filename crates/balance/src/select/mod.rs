@@ -291,28 +291,31 @@ impl<T> Pool<T> {
     /// client belongs to it and `redispatch` is off. One that is drained keeps its own clients, and all where no other
     /// server is left. Call [`Self::next`] afterwards.
     ///
-    /// Returns those who wait no longer, because `redispatch` sends them elsewhere and no server is left.
+    /// Returns those who wait no longer, because no server is left: those that `redispatch` sends elsewhere, or with
+    /// [`Settings::refuses_stranded`] all that have no server of their own.
     pub fn set_usable(&mut self, server: usize, usable: Usable) -> Vec<Ticket> {
         if self.servers.get(server).is_none_or(|it| it.member.usable == usable) {
             return Vec::new();
         }
         self.change(server, |it| it.member.usable = usable);
-        if usable == Usable::OnlyReturning && !self.group.is_empty() {
-            self.queues.release(server, false);
-            self.hash_again();
-        }
-        if usable != Usable::No {
-            return Vec::new();
-        }
-        let moved = self.queues.release(server, self.settings.redispatch);
+        let Settings { redispatch, refuses_stranded, .. } = self.settings;
+        let is_last = self.group.is_empty();
+        let moved = match usable {
+            Usable::Yes => return Vec::new(),
+            Usable::OnlyReturning if is_last => Vec::new(),
+            Usable::OnlyReturning => self.queues.release(server, false),
+            Usable::No => self.queues.release(server, redispatch),
+        };
         self.hash_again();
-        if !(self.settings.redispatch && self.group.is_empty()) {
-            return Vec::new();
-        }
-        for ticket in &moved {
+        let refused = match is_last {
+            true if refuses_stranded => self.queues.tickets(Line::Backend).collect(),
+            true if redispatch => moved,
+            _ => Vec::new(),
+        };
+        for ticket in &refused {
             self.queues.leave(*ticket);
         }
-        moved
+        refused
     }
 
     /// Who has lost the server that it waited for goes where its hash leads now, like the requests that come after it.

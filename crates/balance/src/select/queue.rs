@@ -118,10 +118,15 @@ impl Queues {
         }
     }
 
+    /// Those who stand in a line.
+    pub(super) fn tickets(&self, line: Line) -> impl Iterator<Item = Ticket> {
+        self.lines.get(&line).into_iter().flatten().map(|place| place.ticket)
+    }
+
     /// Those in the backend's line who have a hash.
     pub(super) fn hashed(&self) -> Vec<(Ticket, u32)> {
-        let places = self.lines.get(&Line::Backend).into_iter().flatten();
-        places.filter_map(|it| Some((it.ticket, self.waiters.get(&it.ticket)?.hash?))).collect()
+        let tickets = self.tickets(Line::Backend);
+        tickets.filter_map(|it| Some((it, self.waiters.get(&it)?.hash?))).collect()
     }
 
     /// Somebody waits for this server from now on, and keeps its turn.

@@ -461,6 +461,24 @@ fn who_waits_for_a_drained_server_by_its_hash_goes_elsewhere() {
 }
 
 #[test]
+fn who_waits_when_the_last_server_goes_is_refused_or_waits_for_its_return() {
+    for (refuses_stranded, gone) in
+        [(false, Usable::No), (true, Usable::No), (true, Usable::OnlyReturning)]
+    {
+        let member = Member { maxconn: 1, ..Member::default() };
+        let mut pool = Pool::new(Settings { refuses_stranded, ..Settings::default() }, [member; 2]);
+        let [_, _, Answer::Wait(ticket)] = [(); 3].map(|()| pool.ask(&Wish::default(), START))
+        else {
+            panic!("both are full");
+        };
+        assert_eq!(pool.set_usable(0, gone), []);
+        assert_eq!(pool.set_usable(1, gone), Vec::from_iter(refuses_stranded.then_some(ticket)));
+        pool.set_usable(0, Usable::Yes);
+        assert_eq!(pool.give_back(0, START), (!refuses_stranded).then_some((ticket, 0)));
+    }
+}
+
+#[test]
 fn first_fills_one_server_after_the_other() {
     let members = [3, 1, 2].map(|id| Member { id, maxconn: 2, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::First), members);
