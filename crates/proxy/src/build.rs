@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, RwLock};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
 use balance::health::{self, Health};
@@ -308,6 +308,7 @@ fn state(
             keep_table(&settings_of(stuck_to, &proxy.name, settings), table, forgotten)
         }),
         servers,
+        names: OnceLock::new(),
         config: Arc::clone(proxy),
     })
 }

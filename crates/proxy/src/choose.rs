@@ -527,7 +527,7 @@ impl Affinity {
                 ServerChoice::Known(place) => Some(*place),
                 ServerChoice::Named(name) => {
                     let name = text(name, txn, Received::default());
-                    config.servers.iter().position(|server| server.name.as_bytes() == name)
+                    str::from_utf8(&name).ok().and_then(|name| back.server_named(name))
                 }
             };
             // A server that cannot be used leaves it to the next rule, a name that none has to `balance`.
@@ -566,11 +566,11 @@ impl Affinity {
             }
             let (name, id) = table.server(&key, time())?;
             let mut servers = back.servers.iter();
-            let named = name.as_ref().and_then(|name| {
-                servers.clone().position(|server| match table.settings().by_address {
-                    true => address_in(&table, server).as_ref() == Some(name),
-                    false => server.config.name == *name,
-                })
+            let named = name.as_ref().and_then(|name| match table.settings().by_address {
+                true => {
+                    servers.clone().position(|it| address_in(&table, it).as_ref() == Some(name))
+                }
+                false => back.server_named(name),
             });
             // Backends and nodes that share a table may have other names and ports for the same machines.
             let numbered = |server: &Arc<ServerState>| {

@@ -292,6 +292,8 @@ pub struct ProxyState {
     pub waiters: Arc<Mutex<Waiters>>,
     /// In the order of [`Proxy::servers`].
     pub servers: Vec<Arc<ServerState>>,
+    /// Their places by name, made when somebody asks first.
+    pub(crate) names: OnceLock<HashMap<Arc<str>, usize>>,
     /// `filter spoe`, in their order.
     pub engines: Vec<Arc<EngineState>>,
     /// Its own stick table.
@@ -350,6 +352,13 @@ impl ProxyState {
     /// A number that no other proxy has as long as this one is used; never 0.
     pub fn identity(&self) -> usize {
         Arc::as_ptr(&self.back).addr()
+    }
+
+    /// The place in [`Self::servers`] of the one with this name.
+    pub(crate) fn server_named(&self, name: &str) -> Option<usize> {
+        let all = self.servers.iter().enumerate();
+        let places = || all.map(|(place, it)| (Arc::clone(&it.config.name), place)).collect();
+        self.names.get_or_init(places).get(name).copied()
     }
 
     /// The place of a server in the pool, which must be this proxy's. `None`: it is not in it any more.

@@ -14,8 +14,8 @@ use haproxy_cfg::model::action::Set;
 use sample::Needs;
 use sample::Value;
 use sample::inputs::{
-    self, Bytes, Call, Connection, Overrides, ProcessStatus, ProxyStatus, ServerStatus, SocketId,
-    TcpState,
+    self, Bytes, Call, Capacity, Connection, Overrides, ProcessStatus, ProxyStatus, ServerStatus,
+    SocketId, TcpState,
 };
 use sample::record::Record;
 use sample::variables::{Name, Room, Variables};
@@ -143,17 +143,6 @@ impl inputs::World for World {
         let front = self.frontends.get(name).and_then(|place| self.proxies.get(*place));
         let front = front.unwrap_or(proxy);
         let pool = lock(&proxy.pool);
-        let places = (0..).take_while(|place| pool.member(*place).is_some());
-        let waiting: usize =
-            pool.queued() + places.map(|place| pool.queued_at(place)).sum::<usize>();
-        let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));
-        // Backups and drained servers count too, and `maxconn` as it is written.
-        let members = (0..).map_while(|place| Some((place, pool.member(place)?)));
-        let places = members.filter(|(_, it)| it.usable != Usable::No).map(|(place, it)| {
-            let taken = pool.served(place) + pool.queued_at(place) as u32;
-            (it.maxconn > 0 && it.maxqueue > 0)
-                .then(|| (it.maxconn + it.maxqueue).saturating_sub(taken))
-        });
         Some(ProxyStatus {
             frontend_id: front.config.id,
             backend_id: proxy.config.id,
@@ -163,9 +152,7 @@ impl inputs::World for World {
             frontend_request_rate: front.front.request_rate.read(),
             backend_session_rate: proxy.back.session_rate.read(),
             usable_servers: pool.in_use().len() as u32,
-            queued: waiting as u32,
-            free_slots: pool.in_use().iter().map(|&place| slots(place)).sum(),
-            free_places: places.sum(),
+            queued: pool.queued_anywhere() as u32,
             total_weight: pool.total_weight(),
             timeouts: {
                 let times = &proxy.config.timeouts;
@@ -175,9 +162,23 @@ impl inputs::World for World {
         })
     }
 
+    fn capacity(&self, backend: &str) -> Option<Capacity> {
+        let pool = lock(&Self::proxy(self, backend)?.pool);
+        let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));
+        // Backups and drained servers count too, and `maxconn` as it is written.
+        let members = (0..).map_while(|place| Some((place, pool.member(place)?)));
+        let places = members.filter(|(_, it)| it.usable != Usable::No).map(|(place, it)| {
+            let taken = pool.served(place) + pool.queued_at(place) as u32;
+            (it.maxconn > 0 && it.maxqueue > 0)
+                .then(|| (it.maxconn + it.maxqueue).saturating_sub(taken))
+        });
+        let free_slots = pool.in_use().iter().map(|&place| slots(place)).sum();
+        Some(Capacity { free_slots, free_places: places.sum() })
+    }
+
     fn server(&self, backend: &str, server: &str) -> Option<ServerStatus> {
         let proxy = self.proxies.get(*self.backends.get(backend)?)?;
-        let place = proxy.servers.iter().position(|it| &*it.config.name == server)?;
+        let place = proxy.server_named(server)?;
         let state = &proxy.servers[place];
         let pool = lock(&proxy.pool);
         // A request that outlasts a reload or `del server` shares the pool, in which servers have moved.

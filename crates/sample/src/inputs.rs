@@ -357,6 +357,10 @@ pub struct SocketId {
 pub trait World {
     /// A proxy's state by its name.
     fn proxy(&self, name: &str) -> Option<ProxyStatus>;
+    /// What the servers of a backend could take yet. This looks at each of them.
+    fn capacity(&self, _backend: &str) -> Option<Capacity> {
+        None
+    }
     /// A server's state.
     fn server(&self, backend: &str, server: &str) -> Option<ServerStatus>;
     /// A stick table by the name of its proxy, `peers` section or `section/name`.
@@ -442,14 +446,19 @@ pub struct ProxyStatus {
     pub usable_servers: u32,
     /// Requests that wait, in the backend and at its servers.
     pub queued: u32,
-    /// Connections that its servers could take yet, from the sum of their `maxconn`; `None`: without limit.
-    pub free_slots: Option<u32>,
-    /// The same and what their queues could take, from `maxqueue`; `None`: one of them is without limit.
-    pub free_places: Option<u32>,
     /// Sum of the weights of servers in use.
     pub total_weight: u32,
     /// `timeout client`, `timeout server` and `timeout tunnel` in milliseconds, 0 without one.
     pub timeouts: [u64; 3],
+}
+
+/// What the servers of a backend could take yet.
+#[derive(Clone, Copy, Debug)]
+pub struct Capacity {
+    /// Connections, from the sum of their `maxconn`; `None`: without limit.
+    pub free_slots: Option<u32>,
+    /// The same and what their queues could take, from `maxqueue`; `None`: one of them is without limit.
+    pub free_places: Option<u32>,
 }
 
 /// The state of a server.

@@ -424,6 +424,11 @@ impl<T> Pool<T> {
         self.queues.len(Line::Backend)
     }
 
+    /// All requests that wait, for any server or for a certain one.
+    pub fn queued_anywhere(&self) -> usize {
+        self.queues.total()
+    }
+
     /// How many have got a slot after they had waited for this server, or with `None` for any. The number wraps round.
     pub fn dequeued(&self, server: Option<usize>) -> u32 {
         server.map_or(self.dequeued, |server| self.servers.get(server).map_or(0, |it| it.dequeued))

@@ -373,7 +373,7 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
             assert_eq!(pool.best(avoid, now), by_looking_at_all(pool, avoid), "{pool:?}");
         }
         let queued = pool.queued() + (0..4).map(|server| pool.queued_at(server)).sum::<usize>();
-        assert_eq!(queued, waiting.len());
+        assert_eq!([queued, pool.queued_anywhere()], [waiting.len(); 2]);
     }
     for server in 0..4 {
         pool.set_usable(server, Usable::Yes);

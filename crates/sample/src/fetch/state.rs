@@ -14,8 +14,11 @@ use crate::variables::{Name, Scope, Variables};
 
 macro_rules! proxy {
     ($name:literal, $it:ident => $value:expr) => {
+        proxy!($name, proxy, $it => $value)
+    };
+    ($name:literal, $look:ident, $it:ident => $value:expr) => {
         Row::new(&[$name], Int, |inputs, args| {
-            inputs.world.proxy(here(inputs, args.name(0))).map(|$it| Value::Int($value)).into()
+            inputs.world.$look(here(inputs, args.name(0))).map(|$it| Value::Int($value)).into()
         })
         .args(0, &[Kind::Proxy])
     };
@@ -135,8 +138,8 @@ pub(super) static ROWS: &[Row] = &[
         servers => i64::from(it.queued.div_ceil(servers)),
     }),
     // -1: a server has no limit.
-    proxy!("connslots", it => it.free_places.map_or(-1, i64::from)),
-    proxy!("be_conn_free", it => it.free_slots.map_or(-1, i64::from)),
+    proxy!("connslots", capacity, it => it.free_places.map_or(-1, i64::from)),
+    proxy!("be_conn_free", capacity, it => it.free_slots.map_or(-1, i64::from)),
     Row::new(&["srv_conn_free"], Int, |inputs, args| {
         server(inputs, args).map(|it| Value::Int(it.free.map_or(-1, i64::from))).into()
     })

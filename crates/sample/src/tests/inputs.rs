@@ -10,7 +10,7 @@ use http::{Head, Version};
 
 use crate::compiler::{Compiler, Files};
 use crate::inputs::{
-    Bytes, Connection, Inputs, Overrides, ProcessStatus, ProxyStatus, ServerStatus, World,
+    Bytes, Capacity, Connection, Inputs, Overrides, ProcessStatus, ProxyStatus, ServerStatus, World,
 };
 use crate::record::Record;
 use crate::users::{Password, User, UserList};
@@ -34,11 +34,10 @@ pub(crate) struct Process {
 
 impl World for Process {
     fn proxy(&self, name: &str) -> Option<ProxyStatus> {
-        (name == "tb").then(|| ProxyStatus {
-            free_slots: Some(0),
-            free_places: Some(0),
-            ..ProxyStatus::default()
-        })
+        (name == "tb").then(ProxyStatus::default)
+    }
+    fn capacity(&self, name: &str) -> Option<Capacity> {
+        (name == "tb").then_some(Capacity { free_slots: Some(0), free_places: Some(0) })
     }
     fn server(&self, _: &str, _: &str) -> Option<ServerStatus> {
         None
