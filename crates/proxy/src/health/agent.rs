@@ -29,8 +29,7 @@ pub(super) async fn ask(subject: &Subject, agent: &Agent) -> (Verdict, Option<(R
 }
 
 async fn answer(subject: &Subject, agent: &Agent) -> Result<Link, Verdict> {
-    let timeouts = &subject.proxy.config.timeouts;
-    let mut deadline = Deadline::new(agent.interval, timeouts.connect, timeouts.check);
+    let mut deadline = Deadline::new(subject, agent.interval);
     let spec = ConnectSpec::to_agent(subject, agent)?;
     let mut link = Link::open(&spec, false, &mut deadline).await?;
     if let Some(text) = &agent.send {

@@ -30,24 +30,25 @@ use crate::socks;
 use crate::stream::{Socket, Stream};
 use crate::tls::Connector;
 
-/// The time that a check has for each of its connections. `timeout check` begins anew when a connection stands, and
-/// never makes the whole shorter.
+/// The time that a check has for each of its connections. `timeout check` begins anew when a connection stands.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
     until: Instant,
     connect: Duration,
     read: Option<Duration>,
+    /// `timeout check` may make the whole shorter. HAProxy 2.6.12 notices that only by chance, so that files for it may
+    /// have a time which their servers do not keep.
+    is_strict: bool,
 }
 
 impl Deadline {
     /// From now on.
-    pub(super) fn new(
-        interval: Duration,
-        connect: Option<Duration>,
-        read: Option<Duration>,
-    ) -> Self {
-        let connect = connect.filter(|_| read.is_some()).unwrap_or(interval).min(interval);
-        Self { until: Instant::now() + connect, connect, read }
+    pub(super) fn new(subject: &Subject, interval: Duration) -> Self {
+        let timeouts = &subject.proxy.config.timeouts;
+        let read = timeouts.check;
+        let connect = timeouts.connect.filter(|_| read.is_some()).unwrap_or(interval).min(interval);
+        let is_strict = subject.world.config.global.written_for.is_at_least("2.8");
+        Self { until: Instant::now() + connect, connect, read, is_strict }
     }
 
     fn connecting(&mut self) {
@@ -57,6 +58,14 @@ impl Deadline {
     fn connected(&mut self) {
         if let Some(read) = self.read {
             self.until = self.until.max(Instant::now() + read);
+        }
+    }
+
+    /// The handshakes are over too.
+    fn ready(&mut self) {
+        match self.read {
+            Some(read) if self.is_strict => self.until = Instant::now() + read,
+            _ => self.connected(),
         }
     }
 
@@ -264,12 +273,12 @@ impl Link {
                     })
                 };
                 let made = deadline.wait(Status::L6Timeout, handshake).await?.map_err(failed)?;
-                deadline.connected();
                 agreed = made.1.alpn.as_deref() == Some(b"h2");
                 made.0
             }
             (_, plain) => plain,
         };
+        deadline.ready();
         let carried = |stream, codec| {
             let ending = upstream::Ending { patience: 0, in_order };
             Stream::Http2(Box::new(upstream::begin(Side::new(stream), codec, None, ending)))

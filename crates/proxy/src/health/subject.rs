@@ -103,9 +103,8 @@ impl Subject {
     /// Checks it once.
     pub(super) async fn check(&self, reaper: &ChildReaper) -> Verdict {
         let began = Instant::now();
-        let timeouts = &self.proxy.config.timeouts;
         let interval = self.server.config.check.interval;
-        let mut deadline = Deadline::new(interval, timeouts.connect, timeouts.check);
+        let mut deadline = Deadline::new(self, interval);
         let checks = &self.proxy.config.checks;
         let result = match &checks.kind {
             CheckKind::Http(steps) => script::run(self, steps, true, &mut deadline).await,
