@@ -18,6 +18,7 @@ use haproxy_cfg::model::{Config, Global, Proxy};
 
 use crate::afresh::{self, demoted};
 use crate::cache::Cache;
+use crate::edit::Edit;
 use crate::spoe::EngineState;
 use crate::state::{
     Counters, Listening, Process, ProxyState, ServerState, Servers, Waiters, World, lock,
@@ -223,43 +224,41 @@ fn state(
         return Arc::clone(same);
     }
     let Heritage { front, back: old, table, forgotten, resolvers } = *heritage;
-    let places: HashMap<&str, usize> = old
-        .iter()
-        .flat_map(|old| old.servers.iter().enumerate())
-        .map(|(place, server)| (&*server.config.name, place))
-        .collect();
     // Who has a state file wants states to last, whatever a line says. A file that nobody writes is none.
     let lasts = |server: &Server| match reload {
         Some(states) => states.line(&proxy.name, &server.name).is_some(),
         None => !matches!(proxy.server_state, StateFile::None),
     };
-    let known = |server: &Server| {
-        let place = *places.get(&*server.name)?;
-        let before = old?.servers.get(place)?;
-        (lasts(server) || goes_on(before, server) && !(is_reload && is_elsewhere(before, server)))
-            .then_some((place, before))
-    };
-    let dealt = old.map(|old| dealt_names(&old.servers)).unwrap_or_default();
-    let servers: Vec<_> = proxy
-        .servers
-        .iter()
-        .map(|it| server_state(it, known(it).map(|(_, old)| old), lasts(it), &dealt, resolvers))
+    let before = old.map_or(&[][..], |old| &old.servers);
+    let known: Vec<_> = (proxy.servers.iter().zip(namesakes(before, &proxy.servers)))
+        .map(|(server, place)| {
+            place.map(|place| (place, &before[place])).filter(|(_, old)| {
+                lasts(server) || goes_on(old, server) && !(is_reload && is_elsewhere(old, server))
+            })
+        })
+        .collect();
+    let dealt = dealt_names(before);
+    let servers: Vec<_> = (proxy.servers.iter().zip(&known))
+        .map(|(it, known)| {
+            server_state(it, known.map(|(_, old)| old), lasts(it), &dealt, resolvers)
+        })
         .collect();
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
     let offered = if proxy.disabled { &[][..] } else { &servers };
     // Without any of its servers the name may stand for another application now, as when two backends swap names.
     // Backups tell only where there are no others: many backends have the same one.
     let only_backups = proxy.servers.iter().all(|it| it.backup);
-    let mut telling = proxy.servers.iter().filter(|it| only_backups || !it.backup);
-    let is_another =
-        is_reload && !telling.any(|it| known(it).is_some_and(|(_, before)| goes_on(before, it)));
+    let mut telling = proxy.servers.iter().zip(&known).filter(|(it, _)| only_backups || !it.backup);
+    let is_another = is_reload
+        && !telling.any(|(it, known)| known.is_some_and(|(_, before)| goes_on(before, it)));
     let (pool, waiters) = match old {
         Some(old) => {
             let mut pool = lock(&old.pool);
             let members: Vec<_> = offered
                 .iter()
-                .map(|server| {
-                    let place = known(&server.config).and_then(|(place, old)| {
+                .zip(&known)
+                .map(|(server, known)| {
+                    let place = known.and_then(|(place, old)| {
                         pool.find(place, |it| it.is(old)).map(|place| (place, old))
                     });
                     let now = place.and_then(|(place, old)| Some((old, *pool.member(place)?)));
@@ -311,6 +310,15 @@ fn state(
         names: OnceLock::new(),
         config: Arc::clone(proxy),
     })
+}
+
+/// For each line, the place of the server that had its name.
+fn namesakes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>> {
+    let edit = Edit::between(old, new, |old, new| Arc::ptr_eq(&old.config, new));
+    let places: HashMap<&str, usize> =
+        edit.old.clone().map(|place| (&*old[place].config.name, place)).collect();
+    let lines = new.iter().enumerate();
+    lines.map(|(at, line)| edit.origin(at).or_else(|| places.get(&*line.name).copied())).collect()
 }
 
 /// Whether both frontends ask clients for the same certificates.

@@ -41,6 +41,7 @@ pub mod compress;
 mod connect_spec;
 mod cookie;
 mod datagrams;
+mod edit;
 pub mod errors;
 pub mod events;
 mod exchange;

@@ -22,6 +22,7 @@ use sample::{xxh32, xxh64};
 
 use crate::cache::Cache;
 use crate::clock::{self, Millis};
+use crate::edit::Edit;
 use crate::idle::Idle;
 use crate::slot::Waiter;
 use crate::spoe::EngineState;
@@ -85,7 +86,7 @@ impl World {
         let known: HashSet<_> = other.servers_apart_from(self).map(|it| idle(it)).collect();
         let gone = self.servers_apart_from(other).filter(|it| !known.contains(&idle(it)));
         gone.for_each(|server| server.idle.close());
-        let engines = self.proxies_apart_from(other).flat_map(|proxy| &proxy.engines);
+        let engines = self.proxies_apart_from(other).flat_map(|(_, proxy)| &proxy.engines);
         engines.for_each(|engine| engine.retire(self));
         for (name, cache) in &self.caches {
             if other.caches.get(name).is_none_or(|it| !Arc::ptr_eq(it, cache)) {
@@ -94,20 +95,23 @@ impl World {
         }
     }
 
-    /// The servers of the proxies that `other` does not share. An order changes one proxy of thousands.
+    /// At least the servers that `other` does not share. An order changes one of thousands.
     fn servers_apart_from<'a>(
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = &'a Arc<ServerState>> {
-        self.proxies_apart_from(other).flat_map(|proxy| &proxy.servers)
+        self.proxies_apart_from(other).flat_map(|(place, proxy)| {
+            let others = other.proxies.get(place).map_or(&[][..], |it| &it.servers);
+            &proxy.servers[Edit::between(others, &proxy.servers, Arc::ptr_eq).new]
+        })
     }
 
     fn proxies_apart_from<'a>(
         &'a self,
         other: &'a Self,
-    ) -> impl Iterator<Item = &'a Arc<ProxyState>> {
+    ) -> impl Iterator<Item = (usize, &'a Arc<ProxyState>)> {
         let all = self.proxies.iter().enumerate();
-        all.filter(|(place, proxy)| !other.has_at(*place, proxy)).map(|(_, proxy)| proxy)
+        all.filter(|(place, proxy)| !other.has_at(*place, proxy))
     }
 
     /// Whether this very proxy stands at that place.

@@ -1,6 +1,5 @@
 //! Servers that come and go while the proxy runs: `add server`, `del server`.
 
-use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -77,12 +76,13 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
         return Err("MUX protocol is not usable for server.\n".to_owned());
     }
     tracks(call, &server)?;
-    let used: HashMap<_, _> =
-        proxy.servers.iter().map(|it| (it.config.id, &it.config.name)).collect();
+    let others = &proxy.config.servers;
     if server.id == 0 {
-        server.id = (1..).find(|id| !used.contains_key(id)).unwrap_or(u32::MAX);
-    } else if let Some(other) = used.get(&server.id) {
-        let id = server.id;
+        let mut used: Vec<_> = others.iter().map(|it| it.id).collect();
+        used.sort_unstable();
+        server.id = used.into_iter().fold(1, |free, id| free + u32::from(id == free));
+    } else if let Some(other) = others.iter().find(|it| it.id == server.id) {
+        let (id, other) = (server.id, &other.name);
         return Err(format!("'id' : custom id {id} already used by 'server {other}'.\n"));
     }
     server.added = true;
