@@ -562,7 +562,9 @@ impl Draft {
         server: crate::model::server::Server,
         args: &Args<'_>,
     ) -> Result<(), Fault> {
-        if let Some(first) = self.proxy.servers.iter().find(|it| it.name == server.name) {
+        // As in HAProxy, an `id` tells two of one name apart.
+        let mut unnumbered = self.proxy.servers.iter().filter(|it| it.id == 0 && server.id == 0);
+        if let Some(first) = unnumbered.find(|it| it.name == server.name) {
             let message = format!(
                 "backend '{}', another server named '{}' was already defined, please use distinct names",
                 self.proxy.name, server.name

@@ -183,6 +183,18 @@ fn servers_take_no_tickets_where_global_says_so() {
 }
 
 #[test]
+fn an_id_tells_servers_of_one_name_apart() {
+    let proxy = listen(
+        "server s 198.51.100.1:80\n server s 198.51.100.2:80 id 5\n server s 198.51.100.3:80 id 7\n \
+         server s.7 198.51.100.4:80",
+    );
+    let names: Vec<_> = proxy.servers.iter().map(|it| &*it.name).collect();
+    assert_eq!(names, ["s", "s.5", "s.7.7", "s.7"]);
+    let twice = read("listen a\n bind :80\n server s 198.51.100.1:80\n server s 198.51.100.2:80");
+    assert!(twice.config.is_none());
+}
+
+#[test]
 fn buffers_of_size_0_are_those_of_the_system() {
     let loaded = read(
         "global\n tune.rcvbuf.client 0\n tune.sndbuf.client 0\n tune.rcvbuf.server 0\n tune.sndbuf.server 0\n \

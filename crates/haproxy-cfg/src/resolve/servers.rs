@@ -1,5 +1,6 @@
 //! Servers: their numbers, checks and states, and the servers that they track.
 
+use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -76,6 +77,7 @@ pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
         // A number of one's own takes the place of one that would have been given.
         next += 1;
     }
+    rename_namesakes(proxy, context);
     for (word, when) in std::mem::take(&mut draft.use_servers) {
         let choice = if word.text.contains('%') {
             format_of(context, &word).map(ServerChoice::Named)
@@ -91,6 +93,26 @@ pub(super) fn servers(draft: &mut Draft, context: &mut Context<'_>) {
             found.map(ServerChoice::Known)
         };
         proxy.use_server.extend(choice.map(|choice| (choice, when)));
+    }
+}
+
+/// Reloads, state files and stick tables know a server by its name: of those that share one, only the first keeps it.
+fn rename_namesakes(proxy: &mut Proxy, context: &mut Context<'_>) {
+    let mut taken: HashSet<_> = proxy.servers.iter().map(|it| Arc::clone(&it.name)).collect();
+    let mut seen = HashSet::new();
+    for server in proxy.servers.iter_mut().filter(|it| !seen.insert(Arc::clone(&it.name))) {
+        let mut name = Arc::clone(&server.name);
+        while !taken.insert(Arc::clone(&name)) {
+            name = format!("{name}.{}", server.id).into();
+        }
+        let message = format!(
+            "backend '{}', another server named '{}' was already defined: this one is called '{name}'",
+            proxy.name, server.name
+        );
+        context
+            .findings
+            .push(Finding::warning(Consistency::Duplicate, message).at(server.place, ""));
+        Arc::make_mut(server).name = name;
     }
 }
 
