@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use haproxy_cfg::model::Config;
-use haproxy_cfg::model::bind::{Bind, Endpoint, Network};
+use haproxy_cfg::model::bind::{Bind, Endpoint, Network, Permissions};
 use nix::sys::stat::fstat;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 
@@ -29,12 +29,22 @@ pub struct Listener {
     pub network: Network,
     /// The socket. Copies share it: it closes with the last.
     pub socket: Arc<OwnedFd>,
+    /// What its line says of its file. `None`: another process has bound it.
+    permissions: Option<Permissions>,
 }
 
 impl Listener {
     /// Whether it is a socket of that line. Other lines may have the same address on other interfaces.
     pub(crate) fn is_of(&self, bind: &Bind) -> bool {
         bind.endpoints.contains(&self.endpoint) && bind.network == self.network
+    }
+
+    /// Its line has other `mode`, `user` or `group` now. If the last line is not known, the file stays as it is.
+    fn change_permissions(&self, new: Permissions) -> io::Result<()> {
+        match (&self.endpoint, self.permissions) {
+            (Endpoint::Unix(path), Some(old)) => unix::change_permissions(path, old, new),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -162,23 +172,33 @@ pub fn bind_again(
     });
     for (owner, backlog, bind) in api.chain(proxies).chain(forwards).chain(peers) {
         for endpoint in &bind.endpoints {
-            let open_already = left.take(endpoint, &bind.network);
-            let socket = match open_already.filter(|it| suits(&it.socket, bind, endpoint)) {
-                Some(listener) => {
-                    kept.push((Arc::clone(&listener.socket), bind, endpoint, backlog));
+            let anew = || {
+                let open = || open(bind, endpoint, backlog, expected);
+                let opened = sys::netns::within(bind.network.namespace.as_deref(), open);
+                opened.map(|socket| Arc::new(socket.into()))
+            };
+            let socket = match left.take(endpoint, &bind.network) {
+                Some(listener) if suits(&listener.socket, bind, endpoint) => {
+                    kept.push((listener.clone(), bind, backlog));
                     Ok(listener.socket)
                 }
-                None => {
-                    let open = || open(bind, endpoint, backlog, expected);
-                    let opened = sys::netns::within(bind.network.namespace.as_deref(), open);
-                    opened.map(|socket| Arc::new(socket.into()))
+                // Its folder may be gone or read-only, which must not keep all else from being reloaded.
+                Some(listener) if matches!(endpoint, Endpoint::Unix(_)) => {
+                    anew().or_else(|error| {
+                        log::warn!(
+                            "{listener}: its file is lost, and cannot be made again: {error}"
+                        );
+                        Ok(listener.socket)
+                    })
                 }
+                _ => anew(),
             };
             match socket {
                 Ok(socket) => bound.push(Listener {
                     endpoint: endpoint.clone(),
                     network: bind.network.clone(),
                     socket,
+                    permissions: Some(bind.permissions),
                 }),
                 Err(error) => {
                     errors.push(BindError {
@@ -193,9 +213,9 @@ pub fn bind_again(
     if !errors.is_empty() {
         return Err(errors);
     }
-    for (socket, bind, endpoint, backlog) in kept {
-        if let Err(error) = adjust(&socket, bind, endpoint, backlog) {
-            log::warn!("{}: its new options: {error}", address(endpoint));
+    for (listener, bind, backlog) in kept {
+        if let Err(error) = adjust(&listener, bind, backlog) {
+            log::warn!("{listener}: its new options: {error}");
         }
     }
     Ok(bound)
@@ -205,8 +225,7 @@ pub fn bind_again(
 fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
     let address = match endpoint {
         Endpoint::Ip(address) | Endpoint::Datagram(address) => address,
-        // Without its folder no other one can be made, and each reload would be refused.
-        Endpoint::Unix(path) => return unix::is_bound(path) || !path.with_file_name(".").exists(),
+        Endpoint::Unix(path) => return unix::is_bound(path),
         Endpoint::Abstract(_) | Endpoint::Descriptor(_) => return true,
     };
     let hears_both = address.is_ipv6() && address.ip().is_unspecified();
@@ -250,13 +269,8 @@ fn set_mss(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
 }
 
 /// Gives an open socket the options of its new line.
-fn adjust(
-    socket: &OwnedFd,
-    bind: &Bind,
-    endpoint: &Endpoint,
-    backlog: Option<u32>,
-) -> io::Result<()> {
-    let socket = SockRef::from(socket);
+fn adjust(listener: &Listener, bind: &Bind, backlog: Option<u32>) -> io::Result<()> {
+    let (socket, endpoint) = (SockRef::from(listener), &listener.endpoint);
     if matches!(endpoint, Endpoint::Ip(_) | Endpoint::Datagram(_)) {
         bind_device(&socket, bind, endpoint);
     }
@@ -271,7 +285,7 @@ fn adjust(
             socket.listen(queue(bind, backlog))
         }
         Endpoint::Datagram(address) => set_transparent(&socket, *address, bind.transparent),
-        Endpoint::Unix(path) => unix::renew_permissions(bind, path),
+        Endpoint::Unix(_) => listener.change_permissions(bind.permissions),
         Endpoint::Abstract(_) | Endpoint::Descriptor(_) => Ok(()),
     }
 }
@@ -315,6 +329,19 @@ impl Listeners {
         Self(listeners.collect())
     }
 
+    /// A reload is taken back: the files of unix sockets get the permissions of the lines `before` it again.
+    pub fn restore_permissions(&self, before: &Self) {
+        let wanted: HashMap<_, _> =
+            before.iter().filter_map(|it| Some((&it.endpoint, it.permissions?))).collect();
+        for listener in self.iter() {
+            if let Some(wanted) = wanted.get(&listener.endpoint)
+                && let Err(error) = listener.change_permissions(*wanted)
+            {
+                log::warn!("{listener}: its former permissions: {error}");
+            }
+        }
+    }
+
     /// Of each, whether `other` lacks it.
     pub fn not_in(&self, other: &Self) -> Vec<bool> {
         let other: HashSet<_> = other.iter().map(|it| Arc::as_ptr(&it.socket)).collect();
@@ -340,7 +367,7 @@ impl Listeners {
 
     /// Adds a socket that somebody else bound: another process, or a supervisor.
     pub fn add(&mut self, endpoint: Endpoint, network: Network, socket: OwnedFd) {
-        self.push(Listener { endpoint, network, socket: Arc::new(socket) });
+        self.push(Listener { endpoint, network, socket: Arc::new(socket), permissions: None });
     }
 
     /// All of them.

@@ -45,7 +45,7 @@ pub struct Bind {
     /// `tcp-ut`
     pub user_timeout: Option<Duration>,
     /// `mode`, `user` and `group` of a unix socket, resolved.
-    pub permissions: (Option<u32>, Option<u32>, Option<u32>),
+    pub permissions: Permissions,
     /// `level` of a runtime API.
     pub level: Level,
     /// `severity-output` of a runtime API: `none`, `number`, `string`
@@ -81,17 +81,17 @@ pub enum Congestion {
     Bbr,
 }
 
+/// The mode, the user and the group of a unix socket, as far as its line names them.
+pub type Permissions = (Option<u32>, Option<u32>, Option<u32>);
+
 impl Bind {
     /// A line without any option, and without an address yet.
-    pub fn new(place: Span, permissions: (Option<u32>, Option<u32>, Option<u32>)) -> Self {
+    pub fn new(place: Span, permissions: Permissions) -> Self {
         Self { place, permissions, ..Self::default() }
     }
 
     /// A runtime API that allows everything, as a master has: no line of the configuration says it.
-    pub fn api(
-        endpoints: Vec<Endpoint>,
-        permissions: (Option<u32>, Option<u32>, Option<u32>),
-    ) -> Self {
+    pub fn api(endpoints: Vec<Endpoint>, permissions: Permissions) -> Self {
         Self { endpoints, level: Level::Admin, ..Self::new(Span::NOWHERE, permissions) }
     }
 }

@@ -1,17 +1,18 @@
 //! The files of listening unix sockets: their place, their owner and their mode.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, lchown};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
-use haproxy_cfg::model::bind::Bind;
+use haproxy_cfg::model::bind::{Bind, Permissions};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 /// Binds a socket beside its place and moves it there, so that clients always find one that answers.
 pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<Socket> {
-    let (socket, beside) = Beside::bind(bind, path)?;
+    let (socket, beside) = Beside::bind(path)?;
+    set_permissions(&beside.0, bind.permissions)?;
     let socket = super::listening(socket, backlog)?;
     fs::rename(&beside.0, path)?;
     Ok(socket)
@@ -24,42 +25,50 @@ pub(super) fn is_bound(path: &Path) -> bool {
     path.exists() && !tried.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// Gives the file of an open socket the owner and the mode that a start would give it.
-pub(super) fn renew_permissions(bind: &Bind, path: &Path) -> io::Result<()> {
-    let Some(old) = fs::symlink_metadata(path).ok().filter(|it| it.file_type().is_socket()) else {
+/// Gives the file of an open socket what has changed in its line. The rest stays: an administrator may have set it.
+pub(super) fn change_permissions(
+    path: &Path,
+    old: Permissions,
+    new: Permissions,
+) -> io::Result<()> {
+    if old == new || !fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket()) {
         return Ok(());
+    }
+    let changed = |old: Option<u32>, new: Option<u32>, of: fn(&Metadata) -> u32| match (old, new) {
+        // Where the line has become silent, the umask and the folder decide: a new file tells how.
+        (Some(_), None) => {
+            let (_socket, beside) = Beside::bind(path)?;
+            fs::symlink_metadata(&beside.0).map(|usual| Some(of(&usual)))
+        }
+        _ => Ok(new.filter(|_| new != old)),
     };
-    // Where the line is silent, the umask and the folder decide: a new file tells how.
-    let (_socket, beside) = Beside::bind(bind, path)?;
-    let new = fs::symlink_metadata(&beside.0)?;
-    if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
-        lchown(path, Some(new.uid()), Some(new.gid()))?;
+    let mode = changed(old.0, new.0, Metadata::mode)?;
+    let uid = changed(old.1, new.1, Metadata::uid)?;
+    let gid = changed(old.2, new.2, Metadata::gid)?;
+    set_permissions(path, (mode, uid, gid))
+}
+
+/// The mode is set even if the system refuses the owner.
+fn set_permissions(path: &Path, (mode, uid, gid): Permissions) -> io::Result<()> {
+    let owned = if uid.is_some() || gid.is_some() { lchown(path, uid, gid) } else { Ok(()) };
+    if let Some(mode) = mode {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
     }
-    if old.mode() != new.mode() {
-        fs::set_permissions(path, new.permissions())?;
-    }
-    Ok(())
+    owned
 }
 
 /// The file of a new socket, beside its place. It is removed unless it was moved.
 struct Beside(PathBuf);
 
 impl Beside {
-    /// A socket that does not listen yet, with the `mode`, `user` and `group` of its line.
-    fn bind(bind: &Bind, path: &Path) -> io::Result<(Socket, Self)> {
+    /// A socket that does not listen yet.
+    fn bind(path: &Path) -> io::Result<(Socket, Self)> {
         let mut name = path.as_os_str().to_owned();
         name.push(format!(".{}.tmp", std::process::id()));
         let beside = Self(name.into());
         let _ = fs::remove_file(&beside.0);
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.bind(&SockAddr::unix(&beside.0)?)?;
-        let (mode, uid, gid) = bind.permissions;
-        if uid.is_some() || gid.is_some() {
-            lchown(&beside.0, uid, gid)?;
-        }
-        if let Some(mode) = mode {
-            fs::set_permissions(&beside.0, Permissions::from_mode(mode))?;
-        }
         Ok((socket, beside))
     }
 }

@@ -525,6 +525,7 @@ impl Master {
 
     fn return_to_before(&mut self) {
         if let Some((generation, listeners)) = self.before.take() {
+            self.listeners.restore_permissions(&listeners);
             (self.generation, self.listeners) = (generation, listeners);
         }
     }
