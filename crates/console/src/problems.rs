@@ -180,7 +180,7 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
         }
         if instance.handed_over {
             found.push(Problem {
-                why: "it stays BACKUP as long as another node is MASTER".to_owned(),
+                why: "it stays BACKUP until the master fails".to_owned(),
                 command: format!("standfast handover {} --undo", instance.name),
                 since: Some(instance.since),
                 ..problem(Weight::Intended, &instance.name, "handed over")

@@ -274,6 +274,7 @@ mod tests {
             watch: vrrp::Watch::default(),
             is_starting: false,
             last_advert: None,
+            best: None,
         }
     }
 

@@ -189,7 +189,7 @@ pub fn explain(
         row("yielding", "its end is announced; it answers until the successor is heard");
     }
     if i.handed_over {
-        row("handed over", "by an operator: it stays BACKUP while another router is master");
+        row("handed over", "by an operator: it stays BACKUP until the master fails");
     }
     row("priority", &sum(i));
     for term in &i.priority.terms {

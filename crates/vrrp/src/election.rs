@@ -65,14 +65,18 @@ impl Engine {
             self.arm(id, Timer::MasterDown, Some(now + skew));
             return;
         }
-        let router = &self.routers[id];
-        let lower = advert.priority < router.effective;
-        if lower && router.preempts() && !self.preempt_delayed(id, from) {
-            self.discard_lower(id, advert);
-            return;
-        }
-        if !lower && self.routers[id].preempt_at.take().is_some() {
-            self.log_advert(id, EventKind::PreemptDelayStopped);
+        match self.routers[id].preemption(from, advert.priority) {
+            Some(cause) => {
+                if !self.preempt_delayed(id, from) {
+                    self.discard_lower(id, advert, cause);
+                    return;
+                }
+            }
+            None => {
+                if self.routers[id].preempt_at.take().is_some() {
+                    self.log_advert(id, EventKind::PreemptDelayStopped);
+                }
+            }
         }
         let router = &mut self.routers[id];
         router.wants_master = false;
@@ -128,11 +132,11 @@ impl Engine {
     }
 
     /// Ignores a master that we are about to preempt: the timer keeps running.
-    fn discard_lower(&mut self, id: RouterId, advert: &Advert) {
+    fn discard_lower(&mut self, id: RouterId, advert: &Advert, cause: Cause) {
         let (from, theirs) = (advert.from, advert.priority);
         let router = &mut self.routers[id];
         let ours = router.effective;
-        router.pending = Some(Cause::Preempted { from, theirs, ours });
+        router.pending = Some(cause);
         let told = router.discarding.replace(from) == Some(from);
         if !told {
             self.log_advert(id, EventKind::DiscardingLower { from, theirs, ours });

@@ -391,6 +391,15 @@ pub enum Cause {
         /// Ours.
         ours: u8,
     },
+    /// We were handed over, but the master has lost so much priority since that its checks must have failed.
+    MasterWeakened {
+        /// The former master.
+        from: IpAddr,
+        /// Its highest priority since the handover.
+        before: u8,
+        /// Its priority now.
+        theirs: u8,
+    },
     /// A higher priority was heard.
     HigherPriority {
         /// Whose.
@@ -458,6 +467,7 @@ impl Cause {
             self,
             Self::MasterResigned { .. }
                 | Self::Preempted { .. }
+                | Self::MasterWeakened { .. }
                 | Self::Reclaimed
                 | Self::Group { .. }
         )

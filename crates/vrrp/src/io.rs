@@ -48,8 +48,8 @@ pub enum Input<'a> {
     Reload(Box<Config>),
     /// A planned stop of all routers: masters hand over, [`Output::Stopped`] is the last output.
     Stop,
-    /// Hands this router (with its sync group) over to another node; it does not preempt
-    /// afterwards.
+    /// Hands this router (with its sync group) over to another node; afterwards it preempts
+    /// only a master whose checks fail.
     Handover {
         /// Which.
         router: RouterId,

@@ -26,6 +26,7 @@ mod engine;
 mod event;
 mod garp;
 mod groups;
+mod handover;
 mod io;
 mod machine;
 mod path;
@@ -54,6 +55,7 @@ pub use event::{
     Cause, ChecksumKind, Difference, Event, EventKind, FaultReason, Rejection, Severity, State,
     Term, YieldReason,
 };
+pub use handover::BestPriorities;
 pub use io::{
     Announced, Datagram, Input, MasterPath, Notify, NotifyKind, Output, PathState, Subject,
     Transmit,

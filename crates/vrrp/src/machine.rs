@@ -255,7 +255,7 @@ impl Engine {
         let is_succession = cause.names_a_living_master();
         router.stats.count_master(&cause);
         router.told_nobody |= alone;
-        router.handed_over = false;
+        router.end_handover();
         router.acting_254 = false;
         router.master = None;
         router.master_interval = router.config.advert_interval;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::auth::Keys;
 use crate::config::{Auth, Family, RouterConfig, RouterId, Transport, Version};
 use crate::event::{Cause, Difference, FaultReason, State, Term, YieldReason};
+use crate::handover::BestPriorities;
 use crate::path::Watch;
 use crate::peers::{Peers, RejectedSender};
 use crate::save::RouterKey;
@@ -34,6 +35,8 @@ pub(crate) struct Router {
     /// Resigned and waiting for the successor. The state is still MASTER.
     pub(crate) yielding: Option<Yielding>,
     pub(crate) handed_over: bool,
+    /// While it is handed over, from the first advert on.
+    pub(crate) best: Option<BestPriorities>,
     /// Stopped: no further events.
     pub(crate) stopped: bool,
     pub(crate) timers: Timers,
@@ -131,6 +134,7 @@ impl Router {
             told_held_back: false,
             yielding: None,
             handed_over: false,
+            best: None,
             stopped: false,
             timers: Timers::default(),
             source: config.source,
@@ -222,6 +226,29 @@ impl Router {
     /// Whether it preempts a lower priority.
     pub(crate) fn preempts(&self) -> bool {
         self.config.preempt && !self.handed_over
+    }
+
+    /// Why it takes over from the sender of this advert, if it does. Notes the priorities after a handover.
+    pub(crate) fn preemption(&mut self, from: IpAddr, theirs: u8) -> Option<Cause> {
+        let ours = self.effective;
+        self.best = self.handed_over.then(|| BestPriorities::after(self.best, from, theirs, ours));
+        if theirs >= ours || !self.config.preempt {
+            return None;
+        }
+        match self.best {
+            None => Some(Cause::Preempted { from, theirs, ours }),
+            Some(best) => best.has_master_failed(theirs, ours).then_some(Cause::MasterWeakened {
+                from,
+                before: best.theirs,
+                theirs,
+            }),
+        }
+    }
+
+    /// Ends a handover. Returns whether there was one.
+    pub(crate) fn end_handover(&mut self) -> bool {
+        self.best = None;
+        std::mem::take(&mut self.handed_over)
     }
 
     /// Skew_Time (RFC 3768 §6.1, RFC 9568 §6.1) of a router with that priority.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::{Config, Family, RouterId, TrackKind, TrackerState, Version};
 use crate::engine::Engine;
 use crate::event::{Cause, EventKind, FaultReason, State, YieldReason};
+use crate::handover::BestPriorities;
 use crate::io::Output;
 use crate::machine::OWNER_START;
 use crate::path::Watch;
@@ -74,6 +75,9 @@ pub struct SavedRouter {
     /// When it sent its last advert. A caller that does not save after each one keeps this up to date itself.
     #[serde(default)]
     pub last_advert: Option<Time>,
+    /// The highest priorities since it was handed over.
+    #[serde(default)]
+    pub best: Option<BestPriorities>,
 }
 
 impl Engine {
@@ -163,6 +167,7 @@ impl Engine {
         let router = &mut self.routers[id];
         router.state = saved.state;
         router.handed_over = saved.handed_over;
+        router.best = saved.best;
         router.source = router.source.or(saved.source);
         router.master = saved.master.filter(|_| router.state == State::Backup);
         if router.config.version == Version::V3 && router.master.is_some() {
@@ -221,6 +226,7 @@ impl Engine {
             watch: router.watch,
             is_starting: router.pending == Some(Cause::Owner),
             last_advert: router.last_advert,
+            best: router.best,
         })
     }
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use crate::config::RouterId;
 use crate::engine::Engine;
 use crate::event::{Cause, EventKind, State, YieldReason};
+use crate::handover::BestPriorities;
 use crate::io::{NotifyKind, Output};
 use crate::router::Yielding;
 use crate::timers::Timer;
@@ -59,7 +60,7 @@ impl Engine {
                 self.master_again(id);
                 continue;
             }
-            if !std::mem::take(&mut router.handed_over) {
+            if !router.end_handover() {
                 continue;
             }
             let preempts = router.state == State::Backup
@@ -111,6 +112,8 @@ impl Engine {
             && let Some(peer) = heard
         {
             router.master = peer.priority.map(|priority| (from, priority));
+            let ours = router.effective;
+            router.best = peer.priority.map(|it| BestPriorities::after(None, from, it, ours));
             router.master_interval = peer.interval.unwrap_or(router.master_interval);
             let wait = router.down_time();
             self.arm(id, Timer::MasterDown, Some(self.now.mono + wait));

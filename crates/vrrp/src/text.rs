@@ -411,7 +411,7 @@ impl fmt::Display for EventKind {
                 secs(*waited)
             ),
             Self::HandedOver => {
-                write!(f, "handed over: BACKUP until the master vanishes or it is reclaimed")
+                write!(f, "handed over: BACKUP until the master fails or it is reclaimed")
             }
             Self::Reclaimed => write!(f, "reclaimed: takes part in elections again"),
             Self::Resumed { state } => write!(f, "resumed as {state}"),
@@ -456,6 +456,10 @@ impl fmt::Display for Cause {
             Self::Preempted { from, theirs, ours } => {
                 write!(f, "the master {from} has priority {theirs}, ours is {ours}")
             }
+            Self::MasterWeakened { from, before, theirs } => write!(
+                f,
+                "the priority of the master {from} fell from {before} to {theirs}, which ends the handover"
+            ),
             Self::HigherPriority { from, theirs, ours } => {
                 write!(f, "{from} advertises priority {theirs}, ours is {ours}")
             }

@@ -1,9 +1,11 @@
 //! Stops, handovers, restarts and reloads: how long the addresses are without a master.
 
 use vrrp::State::{Backup, Master};
+use vrrp::TrackerState::{Down, Up};
 use vrrp::{Announced, Cause, Family, Input, Version};
 
-use crate::support::{ms, router, vip};
+use crate::support::lan::Lan;
+use crate::support::{ms, router, script, vip};
 use crate::{V, cause, fifo, lan, lines, pair, settled, states, until};
 
 #[test]
@@ -82,6 +84,78 @@ fn a_handover_ends_when_the_successor_vanishes() {
     until(&mut lan, |lan| lan.holders(V) == [0]);
     let view = lan.nodes[0].engine.as_ref().unwrap().router(router).unwrap();
     assert!(!view.handed_over);
+}
+
+/// Both nodes track one script, which succeeds. The first node has handed over.
+fn handed_over(priorities: [u8; 2], weight: i32, change: fn(&mut vrrp::RouterConfig)) -> Lan {
+    let config = |node: usize| {
+        let mut config = router(V, node, Version::V2, Family::V4, priorities[node]);
+        config.tracks = vec![script(1, Some(weight))];
+        change(&mut config);
+        config
+    };
+    let mut lan = settled(lan(vec![config(0), config(1)]));
+    lan.track(0, 1, Up);
+    lan.track(1, 1, Up);
+    let router = lan.id(0, V);
+    lan.input(0, Input::Handover { router });
+    until(&mut lan, |lan| lan.holders(V) == [1]);
+    lan
+}
+
+#[test]
+fn a_failure_that_would_have_moved_the_addresses_ends_a_handover() {
+    for (priorities, weight, holder) in [
+        ([101, 100], 2, 0),
+        ([150, 100], -60, 0),
+        ([100, 50], -60, 0),
+        ([150, 100], -50, 1),
+        ([150, 100], -20, 1),
+    ] {
+        let mut lan = handed_over(priorities, weight, |_| {});
+        lan.no_gap = vec![V.into()];
+        lan.crash_and_resume(0);
+        lan.track(1, 1, Down);
+        lan.run(ms(10_000));
+        assert_eq!((lan.holders(V), &lan.broken), (vec![holder], &None), "{priorities:?} {weight}");
+    }
+    let mut lan = handed_over([150, 100], -60, |_| {});
+    lan.track(1, 1, Down);
+    until(&mut lan, |lan| lan.holders(V) == [0]);
+    assert!(cause(&lan, 0).to_string().ends_with("fell from 100 to 40, which ends the handover"));
+}
+
+#[test]
+fn maintenance_of_the_own_service_does_not_end_a_handover() {
+    for (priorities, weight) in [([101, 100], 2), ([150, 100], -60), ([100, 50], -60)] {
+        let mut lan = handed_over(priorities, weight, |_| {});
+        // In between the service fails on both nodes.
+        for (node, state) in [(0, Down), (0, Up), (0, Down), (1, Down), (1, Up), (0, Up)] {
+            lan.track(node, 1, state);
+            lan.run(ms(10_000));
+            assert_eq!(lan.holders(V), [1], "{priorities:?} {weight}: {state:?} on {node}");
+        }
+    }
+}
+
+#[test]
+fn a_handover_ends_only_as_preemption_is_allowed() {
+    let mut lan = handed_over([150, 100], -60, |config| config.preempt = false);
+    lan.track(1, 1, Down);
+    lan.run(ms(30_000));
+    assert_eq!(lan.holders(V), [1]);
+
+    let mut lan = handed_over([150, 100], -60, |config| config.preempt_delay = ms(20_000));
+    // Each failure has the whole delay.
+    for _ in 0..3 {
+        for state in [Down, Up] {
+            lan.track(1, 1, state);
+            lan.run(ms(15_000));
+            assert_eq!(lan.holders(V), [1]);
+        }
+    }
+    lan.track(1, 1, Down);
+    until(&mut lan, |lan| lan.holders(V) == [0]);
 }
 
 #[test]

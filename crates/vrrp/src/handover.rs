@@ -1,0 +1,39 @@
+//! When a router that was handed over preempts all the same.
+//!
+//! A check with a weight moves the addresses only by preemption. Without that, a master whose service has failed would
+//! keep them beside a healthy BACKUP. So after a handover the two routers change places: what would have cost us the
+//! addresses when we were MASTER, now costs the successor.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// The highest priorities that a master and a handed-over router have had since it follows that master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BestPriorities {
+    master: IpAddr,
+    pub(crate) theirs: u8,
+    ours: u8,
+}
+
+impl BestPriorities {
+    /// The values after an advert. Those of an earlier master do not count.
+    pub(crate) fn after(before: Option<Self>, master: IpAddr, theirs: u8, ours: u8) -> Self {
+        match before.filter(|best| best.master == master) {
+            Some(best) => {
+                Self { master, theirs: best.theirs.max(theirs), ours: best.ours.max(ours) }
+            }
+            None => Self { master, theirs, ours },
+        }
+    }
+
+    /// Whether the master has lost more priority than we have, by more than our lead. A rise of ours never counts: that
+    /// is a service that has come back during maintenance.
+    pub(crate) fn has_master_failed(&self, theirs: u8, ours: u8) -> bool {
+        let (their_loss, our_loss) = (self.theirs - theirs, self.ours - ours);
+        let lead = self.ours.saturating_sub(self.theirs);
+        // A priority ends at 1, however large the weight is.
+        let is_at_bottom = theirs == 1 && their_loss > 0 && our_loss == 0;
+        is_at_bottom || their_loss.saturating_sub(our_loss) > lead
+    }
+}
