@@ -138,9 +138,15 @@ impl Engine {
         let ours = router.effective;
         router.pending = Some(cause);
         let told = router.discarding.replace(from) == Some(from);
-        if !told {
-            self.log_advert(id, EventKind::DiscardingLower { from, theirs, ours });
+        if told {
+            return;
         }
+        if router.handed_over {
+            // With the longest skew time: a third router takes over first, if it can.
+            let at = router.silent_since + (router.down_time() - router.skew() + router.skew_of(0));
+            self.arm(id, Timer::MasterDown, Some(at));
+        }
+        self.log_advert(id, EventKind::DiscardingLower { from, theirs, ours });
     }
 
     /// RFC 9568 §6.4.3 (Active; Master in RFC 3768).

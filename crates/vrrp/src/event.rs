@@ -342,7 +342,7 @@ pub enum YieldReason {
     Handover,
 }
 
-/// Why a state changed.
+/// Why a state changed. It is saved with the router, so after a downgrade a new variant costs the router its state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "because")]
 pub enum Cause {
@@ -390,15 +390,9 @@ pub enum Cause {
         theirs: u8,
         /// Ours.
         ours: u8,
-    },
-    /// We were handed over, but the master has lost so much priority since that its checks must have failed.
-    MasterWeakened {
-        /// The former master.
-        from: IpAddr,
-        /// Its highest priority since the handover.
-        before: u8,
-        /// Its priority now.
-        theirs: u8,
+        /// If we were handed over: the priority that the master had before its checks failed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        fell_from: Option<u8>,
     },
     /// A higher priority was heard.
     HigherPriority {
@@ -467,7 +461,6 @@ impl Cause {
             self,
             Self::MasterResigned { .. }
                 | Self::Preempted { .. }
-                | Self::MasterWeakened { .. }
                 | Self::Reclaimed
                 | Self::Group { .. }
         )

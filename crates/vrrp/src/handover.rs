@@ -11,15 +11,15 @@ use serde::{Deserialize, Serialize};
 /// The highest priorities that a master and a handed-over router have had since it follows that master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BestPriorities {
-    master: IpAddr,
+    pub(crate) master: IpAddr,
     pub(crate) theirs: u8,
-    ours: u8,
+    pub(crate) ours: u8,
 }
 
 impl BestPriorities {
-    /// The values after an advert. Those of an earlier master do not count.
+    /// The values after an advert.
     pub(crate) fn after(before: Option<Self>, master: IpAddr, theirs: u8, ours: u8) -> Self {
-        match before.filter(|best| best.master == master) {
+        match before {
             Some(best) => {
                 Self { master, theirs: best.theirs.max(theirs), ours: best.ours.max(ours) }
             }
@@ -33,7 +33,7 @@ impl BestPriorities {
         let (their_loss, our_loss) = (self.theirs - theirs, self.ours - ours);
         let lead = self.ours.saturating_sub(self.theirs);
         // A priority ends at 1, however large the weight is.
-        let is_at_bottom = theirs == 1 && their_loss > 0 && our_loss == 0;
+        let is_at_bottom = theirs == 1 && their_loss > our_loss;
         is_at_bottom || their_loss.saturating_sub(our_loss) > lead
     }
 }

@@ -181,6 +181,12 @@ impl Router {
 
     /// Applies a new configuration to the same router. Learned data is kept.
     pub(crate) fn reconfigure(&mut self, config: RouterConfig) {
+        if let Some(best) = &mut self.best
+            && (self.config.priority, &self.config.tracks) != (config.priority, &config.tracks)
+        {
+            // What it loses by this is no failure. The next advert sets it again.
+            best.ours = 0;
+        }
         self.config = normalise(config);
         self.source = self.config.source.or(self.source);
         self.peers.configure(&self.config.transport);
@@ -231,18 +237,15 @@ impl Router {
     /// Why it takes over from the sender of this advert, if it does. Notes the priorities after a handover.
     pub(crate) fn preemption(&mut self, from: IpAddr, theirs: u8) -> Option<Cause> {
         let ours = self.effective;
-        self.best = self.handed_over.then(|| BestPriorities::after(self.best, from, theirs, ours));
-        if theirs >= ours || !self.config.preempt {
-            return None;
-        }
-        match self.best {
-            None => Some(Cause::Preempted { from, theirs, ours }),
-            Some(best) => best.has_master_failed(theirs, ours).then_some(Cause::MasterWeakened {
-                from,
-                before: best.theirs,
-                theirs,
-            }),
-        }
+        // Who takes over from a failed master is measured by that one: it may have failed too.
+        let has_failed = self.discarding.is_some() || self.preempt_at.is_some();
+        let before = self.best.filter(|best| best.master == from || has_failed);
+        self.best = self.handed_over.then(|| BestPriorities::after(before, from, theirs, ours));
+        let preempts = theirs < ours
+            && self.config.preempt
+            && self.best.is_none_or(|best| best.has_master_failed(theirs, ours));
+        let fell_from = self.best.map(|best| best.theirs);
+        preempts.then_some(Cause::Preempted { from, theirs, ours, fell_from })
     }
 
     /// Ends a handover. Returns whether there was one.

@@ -151,9 +151,7 @@ impl Statistics {
         self.become_master += 1;
         self.master_reason = match cause {
             Cause::MasterResigned { .. } => MasterReason::Priority,
-            Cause::Preempted { .. } | Cause::MasterWeakened { .. } | Cause::Reclaimed => {
-                MasterReason::Preempted
-            }
+            Cause::Preempted { .. } | Cause::Reclaimed => MasterReason::Preempted,
             _ => MasterReason::MasterNoResponse,
         };
     }

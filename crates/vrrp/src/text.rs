@@ -453,10 +453,10 @@ impl fmt::Display for Cause {
                 secs(*silent)
             ),
             Self::MasterResigned { from } => write!(f, "the master {from} resigned (priority 0)"),
-            Self::Preempted { from, theirs, ours } => {
+            Self::Preempted { from, theirs, ours, fell_from: None } => {
                 write!(f, "the master {from} has priority {theirs}, ours is {ours}")
             }
-            Self::MasterWeakened { from, before, theirs } => write!(
+            Self::Preempted { from, theirs, fell_from: Some(before), .. } => write!(
                 f,
                 "the priority of the master {from} fell from {before} to {theirs}, which ends the handover"
             ),

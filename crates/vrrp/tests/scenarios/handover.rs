@@ -86,17 +86,20 @@ fn a_handover_ends_when_the_successor_vanishes() {
     assert!(!view.handed_over);
 }
 
-/// Both nodes track one script, which succeeds. The first node has handed over.
-fn handed_over(priorities: [u8; 2], weight: i32, change: fn(&mut vrrp::RouterConfig)) -> Lan {
+/// All nodes track one script, which succeeds. The first node has handed over to the second.
+fn handed_over<const N: usize>(
+    priorities: [u8; N],
+    weight: i32,
+    change: fn(&mut vrrp::RouterConfig),
+) -> Lan {
     let config = |node: usize| {
         let mut config = router(V, node, Version::V2, Family::V4, priorities[node]);
         config.tracks = vec![script(1, Some(weight))];
         change(&mut config);
         config
     };
-    let mut lan = settled(lan(vec![config(0), config(1)]));
-    lan.track(0, 1, Up);
-    lan.track(1, 1, Up);
+    let mut lan = settled(lan((0..N).map(config).collect()));
+    (0..N).for_each(|node| lan.track(node, 1, Up));
     let router = lan.id(0, V);
     lan.input(0, Input::Handover { router });
     until(&mut lan, |lan| lan.holders(V) == [1]);
@@ -156,6 +159,52 @@ fn a_handover_ends_only_as_preemption_is_allowed() {
     }
     lan.track(1, 1, Down);
     until(&mut lan, |lan| lan.holders(V) == [0]);
+}
+
+#[test]
+fn a_healthy_third_node_comes_before_one_that_was_handed_over() {
+    for (priorities, weight) in [([150, 100, 50], -60), ([102, 101, 100], -20), ([100, 90, 80], 15)]
+    {
+        let mut lan = handed_over(priorities, weight, |_| {});
+        lan.no_gap = vec![V.into()];
+        // In the end the second node takes over from the third, although it has failed too.
+        for (failed, holder) in [(1, 2), (2, 0)] {
+            lan.track(failed, 1, Down);
+            lan.run(ms(15_000));
+            assert_eq!((lan.holders(V), &lan.broken), (vec![holder], &None), "{priorities:?}");
+        }
+    }
+}
+
+#[test]
+fn a_priority_that_a_reload_lowers_is_no_failure_of_the_node_that_was_handed_over() {
+    let mut lan = handed_over([150, 100], -20, |_| {});
+    let mut config = lan.nodes[0].config.clone();
+    config.routers[0].priority = 110.try_into().unwrap();
+    lan.input(0, Input::Reload(Box::new(config)));
+    for (state, holder) in [(Up, 1), (Down, 0)] {
+        lan.track(1, 1, state);
+        lan.run(ms(10_000));
+        assert_eq!(lan.holders(V), [holder]);
+    }
+}
+
+#[test]
+fn a_small_loss_of_our_own_does_not_hide_a_master_at_the_lowest_priority() {
+    let mut lan = handed_over([100, 50], -60, |config| config.tracks.push(script(2, Some(-2))));
+    lan.track(0, 2, Down);
+    lan.track(1, 1, Down);
+    until(&mut lan, |lan| lan.holders(V) == [0]);
+}
+
+/// The version that takes over by `standfast upgrade` may be an earlier one. With a cause that it cannot read, it would
+/// not know that it is MASTER.
+#[test]
+fn the_end_of_a_handover_is_saved_as_a_preemption() {
+    let mut lan = handed_over([150, 100], -60, |_| {});
+    lan.track(1, 1, Down);
+    until(&mut lan, |lan| lan.holders(V) == [0]);
+    assert!(matches!(cause(&lan, 0), Cause::Preempted { theirs: 40, ours: 150, .. }));
 }
 
 #[test]
