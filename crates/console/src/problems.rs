@@ -187,14 +187,7 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
             });
         }
     }
-    let lowers = |tracker: &&Tracker| {
-        let terms = || snapshot.instances.iter().flat_map(|instance| &instance.priority.terms);
-        let is_it = |kind: &str, name: &str| kind == tracker.kind && name == tracker.name;
-        tracker.state == "down"
-            && terms()
-                .any(|term| term.weight.is_some() && !term.reverse && is_it(&term.kind, &term.name))
-    };
-    for tracker in snapshot.trackers.iter().filter(lowers) {
+    for tracker in snapshot.trackers.iter().filter(|it| snapshot.lowers_a_priority(it)) {
         found.push(Problem {
             why: tracker.detail.clone(),
             remedy: format!("the priority of {} is lower for it", snapshot.node.router_id),

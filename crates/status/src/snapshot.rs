@@ -43,6 +43,14 @@ impl Snapshot {
     pub fn is_split(&self) -> bool {
         self.instances.iter().any(|i| i.second_master.is_some() || !i.rejected.is_empty())
     }
+
+    /// Whether a tracked object is down, and an instance has a lower priority for it.
+    pub fn lowers_a_priority(&self, tracker: &Tracker) -> bool {
+        let mut terms = self.instances.iter().flat_map(|instance| &instance.priority.terms);
+        let is_it = |term: &Term| term.kind == tracker.kind && term.name == tracker.name;
+        tracker.state == "down"
+            && terms.any(|term| term.weight.is_some() && !term.reverse && is_it(term))
+    }
 }
 
 /// About the process and its configuration.

@@ -102,9 +102,11 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
         trouble(&mut out, problem, snapshot.time);
     }
     announcements::status(&mut out, snapshot);
-    for tracker in snapshot.trackers.iter().filter(|t| t.kind == "script" && t.state == "down") {
-        let (name, since) = (&tracker.name, local_time(tracker.since));
-        let _ = writeln!(out, "! script {name} fails since {since}: {}", tracker.detail);
+    // What has no weight stands in the line of the FAULT. Of a script that line lacks the reason.
+    let fails =
+        |t: &&Tracker| t.kind == "script" && t.state == "down" || snapshot.lowers_a_priority(t);
+    for Tracker { kind, name, since, detail, .. } in snapshot.trackers.iter().filter(fails) {
+        let _ = writeln!(out, "! {kind} {name} fails since {}: {detail}", local_time(*since));
     }
     for notice in &snapshot.notices {
         let _ = writeln!(out, "! {notice}");

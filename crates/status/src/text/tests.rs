@@ -86,6 +86,24 @@ fn a_script_that_fails_says_why() {
 }
 
 #[test]
+fn status_tells_all_that_lowers_the_priority() {
+    for (kind, name) in [("process", "nginx"), ("interface", "eth1"), ("proxy", "backend shop")] {
+        let mut snapshot = snapshot();
+        let term = &mut snapshot.instances[0].priority.terms[0];
+        (term.kind, term.name, term.state) = (kind.into(), name.into(), "down".into());
+        snapshot.trackers.push(Tracker {
+            kind: kind.into(),
+            name: name.into(),
+            state: "down".into(),
+            detail: "why".into(),
+            ..Tracker::default()
+        });
+        let text = status(&snapshot, &|_| "then".into());
+        assert!(text.contains(&format!("! {kind} {name} fails since then: why\n")), "{text}");
+    }
+}
+
+#[test]
 fn who_has_made_way_is_a_backup_and_no_failure() {
     let mut snapshot = snapshot();
     let instance = &mut snapshot.instances[0];
