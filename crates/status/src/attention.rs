@@ -44,6 +44,7 @@ fn own(instance: &Instance, snapshot: &Snapshot) -> Vec<Problem> {
     barriers(instance, &mut found);
     splits(instance, snapshot.time, &mut found);
     silent(instance, snapshot.time, &mut found);
+    held_back(instance, &mut found);
     taken_away(instance, snapshot.time, &mut found);
     let flaps = |tracker: &&Tracker| {
         let mut terms = instance.priority.terms.iter();
@@ -135,6 +136,22 @@ fn silent(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
             )
         });
     }
+}
+
+/// A member of a sync group that would preempt, while another member would not.
+fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
+    let (Some(group), Some(master)) = (&instance.group, &instance.master) else { return };
+    let ours = instance.priority.effective;
+    let theirs = master.priority.filter(|theirs| (1..ours).contains(theirs));
+    let (Some(theirs), State::Backup, State::Master) = (theirs, instance.state, instance.wanted)
+    else {
+        return;
+    };
+    found.push(Problem {
+        why: format!("the master {} has priority {theirs}, ours is {ours}, but not all members would preempt", master.address),
+        remedy: "look on the master for a check that fails: a weight moves a sync group only if it counts in each member".to_owned(),
+        ..problem(Weight::Degraded, &instance.name, &format!("the sync group {group} holds it back"))
+    });
 }
 
 fn before(now: Timestamp, seconds: f64) -> Option<Timestamp> {

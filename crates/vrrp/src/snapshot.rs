@@ -167,7 +167,7 @@ impl Engine {
 
     fn view(&self, router: &Router, now: Time) -> RouterSnapshot {
         let config = &router.config;
-        let master = router.master.map(|(address, priority)| Peer {
+        let master = router.master_as_heard().map(|(address, priority)| Peer {
             priority: Some(priority),
             interval: Some(router.master_interval),
             ..router.peers.find(address).cloned().unwrap_or_else(|| Peer::new(address, false))

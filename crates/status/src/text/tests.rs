@@ -143,6 +143,25 @@ fn who_has_made_way_is_a_backup_and_no_failure() {
 }
 
 #[test]
+fn a_member_that_its_group_holds_back_says_so() {
+    let mut snapshot = snapshot();
+    let instance = &mut snapshot.instances[0];
+    (instance.state, instance.group) = (State::Backup, Some("G".into()));
+    instance.master = Some(Peer {
+        address: "198.51.100.12".parse().unwrap(),
+        priority: Some(90),
+        interval: None,
+        heard_ago: Some(0.5),
+        configured: false,
+    });
+    for (wanted, is_told) in [(State::Backup, false), (State::Master, true)] {
+        snapshot.instances[0].wanted = wanted;
+        let text = status(&snapshot, &|_| String::new());
+        assert_eq!(text.contains("! VI_1: the sync group G holds it back"), is_told, "{text}");
+    }
+}
+
+#[test]
 fn two_masters_come_first_with_the_cause() {
     let mut snapshot = snapshot();
     assert!(!snapshot.is_split());

@@ -75,6 +75,25 @@ fn a_group_goes_together() {
 }
 
 #[test]
+fn a_member_that_is_held_back_shows_the_master_as_it_is_heard() {
+    let shown = |lan: &Lan| {
+        let view = lan.nodes[1].engine.as_ref().unwrap().router(lan.id(1, "A")).unwrap();
+        (view.state, view.wanted, view.master.and_then(|master| master.priority))
+    };
+    let mut lan = settled(group(150, 100));
+    let mut config = lan.nodes[0].config.clone();
+    config.routers[0].priority = 90.try_into().unwrap();
+    lan.input(0, Input::Reload(Box::new(config)));
+    lan.run(ms(10_000));
+    assert_eq!(shown(&lan), (Backup, Master, Some(90)));
+    // Now it has never followed that master.
+    lan.kill(1);
+    lan.boot(1);
+    lan.run(ms(10_000));
+    assert_eq!(shown(&lan), (Backup, Master, Some(90)));
+}
+
+#[test]
 fn groups_that_find_together_agree_who_goes() {
     // Equal priorities: node 0 has the lower address on one segment, node 1 on the other. Or A is
     // better on node 0, and B on node 1.
