@@ -367,6 +367,23 @@ fn mail_secrets_and_strictness() {
 }
 
 #[test]
+fn a_weight_moves_a_sync_group_only_from_each_member() {
+    let track = "track_script {\n s\n }";
+    let group = |of_group: &str, first: &str, second: &str| {
+        let second =
+            instance(second).replace(" V ", " W ").replace("id 7", "id 8").replace(".9/", ".10/");
+        found(&format!(
+            "{SCRIPT}vrrp_sync_group G {{\n group {{\n V\n W\n }}\n sync_group_tracking_weight\n{of_group}\n}}\n{}{second}",
+            instance(first)
+        ))
+    };
+    assert_eq!(group("", track, ""), ["weight-of-one-member: s"]);
+    for (of_group, first, second) in [("", track, track), (track, "", ""), (track, track, "")] {
+        assert_eq!(group(of_group, first, second), Vec::<String>::new());
+    }
+}
+
+#[test]
 fn the_message_about_weights_and_nopreempt() {
     let input = format!("{SCRIPT}{}", instance("nopreempt\n track_script {\n s\n }"));
     let (found, sources) = check(&input, &Elsewhere);

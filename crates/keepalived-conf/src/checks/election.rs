@@ -148,6 +148,7 @@ fn slow(instance: &Instance, found: &mut Vec<Diagnostic>) {
 fn sync_group(group: &SyncGroup, model: &Model, found: &mut Vec<Diagnostic>) {
     let members: Vec<&Instance> =
         group.members.iter().filter_map(|name| model.instance(name)).collect();
+    weights_of_members(group, &members, found);
     let Some((first, others)) = members.split_first() else { return };
     for other in others {
         if other.advert_interval != first.advert_interval {
@@ -179,6 +180,26 @@ fn sync_group(group: &SyncGroup, model: &Model, found: &mut Vec<Diagnostic>) {
                 .report_to(found);
         }
     }
+}
+
+/// A weight in one member, while another member has none. What the group tracks too counts in all.
+fn weights_of_members(group: &SyncGroup, members: &[&Instance], found: &mut Vec<Diagnostic>) {
+    let is_weighted = |it: &&Tracked| {
+        it.weight.value != 0 && group.tracks.all().all(|of_group| of_group.name != it.name)
+    };
+    let weighted = members.iter().find_map(|it| it.tracks.all().find(is_weighted));
+    let without = members.iter().find(|it| !it.tracks.all().any(|it| is_weighted(&it)));
+    let (Some(tracked), Some(other)) = (weighted, without) else { return };
+    Election::WeightOfOneMember
+        .warning(format!(
+            "the weight of `{}` never moves the sync group `{}`",
+            tracked.name, group.name
+        ))
+        .at(weight_span(tracked), "changes the priority of this member")
+        .also(other.name.span, "this member keeps its priority, and holds the group back")
+        .help("track it in each member, or in the vrrp_sync_group itself")
+        .help("or write `weight 0`: then a failure is a FAULT of the whole group")
+        .report_to(found);
 }
 
 fn seconds(interval: Duration) -> String {

@@ -25,6 +25,8 @@ findings::family! {
             "Members of a sync group move together, so they should agree: with different advertisement intervals or preemption the slowest member decides for all.";
         SlowAdverts = "SF0506" "slow-adverts":
             "The MASTER is missed only after three intervals and the skew. With this interval a failover takes that long.";
+        WeightOfOneMember = "SF0507" "weight-of-one-member":
+            "A sync group takes over from a living MASTER only if each member has the higher priority. A weight that counts in some members does not change the priority of the others, so the node whose check fails stays MASTER.";
     }
 }
 
