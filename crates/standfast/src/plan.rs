@@ -324,10 +324,16 @@ mod tests {
                           real_server 10.0.0.2 80 {\n }\n}\n";
 
     fn told(after: &str, state: State) -> Vec<String> {
+        let changes = planned(after, state, 120);
+        changes.iter().map(|it| it.line(false).trim_end().to_owned()).collect()
+    }
+
+    /// `heard`: the priority in the last advert of the other node.
+    fn planned(after: &str, state: State, heard: u8) -> Vec<Change> {
         let file = |text: &str| [ConfigurationFile { path: "/k.conf".into(), text: text.into() }];
         let other = Peer {
             address: [192, 0, 2, 2].into(),
-            priority: Some(120),
+            priority: Some(heard),
             interval: None,
             heard_ago: None,
             configured: false,
@@ -348,8 +354,7 @@ mod tests {
         let config_id = Some("main".to_owned());
         let old =
             Configuration { files: file(BEFORE).into(), config_id, ..Configuration::default() };
-        let changes = failover(&old, &file(after), &status);
-        changes.iter().map(|it| it.line(false).trim_end().to_owned()).collect()
+        failover(&old, &file(after), &status)
     }
 
     #[test]
@@ -367,6 +372,15 @@ mod tests {
         assert!(
             told(&lower, State::Master)[0].starts_with("! vrrp_instance A: priority 100 → 90: ")
         );
+    }
+
+    #[test]
+    fn the_last_advert_of_a_backup_promises_nothing() {
+        let lower = BEFORE.replace("priority 100", "priority 90");
+        for (heard, end) in [(0, "clients may notice 1 change\n"), (40, "is not examined\n")] {
+            let told = text(&planned(&lower, State::Master, heard), false);
+            assert!(told.ends_with(end), "{told}");
+        }
     }
 
     #[test]

@@ -140,14 +140,17 @@ fn elections(before: &Instance, after: &Instance, live: Option<&Live>, changes: 
         true => String::new(),
         false => format!("priority {old} → {new}"),
     };
-    let mut interrupts = false;
+    let (mut interrupts, mut judged) = (false, true);
     if let Some(live) = live {
         let effective = i32::from(live.priority.effective);
         let then = effective + i32::from(new) - i32::from(old);
-        let outdoes =
-            |master: u8, own: i32, instance: &Instance| instance.preempt && own > i32::from(master);
+        let outdoes = |master: u8, own: i32, instance: &Instance| {
+            instance.preempt && !live.handed_over && own > i32::from(master)
+        };
         let master = live.master.as_ref().and_then(|it| Some((it.address, it.priority?)));
-        let strongest = live.peers.iter().filter_map(|it| Some((it.priority?, it.address))).max();
+        // Priority 0 was a resignation.
+        let heard = live.peers.iter().filter_map(|it| Some((it.priority?, it.address)));
+        let strongest = heard.filter(|(priority, _)| *priority > 0).max();
         if let (State::Backup, Some((address, master))) = (live.state, master)
             && outdoes(master, then, after)
             && !outdoes(master, effective, before)
@@ -161,7 +164,13 @@ fn elections(before: &Instance, after: &Instance, live: Option<&Live>, changes: 
                     what += &format!(": {address} takes the addresses over (a short failover)");
                     interrupts = true;
                 }
-                Some(_) => {}
+                // A check may have failed there at that time.
+                Some((other, address)) => {
+                    what += &format!(
+                        ": {address} had {other} when it was last heard, and may have more now"
+                    );
+                    judged = false;
+                }
                 // Nobody but the master sends adverts.
                 None => {
                     what += ": a node with a higher one takes the addresses over";
@@ -171,6 +180,6 @@ fn elections(before: &Instance, after: &Instance, live: Option<&Live>, changes: 
         }
     }
     if !what.is_empty() {
-        changes.push(Change::changed(subject(after), what).interrupts_if(interrupts));
+        changes.push(Change { interrupts, judged, ..Change::changed(subject(after), what) });
     }
 }
