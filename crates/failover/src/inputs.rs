@@ -350,9 +350,14 @@ impl Role {
             Ok(router) => router,
             Err(reason) => return Reply::Error(reason),
         };
+        let is_handed_over = self.engine.router(router).is_some_and(|it| it.handed_over)
+            || self.engine.is_yielding(router);
         let now = self.now();
         self.engine.handle(Input::Reclaim { router }, now);
-        Reply::Done(format!("{instance} takes part in elections again"))
+        Reply::Done(match is_handed_over {
+            true => format!("{instance} takes part in elections again"),
+            false => format!("{instance} is not handed over on this node"),
+        })
     }
 
     fn announce_once(&mut self, instance: &str) -> Reply {

@@ -326,6 +326,10 @@ fn handover(stage: &mut Stage) {
     assert!(output.status.success(), "{}", text(&output.stderr));
     let back = stage.lab.wait_address(1, VIP, true, since, LIMIT);
     assert!(back.is_some(), "it does not take part again");
+    assert_eq!(text(&output.stdout), "A takes part in elections again\n");
+    let again = stage.run("standfast", &["handover", "A", "--undo"]);
+    assert!(again.status.success(), "{}", text(&again.stderr));
+    assert_eq!(text(&again.stdout), "A is not handed over on this node\n");
     let output = stage.run("standfast", &["handover", "B"]);
     assert_eq!(output.status.code(), Some(1));
 }
