@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use findings::source::{Shift, SourceMap, Span};
 
-use crate::checks::election::{reach, weight_span};
+use crate::checks::election::{reach, tracks_of, weight_span};
 use crate::checks::setup::{first, password_item};
 use crate::diagnostic::{Diagnostic, Election, IntoDiagnostic, Pair};
 use crate::model::vrrp::{Auth, HmacMode, OldUnicastChecksum, Transport, Version};
@@ -63,6 +63,7 @@ struct Side<'a> {
 struct Member<'a> {
     side: usize,
     instance: &'a Instance,
+    model: &'a Model,
     shift: Shift,
     tree: &'a Tree,
 }
@@ -106,6 +107,7 @@ fn groups<'a>(sides: &[Side<'a>]) -> Vec<Vec<Member<'a>>> {
             .map(|instance| Member {
                 side: index,
                 instance,
+                model: side.node.model,
                 shift: side.shift,
                 tree: side.node.tree,
             })
@@ -441,14 +443,17 @@ fn priorities(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>)
 
 /// Whether the weights of the node that wins when all is well can make another win.
 fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
-    let Some(winner) = group.iter().max_by_key(|m| reach(m.instance).most) else { return };
-    let own = reach(winner.instance);
-    let weighted: Vec<_> = winner.instance.tracks.all().filter(|t| t.weight.value != 0).collect();
+    let Some(winner) = group.iter().max_by_key(|m| reach(m.instance, m.model).most) else { return };
+    let own = reach(winner.instance, winner.model);
+    let tracks = tracks_of(winner.instance, winner.model);
+    let weighted: Vec<_> = tracks.all().filter(|t| t.weight.value != 0).collect();
     let Some(track) = weighted.first() else { return };
-    let next =
-        group.iter().filter(|m| m.side != winner.side).max_by_key(|m| reach(m.instance).most);
+    let next = group
+        .iter()
+        .filter(|m| m.side != winner.side)
+        .max_by_key(|m| reach(m.instance, m.model).most);
     let Some(next) = next else { return };
-    let rival = reach(next.instance);
+    let rival = reach(next.instance, next.model);
     if own.least <= rival.most || winner.instance.is_owner() {
         return;
     }

@@ -381,6 +381,7 @@ fn a_weight_moves_a_sync_group_only_from_each_member() {
     for (of_group, first, second) in [("", track, track), (track, "", ""), (track, track, "")] {
         assert_eq!(group(of_group, first, second), Vec::<String>::new());
     }
+    assert_eq!(group(track, "nopreempt", "nopreempt"), ["weight-with-nopreempt: s"; 2]);
 }
 
 #[test]

@@ -147,6 +147,19 @@ fn weights_that_cannot_decide() {
 }
 
 #[test]
+fn weights_of_a_sync_group_count_too() {
+    let with = |weight: i32| {
+        let group = format!(
+            "vrrp_script s {{\n script /bin/s\n}}\nvrrp_sync_group G {{\n group {{\n V\n }}\n track_script {{\n s weight {weight}\n }}\n}}\n"
+        );
+        let node = |priority: &str| group.clone() + &instance(7, VIP, priority);
+        found(&[&node("priority 150"), &node("priority 100")])
+    };
+    assert_eq!(with(-20), ["weight-cannot-decide /a.conf: -20"]);
+    assert_eq!(with(-60), Vec::<String>::new());
+}
+
+#[test]
 fn three_nodes_and_sync_groups() {
     let node = |priority: u8| instance(7, VIP, &format!("priority {priority}"));
     assert_eq!(found(&[&node(150), &node(120), &node(100)]), Vec::<String>::new());

@@ -6,7 +6,7 @@ use findings::source::Span;
 
 use super::Subject;
 use crate::diagnostic::{Diagnostic, Election, IntoDiagnostic};
-use crate::model::{Instance, Model, SyncGroup, Tracked};
+use crate::model::{Instance, Model, SyncGroup, Tracked, Tracks};
 
 /// What the base priority can become.
 pub(crate) struct Reach {
@@ -20,7 +20,7 @@ pub(crate) struct Reach {
 
 pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     for instance in &subject.model.vrrp {
-        weights(instance, found);
+        weights(instance, &tracks_of(instance, subject.model), found);
         owner(instance, found);
         slow(instance, found);
     }
@@ -38,14 +38,20 @@ fn swing(tracked: &Tracked) -> (i32, i32) {
     if value < 0 { (adds, 0) } else { (0, adds) }
 }
 
+/// What counts for the priority of an instance: also what its sync group tracks.
+pub(crate) fn tracks_of(instance: &Instance, model: &Model) -> Tracks {
+    let group = model.sync_groups.iter().find(|group| group.members.contains(&instance.name));
+    instance.tracks.clone().with_group(group.map(|group| group.tracks.clone()).unwrap_or_default())
+}
+
 /// How far weights can move the priority of an instance.
-pub(crate) fn reach(instance: &Instance) -> Reach {
+pub(crate) fn reach(instance: &Instance, model: &Model) -> Reach {
     let base = i32::from(instance.priority.get());
     let mut reach = Reach { least: base, most: base, least_terms: base.to_string() };
     if instance.is_owner() {
         return reach;
     }
-    let tracks = &instance.tracks;
+    let tracks = tracks_of(instance, model);
     // A file's value is multiplied by its weight: any priority can come of it.
     if tracks.files.iter().any(|t| t.weight.value != 0) {
         return Reach { least: 1, most: 254, least_terms: "a file's value".to_owned() };
@@ -69,8 +75,8 @@ pub(crate) fn weight_span(tracked: &Tracked) -> Span {
     tracked.weight_at.0.unwrap_or(tracked.name.span)
 }
 
-fn weights(instance: &Instance, found: &mut Vec<Diagnostic>) {
-    let weighted: Vec<&Tracked> = instance.tracks.all().filter(|t| t.weight.value != 0).collect();
+fn weights(instance: &Instance, tracks: &Tracks, found: &mut Vec<Diagnostic>) {
+    let weighted: Vec<&Tracked> = tracks.all().filter(|t| t.weight.value != 0).collect();
     let Some(first) = weighted.first() else { return };
     if let (false, Some(nopreempt)) = (instance.preempt, instance.origin("preempt").span()) {
         let mut diagnostic = Election::WeightWithoutPreemption.warning(format!("with nopreempt, the weight of `{}` never moves `{}`", first.name, instance.name))
@@ -84,7 +90,7 @@ fn weights(instance: &Instance, found: &mut Vec<Diagnostic>) {
         diagnostic.report_to(found);
     }
     let base = i32::from(instance.priority.get());
-    if instance.is_owner() || !instance.tracks.files.is_empty() {
+    if instance.is_owner() || !tracks.files.is_empty() {
         return;
     }
     for tracked in weighted {

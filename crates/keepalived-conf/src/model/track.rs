@@ -200,6 +200,21 @@ impl Tracks {
         [interfaces, scripts, files, processes, proxies, bfds]
     }
 
+    /// Those of a member, together with those of its sync group. What both track counts once: with the group's
+    /// weight, unless the member tracks it without any.
+    pub(crate) fn with_group(mut self, mut of_group: Self) -> Self {
+        for (own, of_group) in self.lists().into_iter().zip(of_group.lists()) {
+            for tracked in of_group.drain(..) {
+                match own.iter_mut().find(|it| it.name == tracked.name) {
+                    Some(same) if same.weight.value != 0 => *same = tracked,
+                    Some(_) => {}
+                    None => own.push(tracked),
+                }
+            }
+        }
+        self
+    }
+
     /// Whether nothing is tracked.
     pub fn is_empty(&self) -> bool {
         self.all().next().is_none()
