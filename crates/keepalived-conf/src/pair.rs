@@ -454,7 +454,8 @@ fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
         .max_by_key(|m| reach(m.instance, m.model).most);
     let Some(next) = next else { return };
     let rival = reach(next.instance, next.model);
-    if own.least <= rival.most || winner.instance.is_owner() {
+    // A BACKUP does not preempt a master of its own priority, whatever the addresses are.
+    if own.least < rival.most || winner.instance.is_owner() {
         return;
     }
     let base = winner.instance.priority;

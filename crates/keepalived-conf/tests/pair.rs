@@ -139,8 +139,9 @@ fn weights_that_cannot_decide() {
     };
     assert_eq!(with(-2), ["weight-cannot-decide /a.conf: -2"]);
     assert_eq!(with(-49), ["weight-cannot-decide /a.conf: -49"]);
-    // Equal: then the addresses decide, and nobody here knows them.
-    assert_eq!(with(-50), Vec::<String>::new());
+    // Equal: addresses decide between two masters only.
+    assert_eq!(with(-50), ["weight-cannot-decide /a.conf: -50"]);
+    assert_eq!(with(-51), Vec::<String>::new());
     assert_eq!(with(20), ["weight-cannot-decide /a.conf: 20"]);
     assert_eq!(with(51), Vec::<String>::new());
     assert_eq!(with(0), Vec::<String>::new());

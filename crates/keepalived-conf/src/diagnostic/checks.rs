@@ -18,7 +18,7 @@ findings::family! {
         WeightClamped = "SF0502" "weight-without-effect":
             "The priority that results from a weight is kept between 1 and 254, so beyond that the weight changes nothing.";
         WeightCannotDecide = "SF0503" "weight-cannot-decide":
-            "Even if everything with a weight fails on the node with the highest priority and nothing on the others, it still has the highest priority: the tracking can never move the addresses. The sum of the weights must be greater than the difference of the priorities.";
+            "Even if everything with a weight fails on the node with the highest priority and nothing on the others, no other node has a higher one: the tracking can never move the addresses. The sum of the weights must be greater than the difference of the priorities.";
         MasterWithoutPriority = "SF0504" "state-master-without-priority":
             "`state MASTER` without a priority makes the node the owner of the addresses with priority 255: it takes over at once when it starts, ignores weights and cannot be outvoted. If that is not meant, write a priority below 255.";
         SyncGroupTiming = "SF0505" "sync-group-differs":
