@@ -219,7 +219,8 @@ impl Engine {
     /// Sends an advert that a master has to answer, because its priority is lower.
     fn ask_master(&mut self, id: RouterId) {
         let router = &mut self.routers[id];
-        let (Some(alarm), Some((_, theirs))) = (&mut router.watch.alarm, router.master) else {
+        let master = router.master_as_heard();
+        let (Some(alarm), Some((_, theirs))) = (&mut router.watch.alarm, master) else {
             return;
         };
         alarm.left -= 1;
@@ -236,7 +237,7 @@ impl Engine {
         let leads = group.is_none_or(|group| group.members.first() == Some(&id));
         let router = &self.routers[id];
         let (alarm, resigned) = (router.watch.alarm, router.master_resigned());
-        let Some((master, theirs)) = router.master else { return false };
+        let Some((master, theirs)) = router.master_as_heard() else { return false };
         if advert.from == master {
             match alarm {
                 Some(alarm) if alarm.is_echo || advert.priority == 0 => {

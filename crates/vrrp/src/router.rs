@@ -248,12 +248,13 @@ impl Router {
         preempts.then_some(Cause::Preempted { from, theirs, ours, fell_from })
     }
 
-    /// The master and the priority in its last advert, also if we discard its adverts. That lasts while another member
-    /// holds the sync group back.
+    /// The master and the priority in its last advert before any resignation, also if we discard its adverts. That lasts
+    /// while another member holds the sync group back.
     pub(crate) fn master_as_heard(&self) -> Option<(IpAddr, u8)> {
         let address = self.master.map(|(address, _)| address).or(self.discarding)?;
         let peer = self.peers.find(address).filter(|_| self.discarding == Some(address));
-        peer.and_then(|peer| Some((address, peer.priority?))).or(self.master)
+        let priority = peer.and_then(|peer| peer.priority).filter(|priority| *priority > 0);
+        priority.map(|priority| (address, priority)).or(self.master)
     }
 
     /// Ends a handover. Returns whether there was one.

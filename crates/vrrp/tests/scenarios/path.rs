@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use vrrp::State::{Backup, Master};
-use vrrp::{Cause, Config, EventKind, Family, GroupConfig, Input, RouterConfig, Version};
+use vrrp::{
+    Cause, Config, EventKind, Family, GroupConfig, Input, RouterConfig, TrackerState, Version,
+};
 
 use crate::support::lan::Lan;
-use crate::support::{ms, router, router_at, unicast};
+use crate::support::{ms, router, router_at, script, unicast};
 use crate::{V, cause, lan, states, until};
 
 /// All boot, with BFD on every node, and the master is watched.
@@ -249,6 +251,44 @@ fn a_handed_over_router_takes_over_as_fast() {
     lan.kill(1);
     let waited = until(&mut lan, |lan| lan.state(0, V) == Master);
     assert!(waited < 250.0, "{waited}");
+}
+
+#[test]
+fn who_preempts_a_failed_master_is_not_taken_for_a_backup_that_asks() {
+    let mut routers = routers(&[150, 100, 50], Version::V2);
+    routers.iter_mut().for_each(|router| router.tracks = vec![script(1, Some(-60))]);
+    let mut lan = watched(lan(routers));
+    let router = lan.id(0, V);
+    lan.input(0, Input::Handover { router });
+    lan.run(ms(5_000));
+    for (failed, holder) in [(1, 2), (2, 0)] {
+        lan.track(failed, 1, TrackerState::Down);
+        lan.run(ms(15_000));
+        assert_eq!((lan.holders(V), &lan.broken), (vec![holder], &None));
+    }
+}
+
+#[test]
+fn a_false_alarm_does_not_depose_a_group_whose_member_is_to_be_preempted() {
+    let config = |node: usize, priority| Config {
+        routers: [(V, 51), ("W", 52)]
+            .map(|(name, vrid)| router_at(name, node, 0, vrid, Version::V2, Family::V4, priority))
+            .into(),
+        groups: vec![GroupConfig {
+            name: "G".into(),
+            members: vec![V.into(), "W".into()],
+            ..GroupConfig::default()
+        }],
+        ..Config::default()
+    };
+    let mut configs = vec![config(0, 150), config(1, 100)];
+    configs[0].routers[0].tracks = vec![script(1, Some(-60))];
+    let mut lan = watched(Lan::new(configs, 2, 1));
+    lan.track(0, 1, TrackerState::Down);
+    lan.run(ms(10_000));
+    lan.faults[0].no_bfd = true;
+    lan.run(ms(10_000));
+    assert_eq!((transitions(&lan), &lan.broken), (0, &None));
 }
 
 #[test]
