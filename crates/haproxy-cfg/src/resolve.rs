@@ -307,7 +307,8 @@ fn quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
 
 /// Backends that `auth-request` asks.
 fn services(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
-    for rule in &proxy.request_rules {
+    let of_page = proxy.stats.iter().flat_map(|page| &page.rules);
+    for rule in proxy.request_rules.iter().chain(of_page) {
         let Action::AskService(asked) = &rule.action else { continue };
         let problem = match backends.get(asked.backend.as_str()) {
             Some((_, Mode::Http, _)) => continue,

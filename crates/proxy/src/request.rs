@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use balance::stick::Data;
+use haproxy_cfg::model::action::{Reply, Rule};
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::spoe::Event;
 use http::Head;
@@ -422,6 +423,53 @@ impl Session {
         } else {
             self.show_body(rest.body);
         }
+        if self.request_rules(proxy, &config.request_rules, rest).await? {
+            return Ok(());
+        }
+        if let Some(reject) = config.options.restrict_names {
+            let plain = |name: &[u8]| name.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'-');
+            let request = &mut self.txn.request;
+            if !reject {
+                request.retain(|name, _| plain(name));
+            } else if !request.fields().all(|(name, _)| plain(name)) {
+                self.denied(proxy);
+                self.txn.count(Data::ErrorCount, 1);
+                self.letters(b"PR");
+                return Err(self.error(403));
+            }
+        }
+        if let Some(page) = service::page_for(config, &self.txn.request) {
+            if self.txn.request.method() == b"POST" {
+                self.body(clock::span(config.timeouts.request), None, rest).await?;
+            }
+            self.txn.record.server = Some("<STATS>".into());
+            if self.request_rules(proxy, &page.rules, rest).await? {
+                return Ok(());
+            }
+            self.answer_here();
+            let input = self.client.input.bytes();
+            let body =
+                headers::is_complete(input, rest.body).then(|| headers::payload(input, rest.body));
+            return service::statistics(proxy, page, &mut self.txn, body.as_deref());
+        }
+        for (redirect, when) in &config.redirects {
+            if rules::applies(when, &self.txn, Received::default())
+                && let Some(body) = answer::redirect(&mut self.txn, redirect)
+            {
+                self.answer_here();
+                return Err(End::Answer(Some(body)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a list of this proxy's rules on the request. `true`: a service answers it.
+    async fn request_rules(
+        &mut self,
+        proxy: &ProxyState,
+        list: &[Rule],
+        rest: &mut Rest,
+    ) -> Result<bool, End> {
         let mut at = 0;
         loop {
             let complete = rest.body == Framing::None;
@@ -429,7 +477,7 @@ impl Session {
             let body = headers::payload(bytes, rest.body);
             let received =
                 Received { body: Bytes { data: &body, complete }, ..Received::default() };
-            let mut verdict = rules::run(&config.request_rules, &mut at, &mut self.txn, received);
+            let mut verdict = rules::run(list, &mut at, &mut self.txn, received);
             if let Verdict::Script(action) = verdict {
                 let (txn, mut said) = (&mut self.txn, Said::default());
                 let none = Inspection::default();
@@ -437,10 +485,10 @@ impl Session {
                 verdict = Box::pin(running).await;
             }
             match verdict {
-                Verdict::Pass => break,
+                Verdict::Pass => return Ok(false),
                 Verdict::Service(name) => {
                     self.txn.service = Some(Service::new(name));
-                    return Ok(());
+                    return Ok(true);
                 }
                 Verdict::Body(time, least) => {
                     self.body(clock::span(time), least, rest).await?;
@@ -472,7 +520,7 @@ impl Session {
                 }
                 Verdict::Prometheus => {
                     self.answer_here();
-                    return service::metrics(&mut self.txn);
+                    return service::metrics(&mut self.txn).map(|()| true);
                 }
                 Verdict::Ask(service) => {
                     if let Err(end) = Box::pin(self.authorize(service)).await {
@@ -498,37 +546,6 @@ impl Session {
                 Verdict::Script(_) | Verdict::Go => {}
             }
         }
-        if let Some(reject) = config.options.restrict_names {
-            let plain = |name: &[u8]| name.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'-');
-            let request = &mut self.txn.request;
-            if !reject {
-                request.retain(|name, _| plain(name));
-            } else if !request.fields().all(|(name, _)| plain(name)) {
-                self.denied(proxy);
-                self.txn.count(Data::ErrorCount, 1);
-                self.letters(b"PR");
-                return Err(self.error(403));
-            }
-        }
-        if service::is_asked(config, &self.txn.request) {
-            if self.txn.request.method() == b"POST" {
-                self.body(clock::span(config.timeouts.request), None, rest).await?;
-            }
-            self.answer_here();
-            let input = self.client.input.bytes();
-            let body =
-                headers::is_complete(input, rest.body).then(|| headers::payload(input, rest.body));
-            return service::statistics(proxy, &mut self.txn, body.as_deref());
-        }
-        for (redirect, when) in &config.redirects {
-            if rules::applies(when, &self.txn, Received::default())
-                && let Some(body) = answer::redirect(&mut self.txn, redirect)
-            {
-                self.answer_here();
-                return Err(End::Answer(Some(body)));
-            }
-        }
-        Ok(())
     }
 
     /// We answer, and no server does. The frontend counts what it did not pass to a backend.
@@ -548,11 +565,7 @@ impl Session {
     }
 
     /// Lets the client wait, then refuses. With `option abortonclose` one that has gone keeps no place.
-    async fn tarpit(
-        &mut self,
-        proxy: &ProxyState,
-        reply: &haproxy_cfg::model::action::Reply,
-    ) -> End {
+    async fn tarpit(&mut self, proxy: &ProxyState, reply: &Reply) -> End {
         let times = &proxy.config.timeouts;
         let began = clock::now();
         self.denied(proxy);

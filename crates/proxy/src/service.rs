@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use balance::stick::Data;
 use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::proxy::Stats;
 use http::h1::Framing;
 use http::{Head, Version};
 
@@ -14,7 +15,7 @@ use crate::ask::Asked;
 use crate::flow::Side;
 use crate::guarded::guarded;
 use crate::request::Rest;
-use crate::rules::{self, Received, Verdict};
+use crate::rules::{self, Received};
 use crate::session::{End, Session};
 use crate::state::ProxyState;
 use crate::stats;
@@ -29,38 +30,21 @@ pub(crate) struct Reporting {
     pub report: Report,
 }
 
-/// Whether a request is for the statistics page of this proxy.
-pub(crate) fn is_asked(config: &Proxy, request: &Head) -> bool {
-    config.stats.as_ref().is_some_and(|settings| stats::is_wanted(settings, request))
+/// The statistics page of this proxy, if the request is for it.
+pub(crate) fn page_for<'a>(config: &'a Proxy, request: &Head) -> Option<&'a Stats> {
+    config.stats.as_ref().filter(|settings| stats::is_wanted(settings, request))
 }
 
-/// Answers it. `body`: that of the request, if all of it came.
+/// Answers a request that the rules of that page have let in. `body`: that of the request, if all of it came.
 ///
 /// # Errors
 /// The answer is no report.
 pub(crate) fn statistics(
     proxy: &ProxyState,
+    settings: &Stats,
     txn: &mut Transaction,
     body: Option<&[u8]>,
 ) -> Result<(), End> {
-    let Some(settings) = &proxy.config.stats else { return Err(End::Close) };
-    txn.record.server = Some("<STATS>".into());
-    let mut at = 0;
-    while at < settings.rules.len() {
-        match rules::run(&settings.rules, &mut at, txn, Received::default()) {
-            Verdict::Answer { body, denied } => {
-                if denied {
-                    txn.record.termination[0] = b'P';
-                }
-                if denied || matches!(txn.response.status(), 401 | 407) {
-                    txn.count(Data::ErrorCount, 1);
-                }
-                return Err(End::Answer(body));
-            }
-            Verdict::Wait => at += 1,
-            _ => {}
-        }
-    }
     if !stats::is_authorized(settings, &txn.request) {
         txn.count(Data::ErrorCount, 1);
         return Err(End::Answer(answer::authenticate(txn, &settings.realm)));
