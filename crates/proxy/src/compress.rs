@@ -86,17 +86,17 @@ fn name(algorithm: Algorithm) -> &'static str {
 pub(crate) fn coding(front: &Proxy, back: &Proxy, request: &mut Head) -> Option<Algorithm> {
     let settings = settings(front, back);
     let algorithms = settings.clone().map(|it| &it.algorithms).find(|it| !it.is_empty())?;
-    if request.version() == Version::Http10 || request.get(b"user-agent").is_some_and(is_broken) {
+    if request.get(b"user-agent").is_some_and(is_broken) {
         return None;
     }
     let accepted = request.all(b"accept-encoding").flat_map(list::words);
-    let Some(found) = preferred(algorithms, accepted) else {
-        return algorithms.contains(&Algorithm::Identity).then_some(Algorithm::Identity);
-    };
-    if settings.clone().any(|it| it.offload) {
+    let found = preferred(algorithms, accepted);
+    if found.is_some() && settings.clone().any(|it| it.offload) {
         request.remove(b"accept-encoding");
     }
-    Some(found)
+    let identity = || algorithms.contains(&Algorithm::Identity).then_some(Algorithm::Identity);
+    // What is compressed goes in chunks.
+    found.or_else(identity).filter(|_| request.version() != Version::Http10)
 }
 
 /// The algorithm that the client likes best; among equals the one that it names first, as in HAProxy.
