@@ -42,7 +42,8 @@ use std::sync::Arc;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
 
 pub use pattern::Drafts;
 pub use process::usage;
@@ -98,6 +99,27 @@ impl Clients {
     pub async fn gone(&self) {
         let _ = self.0.acquire_many(self.1).await;
     }
+}
+
+/// Serves these sockets until the sender of `stopped` is dropped, and then their clients until they have gone.
+pub(crate) async fn serve_all(
+    sockets: Vec<(Listener, Bind)>,
+    proxy: Arc<dyn Running>,
+    clients: Clients,
+    mut stopped: watch::Receiver<()>,
+) {
+    let mut listening = JoinSet::new();
+    for (listener, bind) in sockets {
+        let (proxy, clients) = (Arc::clone(&proxy), clients.clone());
+        listening.spawn_local(async move {
+            if let Err(error) = serve(&listener, &bind, proxy, clients).await {
+                log::error!("stats socket {listener}: {error}");
+            }
+        });
+    }
+    let _ = stopped.changed().await;
+    listening.shutdown().await;
+    clients.gone().await;
 }
 
 /// Accepts clients of one `stats socket` until the task is ended. Runs on a runtime of one thread.

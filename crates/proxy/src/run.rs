@@ -11,8 +11,7 @@ use std::time::Duration;
 use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 
 use crate::accept::SocketCounters;
 use crate::acme::{Authorities, Keeper};
@@ -25,7 +24,8 @@ use crate::session::BindState;
 use crate::state::{Process, World, lock};
 use crate::worker::{self, BoundSocket, Order, Worker, runtime};
 use crate::{
-    accept, afresh, api, clock, guarded, health, peers, restore, script, tls, unheeded, watchers,
+    accept, afresh, api, background, clock, guarded, health, peers, restore, script, tls, unheeded,
+    watchers,
 };
 
 /// What the command line and the system say.
@@ -90,7 +90,7 @@ struct Shared {
     succeeds: bool,
     authorities: Mutex<Option<Authorities>>,
     keeper: Option<Arc<dyn Keeper>>,
-    api: Mutex<Option<oneshot::Sender<()>>>,
+    api: Mutex<Option<watch::Sender<()>>>,
     /// Wakes the thread of [`Proxy::keep_states`], which drops what it gets when it has told them.
     states: OnceLock<Sender<Sender<()>>>,
 }
@@ -490,7 +490,8 @@ impl Shared {
         }
     }
 
-    /// Answers on all `stats socket`s, on a thread of its own.
+    /// Serves all `stats socket`s on one thread, and `log-forward` on another: datagrams would be lost while a long
+    /// answer is made.
     fn talk(self: &Arc<Self>, world: &Arc<World>) {
         let mut left = lock(&self.listeners).clone();
         let binds =
@@ -510,54 +511,22 @@ impl Shared {
                 forwards.extend(taken);
             }
         }
-        let (stop, stopped) = oneshot::channel::<()>();
+        let (stop, stopped) = watch::channel(());
         drop(lock(&self.api).replace(stop));
-        if sockets.is_empty() && forwards.is_empty() {
-            return;
-        }
-        let most = world.config.global.api_clients;
         let running: Arc<dyn api::Running> = Arc::new(Handle(Arc::clone(self)));
-        let talking = move || {
-            let Ok(runtime) = runtime() else {
-                return log::error!("no runtime API: out of descriptors");
-            };
-            runtime.block_on(async {
-                let clients = api::Clients::new(most);
-                let mut listening = JoinSet::new();
-                for (listener, bind) in sockets {
-                    let (running, clients) = (Arc::clone(&running), clients.clone());
-                    listening.spawn_local(async move {
-                        if let Err(error) = api::serve(&listener, &bind, running, clients).await {
-                            log::error!("stats socket {listener}: {error}");
-                        }
-                    });
-                }
-                let (alive, mut senders) = mpsc::channel(1);
-                for (listener, section, bind) in forwards {
-                    let name = listener.to_string();
-                    let serving = forward::serve(
-                        listener,
-                        Arc::clone(&running),
-                        section,
-                        bind,
-                        alive.clone(),
-                    );
-                    listening.spawn_local(async move {
-                        if let Err(error) = serving.await {
-                            log::error!("log-forward {name}: {error}");
-                        }
-                    });
-                }
-                let _ = stopped.await;
-                // Somebody else accepts now; who is being answered may finish.
-                listening.shutdown().await;
-                clients.gone().await;
-                drop(alive);
-                senders.recv().await;
-            });
-        };
-        if let Err(error) = std::thread::Builder::new().name("api".to_owned()).spawn(talking) {
-            log::error!("no runtime API: {error}");
+        if !sockets.is_empty() {
+            let clients = api::Clients::new(world.config.global.api_clients);
+            let (running, stopped) = (Arc::clone(&running), stopped.clone());
+            let talking = || api::serve_all(sockets, running, clients, stopped);
+            if let Err(error) = background::spawn("api".to_owned(), talking) {
+                log::error!("no runtime API: {error}");
+            }
+        }
+        if !forwards.is_empty() {
+            let forwarding = || forward::serve_all(forwards, running, stopped);
+            if let Err(error) = background::spawn("log-forward".to_owned(), forwarding) {
+                log::error!("no log-forward: {error}");
+            }
         }
     }
 }

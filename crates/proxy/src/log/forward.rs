@@ -9,7 +9,8 @@ use haproxy_cfg::model::log::Target;
 use haproxy_cfg::model::section::LogForward;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
 
 use super::message::{Message, first};
 use super::{Logger, level};
@@ -24,12 +25,35 @@ use crate::tls::{self, Acceptor};
 /// The longest line that is taken from a stream.
 const LONGEST: usize = 65536;
 
+/// Serves these sockets until the sender of `stopped` is dropped, and then their clients until they have gone.
+pub(crate) async fn serve_all(
+    sockets: Vec<(Listener, Arc<LogForward>, Bind)>,
+    running: Arc<dyn Running>,
+    mut stopped: watch::Receiver<()>,
+) {
+    let mut listening = JoinSet::new();
+    let (alive, mut senders) = mpsc::channel(1);
+    for (listener, section, bind) in sockets {
+        let name = listener.to_string();
+        let serving = serve(listener, Arc::clone(&running), section, bind, alive.clone());
+        listening.spawn_local(async move {
+            if let Err(error) = serving.await {
+                log::error!("log-forward {name}: {error}");
+            }
+        });
+    }
+    let _ = stopped.changed().await;
+    listening.shutdown().await;
+    drop(alive);
+    senders.recv().await;
+}
+
 /// Serves one socket of a section, as long as it is polled. Call it on a `LocalSet` or its like.
 /// `bind`: the line of the socket. Its clients go on without it, and each has a copy of `alive` until it ends.
 ///
 /// # Errors
 /// The socket cannot be used.
-pub(crate) async fn serve(
+async fn serve(
     listener: Listener,
     running: Arc<dyn Running>,
     section: Arc<LogForward>,
