@@ -240,10 +240,12 @@ pub(super) async fn write<S: AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// The commands of a line that a payload follows, and the line that ends that.
+/// The commands of a line that a payload follows, and the line that ends that. `<<` within a word is a part of it.
 pub fn with_payload(line: &str) -> Option<(&str, &str)> {
     let (commands, end) = line.rsplit_once("<<")?;
-    (!end.trim().contains(' ')).then_some((commands, end.trim()))
+    let end = end.trim();
+    let is_word = commands.ends_with([' ', '\t']) && !end.contains(' ');
+    (end.is_empty() || is_word).then_some((commands, end))
 }
 
 /// Parts between separators that no backslash escapes.
