@@ -48,7 +48,7 @@ use tokio::task::JoinSet;
 pub use pattern::Drafts;
 pub use process::usage;
 pub(crate) use show::states;
-pub use talk::{follows, split, with_payload};
+pub use talk::{follows, is_http, split, with_payload};
 
 use crate::listen::{Listener, Listeners};
 use crate::state::World;

@@ -134,7 +134,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     mut session: Session,
     proxy: &dyn Running,
 ) -> io::Result<()> {
-    while let Some(line) = next.take() {
+    while let Some(line) = next.take().filter(|line| !is_http(line)) {
         // A payload belongs to the last command of its line.
         let (commands, payload) = match with_payload(&line) {
             Some((commands, end)) => {
@@ -238,6 +238,13 @@ pub(super) async fn write<S: AsyncWrite + Unpin>(
         }
     }
     Ok(())
+}
+
+/// Whether a line begins a request of HTTP. It ends the session: any web page can make a browser send one, and the
+/// lines of its body would be commands.
+pub fn is_http(line: &str) -> bool {
+    let method = line.split_once(" /").map_or("", |(method, _)| method);
+    !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase())
 }
 
 /// The commands of a line that a payload follows, and the line that ends that. `<<` within a word is a part of it.

@@ -249,7 +249,8 @@ fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
                 None => write!(writer, "master> ")?,
             }
         }
-        let Some(line) = line(&mut reader, LINE)? else { return Ok(()) };
+        let line = line(&mut reader, LINE)?.filter(|line| !proxy::api::is_http(line));
+        let Some(line) = line else { return Ok(()) };
         let (commands, payload) = match proxy::api::with_payload(&line) {
             Some((commands, end)) => (commands, Some(payload(&mut reader, end)?)),
             None => (&*line, None),
