@@ -106,7 +106,36 @@ fn a_connection_goes_on_when_the_application_is_done() {
     assert_eq!(connection.open(), None, "the application is not done yet");
     connection.receive(&record(3, 1, &[0; 8]));
     assert_eq!(connection.output(), b"", "nothing is given up");
-    assert_eq!(connection.open(), Some(id));
+    assert_eq!(connection.open(), Some(id + 1));
+}
+
+#[test]
+fn what_a_script_writes_after_its_end_is_not_the_next_answer() {
+    let mut connection = Connection::<()>::new(Settings::default());
+    let first = connection.open().expect("there is room");
+    connection.begin(first, b"", false, true);
+    connection.receive(&[record(6, 1, b"\r\nfirst"), record(3, 1, &[0; 8])].concat());
+    connection.leave(first);
+    let second = connection.open().expect("there is room");
+    connection.begin(second, b"", false, true);
+    connection.receive(&[record(6, 1, b"\r\nsecret"), record(3, 1, &[0; 8])].concat());
+    assert!(!connection.has_head(second));
+    connection.receive(&record(6, second as u8, b"\r\nsecond"));
+    assert_eq!(read(&mut connection, second).0, b"second");
+}
+
+#[test]
+fn numbers_begin_anew_and_pass_over_those_in_use() {
+    let settings = Settings { multiplexes: true, requests: 2, ..Settings::default() };
+    let mut connection = Connection::<()>::new(settings);
+    assert_eq!(connection.open(), Some(1));
+    for id in 2..=u16::MAX {
+        assert_eq!(connection.open(), Some(id.into()));
+        let [high, low] = id.to_be_bytes();
+        connection.receive(&[1, 3, high, low, 0, 0, 0, 0]);
+        connection.leave(id.into());
+    }
+    assert_eq!(connection.open(), Some(2));
 }
 
 #[test]

@@ -101,6 +101,8 @@ pub struct Connection<W> {
     settings: Settings,
     /// Those that are under way, and those that the application still works on.
     requests: Vec<Request<W>>,
+    /// The number of the last request.
+    last: u16,
     /// Requests with news for who made them.
     changed: Vec<u32>,
     /// Requests that had no room in the output.
@@ -131,6 +133,7 @@ impl<W: Default> Connection<W> {
         Self {
             settings,
             requests: Vec::new(),
+            last: 0,
             changed: Vec::new(),
             crowded: Vec::new(),
             record: record::Head::default(),
@@ -233,12 +236,15 @@ impl<W: Default> Connection<W> {
         self.requests.iter_mut().find(|request| u32::from(request.id) == id && !request.left)
     }
 
-    /// A number for a request, if there [is room](Self::room_for_streams).
+    /// A number for a request, if there [is room](Self::room_for_streams). Numbers are used in turn: a script of PHP may
+    /// go on writing after `fastcgi_finish_request()`, and the next request must not take that for its answer.
     pub fn open(&mut self) -> Option<u32> {
         if self.room_for_streams() == 0 {
             return None;
         }
-        let id = (1..=u16::MAX).find(|id| self.requests.iter().all(|it| it.id != *id))?;
+        let mut ids = (self.last..u16::MAX).chain(0..self.last).map(|before| before + 1);
+        let id = ids.find(|id| self.requests.iter().all(|it| it.id != *id))?;
+        self.last = id;
         self.requests.push(Request::new(id));
         Some(id.into())
     }
