@@ -7,13 +7,14 @@ use crate::{Head, Version};
 pub(super) const START: &[u8] = b"HTTP/1.1 200 OK\r\n";
 
 /// Reads a head that begins with [`START`]; `None`: not all of it is there. `asked`: the request's method.
+/// Names of fields are read leniently, as HAProxy does for scripts whatever its options say: many write `Name : value`.
 pub(super) fn read(
     text: &[u8],
     asked: &[u8],
     limits: &Limits,
 ) -> Result<Option<(Head, Parsed)>, Malformed> {
     let mut head = Head::default();
-    let Some(parsed) = h1::parse_response(text, &mut head, asked, limits, false)? else {
+    let Some(parsed) = h1::parse_response(text, &mut head, asked, limits, true)? else {
         return Ok(None);
     };
     let length = parsed.length;
@@ -72,12 +73,22 @@ mod tests {
 
     #[test]
     fn only_fields_are_a_head() {
-        for wrong in
-            ["HTTP/1.1 200 OK\r\n\r\n", "hello\r\n\r\n", "a b: c\r\n\r\n", "a: b\0\r\n\r\n"]
-        {
+        for wrong in [
+            "HTTP/1.1 200 OK\r\n\r\n",
+            "hello\r\n\r\n",
+            "Transfer-Encoding : chunked\r\n\r\n",
+            "a: b\0\r\n\r\n",
+        ] {
             assert_eq!(answer(wrong), None, "{wrong:?}");
         }
         assert_eq!(answer("a: b\r\n"), None);
+    }
+
+    #[test]
+    fn a_name_with_a_space_costs_no_answer() {
+        let text = [START, b"Content-Type : a/b\r\nx y: 1\r\n\r\n"].concat();
+        let (head, _) = read(&text, b"GET", &Limits::default()).unwrap().unwrap();
+        assert_eq!(head.fields().collect::<Vec<_>>(), [(&b"content-type"[..], &b"a/b"[..])]);
     }
 
     #[test]
