@@ -212,6 +212,11 @@ impl Socket {
         self.kept.as_ref().is_some_and(|kept| kept.heard.is_some())
     }
 
+    /// What was read since [`Self::listen_in`].
+    pub(crate) fn heard_so_far(&self) -> Option<&[u8]> {
+        Some(&self.kept.as_ref()?.heard.as_ref()?.read)
+    }
+
     /// What [`Self::listen_in`] has kept.
     pub(crate) fn heard(&mut self) -> Option<Heard> {
         let heard = self.kept.as_mut()?.heard.take();

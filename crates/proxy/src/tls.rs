@@ -5,6 +5,7 @@
 
 mod choice;
 pub(crate) mod cipher;
+mod early;
 mod issue;
 mod judge;
 #[cfg(feature = "http3")]
@@ -229,10 +230,13 @@ pub async fn accept(
     mut socket: Socket,
 ) -> io::Result<(Stream, Box<inputs::Tls>)> {
     let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
-    if acceptor.captured > 0 {
-        socket.listen_in();
+    socket.listen_in();
+    let mut start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
+    let has_early_data = start.io.heard_so_far().is_some_and(early::is_announced);
+    if secrets.is_none() && acceptor.captured == 0 {
+        // Nobody asks for the rest.
+        start.io.heard();
     }
-    let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
     turn::wait().await;
     let hello = start.client_hello();
     if let Some(config) = acme::challenges::proving(&hello) {
@@ -251,6 +255,9 @@ pub async fn accept(
     }
     if let Some(secrets) = &secrets {
         Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
+    }
+    if has_early_data {
+        early::pass_over(Arc::make_mut(&mut config));
     }
     let mut stream = start.into_stream(config).await?;
     let heard = stream.get_mut().0.heard();

@@ -1,0 +1,27 @@
+//! Early data of TLS 1.3 (RFC 8446, section 4.2.10). Our tickets allow none, but those of a HAProxy with `allow-0rtt` do,
+//! which had the address before us or shares it. The data is passed over, and the client sends it again after the handshake.
+
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::server::NoServerSessionStorage;
+use sample::handshake::ClientHello;
+
+/// The number of the extension `early_data`.
+const EXTENSION: [u8; 2] = 42_u16.to_be_bytes();
+/// So many bytes are passed over. Tickets allow 16 kB, but the library counts each record again whenever more bytes
+/// arrive behind it: with its own limit, half of that breaks the connection.
+const MOST: u32 = 1 << 20;
+
+/// Whether the hello at the beginning of these bytes says that early data follows.
+pub(super) fn is_announced(bytes: &[u8]) -> bool {
+    ClientHello::read(bytes).is_some_and(|it| it.extensions.chunks(2).any(|it| it == EXTENSION))
+}
+
+/// Changes the settings for the handshake of such a client.
+pub(super) fn pass_over(config: &mut ServerConfig) {
+    config.max_early_data_size = MOST;
+    // With that limit the library would accept the data of a stored session, and allow it in new tickets.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+}
