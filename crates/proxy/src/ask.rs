@@ -292,6 +292,7 @@ impl Session {
         if let (Some(name), Some(server)) = (&back.config.name_header, &self.txn.server) {
             self.txn.request.set(name.as_bytes(), server.config.name.as_bytes());
         }
+        link.side.read_for(&self.client);
         let silent = upgrade || back.config.options.pretend_keep_alive;
         let parameters = match (link.spec.protocol, &back.config.application) {
             (Protocol::FastCgi(_), Some(application)) => {

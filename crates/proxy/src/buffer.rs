@@ -19,7 +19,7 @@ use crate::stream::Stream;
 const ROOM: usize = 65536;
 /// More than this no connection gets.
 const LARGEST: usize = 64 << 20;
-/// The room that `tune.bufsize` asks for, if it is more: a head must fit.
+/// The room that `tune.bufsize` asks for: a head must fit. A [small](Buffer::keep_small) buffer has no more.
 static WANTED: AtomicUsize = AtomicUsize::new(ROOM);
 /// More than so many unused ones of each kind a thread gives back to the system.
 const SPARE: usize = 256;
@@ -27,7 +27,8 @@ const SPARE: usize = 256;
 const LONG: usize = 16384;
 
 thread_local! {
-    static BUFFERS: Spares<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static BUFFERS: Spares<Box<[u8]>> = const { RefCell::new(Vec::new()) };
+    static SMALL_BUFFERS: Spares<Box<[u8]>> = const { RefCell::new(Vec::new()) };
     static TEXTS: Spares<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -41,6 +42,11 @@ fn give_back<T>(spares: &'static LocalKey<Spares<T>>, one: T) {
             spares.push(one);
         }
     });
+}
+
+/// Where unused buffers of this size wait.
+fn spares(room: usize) -> &'static LocalKey<Spares<Box<[u8]>>> {
+    if room < ROOM { &SMALL_BUFFERS } else { &BUFFERS }
 }
 
 /// A short text: a head to be sent, a line for the log.
@@ -90,18 +96,25 @@ impl Drop for Text {
 
 /// From now on buffers have room for so many bytes at least.
 pub(crate) fn make_room(least: usize) {
-    WANTED.store(least.clamp(ROOM, LARGEST), Ordering::Relaxed);
+    WANTED.store(least.min(LARGEST), Ordering::Relaxed);
 }
 
 /// Bytes that came and were not used yet. Without any it holds no memory.
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
-    data: Vec<u8>,
+    data: Box<[u8]>,
     start: usize,
     end: usize,
+    is_small: bool,
 }
 
 impl Buffer {
+    /// Whether it takes no more memory than a head needs, from the next time that it takes any. A long body then costs
+    /// more reads.
+    pub(crate) fn keep_small(&mut self, is_small: bool) {
+        self.is_small = is_small;
+    }
+
     /// What is there.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.data[self.start..self.end]
@@ -144,9 +157,10 @@ impl Buffer {
 
     fn make_room(&mut self) {
         if self.data.is_empty() {
-            let room = WANTED.load(Ordering::Relaxed);
-            let spare = BUFFERS.with_borrow_mut(Vec::pop).filter(|spare| spare.len() == room);
-            self.data = spare.unwrap_or_else(|| vec![0; room]);
+            let wanted = WANTED.load(Ordering::Relaxed);
+            let room = if self.is_small { wanted } else { wanted.max(ROOM) };
+            let spare = spares(room).with_borrow_mut(Vec::pop).filter(|spare| spare.len() == room);
+            self.data = spare.unwrap_or_else(|| vec![0; room].into());
         }
     }
 
@@ -159,7 +173,7 @@ impl Buffer {
         self.start = 0;
         self.end = 0;
         if !self.data.is_empty() {
-            give_back(&BUFFERS, std::mem::take(&mut self.data));
+            give_back(spares(self.data.len()), std::mem::take(&mut self.data));
         }
     }
 

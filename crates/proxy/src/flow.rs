@@ -66,6 +66,12 @@ impl Side {
 }
 
 impl Side {
+    /// What comes from now on is an answer for this client. One with many streams can leave all of their answers
+    /// waiting, so less of each is read ahead.
+    pub(crate) fn read_for(&mut self, client: &Self) {
+        self.input.keep_small(matches!(&client.stream, Stream::Http2(it) if it.is_one_of_many()));
+    }
+
     /// Before a body with a length goes on to another stream. `true`: trailers may follow it, so it comes in chunks.
     pub(crate) fn await_trailers(&mut self) -> bool {
         let Stream::Http2(stream) = &mut self.stream else { return false };

@@ -313,6 +313,8 @@ async fn make(
         Protocol::Http2(settings) => Some(Codec::http2(settings)),
         Protocol::Agreed(settings) if agreed => Some(Codec::http2(settings)),
         Protocol::FastCgi(settings) => {
+            // FastCGI has no windows: all that is read at once may have to wait for a client.
+            side.input.keep_small(true);
             Some(Codec::FastCgi(http::fcgi::Connection::new(settings), spec.listener.clone()))
         }
         _ => None,

@@ -17,7 +17,7 @@ use crate::h1::{Body, Framing, Limits, Parsed};
 use crate::h2::{MOST_OUTPUT, Read};
 
 /// While so many bytes of answers wait to be taken, nothing more is read.
-const MOST_HELD: usize = 65536;
+const MOST_HELD: usize = 32768;
 /// The body of a request goes in records of this size.
 const PIECE: usize = 32768;
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use super::frame::Reason;
 use super::loan::Loan;
+use super::spare;
 use crate::Head;
 use crate::h1::Parsed;
 
@@ -116,6 +117,16 @@ impl<W> Stream<W> {
     /// How many heads wait to be taken.
     pub(super) fn heads(&self) -> usize {
         usize::from(self.head.is_some()) + self.heads.len()
+    }
+
+    /// Keeps data that came until it is taken.
+    pub(super) fn put_data(&mut self, data: &[u8]) {
+        // Who reads slowly may leave something all the time. What was taken makes room, if that is worth moving the rest.
+        if self.taken >= self.unread().len() / 4 {
+            self.data.drain(..std::mem::take(&mut self.taken));
+        }
+        spare::make_room(&mut self.data, data.len());
+        self.data.extend_from_slice(data);
     }
 
     /// What came and was not taken yet.

@@ -181,7 +181,7 @@ fn who_reads_nothing_costs_little() {
     }
     let each = subject.memory().saturating_sub(before) / (CLIENTS as u64 * 100);
     println!("{each} kB for each answer that nobody reads");
-    assert!(each < 200, "{each} kB for each of them");
+    assert!(each < 60, "{each} kB for each of them");
     assert!(wait_for_answer(subject.port) < Duration::from_secs(2));
 }
 

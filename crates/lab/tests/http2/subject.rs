@@ -76,11 +76,11 @@ impl Subject {
         false
     }
 
-    /// Of the process's `status`, in kB.
+    /// In kB, without the pages of its program, which come and go.
     pub(crate) fn memory(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()));
         let status = status.expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
         line.and_then(|it| it.trim().strip_suffix(" kB")?.parse().ok()).expect("its memory")
     }
 

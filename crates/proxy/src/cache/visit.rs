@@ -116,6 +116,7 @@ impl Session {
 
         let framing = if known || rest.head_only { Framing::None } else { object.framing };
         let mut side = Side::new(Stream::Plain(Reader::new(object, framing).into()));
+        side.read_for(&self.client);
         if framing != Framing::None {
             // Its beginning is there at once, and leaves together with the head.
             let mut context = Context::from_waker(Waker::noop());

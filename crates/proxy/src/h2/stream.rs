@@ -31,6 +31,9 @@ const SILENCE: Millis = 1000;
 /// Of the heads that others will follow, so many may wait for a client. No window holds them back.
 const INTERIM: u8 = 32;
 
+/// A connection with more streams than this has [many](Stream::is_one_of_many).
+const FEW: usize = 16;
+
 /// See the module.
 #[derive(Debug)]
 pub struct Stream {
@@ -86,6 +89,11 @@ impl Stream {
         if let Some(user) = lock(&self.shared).connection.user(self.id) {
             user.served = Some(Arc::clone(served));
         }
+    }
+
+    /// Its connection carries so many streams that the memory of each one counts.
+    pub(crate) fn is_one_of_many(&self) -> bool {
+        lock(&self.shared).connection.streams() > FEW
     }
 
     /// Nobody but its client may use the whole connection any more.

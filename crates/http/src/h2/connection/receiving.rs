@@ -2,7 +2,6 @@
 
 use super::super::frame::{self, PREFACE, Reason, flag, kind, setting};
 use super::super::message::{self, Flaw};
-use super::super::spare;
 use super::super::stream::Stream;
 use super::{BROKEN_OFF, Block, Connection, FIRST_WINDOW, LARGEST, MOST_HEADS, PATIENCE, Role};
 use crate::h1::{self, Framing, Limits, Parsed};
@@ -298,8 +297,7 @@ impl<W: Default> Connection<W> {
         }
         stream.expected = left.flatten();
         stream.heard = ends;
-        spare::make_room(&mut stream.data, data.len());
-        stream.data.extend_from_slice(data);
+        stream.put_data(data);
         stream.owed += (payload.len() - data.len()) as u32;
         self.tell(head.stream);
         self.owe(payload.len() - data.len());

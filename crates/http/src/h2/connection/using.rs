@@ -114,10 +114,6 @@ impl<W: Default> Connection<W> {
         if stream.taken == stream.data.len() {
             spare::empty(&mut stream.data);
             stream.taken = 0;
-        } else if stream.taken >= stream.unread().len() {
-            // Who reads slowly may leave something all the time.
-            stream.data.drain(..stream.taken);
-            stream.taken = 0;
         }
         stream.owed += length as u32;
         let owed = stream.owed;
