@@ -12,6 +12,7 @@ use http::h3::{self, Code, Failure, Peer, Reader, Request, Seen};
 use quinn_proto::{Dir, Event, ReadError, Side, StreamEvent, StreamId, VarInt, WriteError};
 
 use super::Connection;
+use super::control::Control;
 use super::unwanted::Unwanted;
 use crate::clock::{self, Millis};
 use crate::h2::User;
@@ -56,8 +57,7 @@ pub(crate) struct Client {
     unwanted: Unwanted,
     /// Other streams of the client.
     peers: Vec<(StreamId, Peer)>,
-    /// Our control stream.
-    control: Option<StreamId>,
+    control: Control,
     fresh: Vec<u32>,
     changed: Vec<u32>,
     /// Streams for which there may be room again, with their turns.
@@ -86,15 +86,17 @@ fn number(code: Code) -> VarInt {
 
 impl Client {
     /// After the handshake.
-    pub(crate) fn new(connection: Connection, settings: &Settings) -> Self {
-        let mut client = Self {
+    pub(crate) fn new(mut connection: Connection, settings: &Settings) -> Self {
+        let mut control = Control::open(&mut connection.inner);
+        h3::write_settings(settings.head.head, settings.connect, &mut control.out);
+        Self {
             connection,
             reader: Reader::new(settings.head),
             seen: Seen::default(),
             exchanges: Vec::new(),
             unwanted: Unwanted::default(),
             peers: Vec::new(),
-            control: None,
+            control,
             fresh: Vec::new(),
             changed: Vec::new(),
             writable: Vec::new(),
@@ -106,19 +108,6 @@ impl Client {
             nuisance: 0,
             pieces: 0,
             malformed: 0,
-        };
-        client.control = client.connection.inner.streams().open(Dir::Uni);
-        let mut out = Vec::new();
-        h3::write_settings(settings.head.head, settings.connect, &mut out);
-        client.control(&out);
-        client
-    }
-
-    /// Says something about the connection. A client that allows us no such stream does not hear it.
-    fn control(&mut self, out: &[u8]) {
-        if let Some(id) = self.control {
-            let _ = self.connection.inner.send_stream(id).write(out);
-            self.speaks = true;
         }
     }
 
@@ -142,6 +131,8 @@ impl Client {
                 _ => {}
             }
         }
+        // Ahead of the responses, which would leave it no room.
+        self.control.flush(&mut self.connection.inner);
         self.share_room();
         self.nuisance += std::mem::take(&mut self.reader.nuisance);
         self.nuisance += std::mem::take(&mut self.seen.nuisance);
@@ -182,7 +173,7 @@ impl Client {
     /// The client has not got all that we have said.
     pub(crate) fn is_stuck(&mut self) -> bool {
         // Beside those that are in use there is our control stream.
-        let own = self.exchanges.len() + usize::from(self.control.is_some());
+        let own = self.exchanges.len() + usize::from(self.control.is_open());
         !self.ended
             && (self.connection.inner.streams().send_streams() > own
                 || self.exchanges.iter().any(|exchange| !exchange.out.is_empty()))
@@ -243,9 +234,9 @@ impl Client {
 
     /// No request is served from this stream of QUIC on.
     fn go_away(&mut self, first: u64) {
-        let mut out = Vec::new();
-        h3::write_go_away(first, &mut out);
-        self.control(&out);
+        h3::write_go_away(first, &mut self.control.out);
+        self.control.flush(&mut self.connection.inner);
+        self.speaks = true;
     }
 
     /// Ends the connection.

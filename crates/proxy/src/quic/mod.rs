@@ -12,6 +12,7 @@
 //! own: another process may listen there by then. The protocol is `quinn-proto`, which does no I/O; HTTP/3 is `http::h3`.
 
 mod client;
+mod control;
 mod endpoint;
 mod unwanted;
 mod window;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quinn::{Connection, Endpoint, VarInt};
 
-use super::{CONFIG, GET, client_config, connect, endpoint, fields, run, start_with};
+use super::{CONFIG, GET, client_config, connect, endpoint, fields, others_hear, run, start_with};
 use crate::subject::is_other;
 
 /// A client to which no more than `window` bytes may be under way.
@@ -211,5 +211,30 @@ fn requests_go_on_while_nearly_all_streams_stay_open() {
                 assert!(hearing.read_to_end(1000).await.expect("an answer").ends_with(b"hello"));
             }
         }
+    });
+}
+
+#[test]
+fn a_soft_stop_is_told_during_a_download() {
+    if is_other() {
+        return;
+    }
+    let config = CONFIG.replace("SERVER proto h2", "SERVER");
+    let subject = start_with("http3-busy-stop", &config, crate::floods::origin());
+    run(async {
+        let endpoint = narrow_endpoint(4096);
+        let connection = connect(&endpoint, subject.port).await;
+        let mut control = connection.accept_uni().await.expect("a control stream");
+        let mut room = [0; 64];
+        control.read(&mut room).await.expect("settings");
+        // The answer has all of the window.
+        let mut hearing = download(&connection).await;
+        hearing.read_exact(&mut [0; 1000]).await.expect("its beginning");
+        subject.stop_softly();
+        assert!((0..10).any(|_| others_hear(subject.port) == 50), "it does not stop");
+        hearing.read_to_end(usize::MAX).await.expect("its rest");
+        // The first GOAWAY has the highest number, the last one that of a stream.
+        control.read_exact(&mut room[..6]).await.expect("a GOAWAY");
+        assert!(matches!(room[..6], [7, .., 0xff]), "{room:?}");
     });
 }
