@@ -624,7 +624,8 @@ fn both_sides_of_ours_understand_each_other() {
     exchange(&mut client, &mut server);
     assert_eq!(server.accept(), Some(id));
     let (head, parsed) = server.take_head(id).unwrap();
-    assert_eq!((head.target(), parsed.framing), (&b"https://a.example/x"[..], Framing::Chunked));
+    assert_eq!((head.target(), parsed.framing), (&b"/x"[..], Framing::Chunked));
+    assert_eq!(head.get(b"host"), Some(&b"a.example"[..]));
     assert_eq!(head.get(b"x-long"), Some(&long[..]));
     let mut room = [0; 9];
     assert_eq!(server.read(id, &mut room), Read::Data(4));

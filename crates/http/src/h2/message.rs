@@ -314,8 +314,11 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
         put(b":path", path);
     }
     let authority = if tunnel { authority } else { head.get(b"host").unwrap_or(authority) };
+    // As in HAProxy, `Host` stays a field where the client has named a path alone: servers may look for it, and another
+    // proxy would show its rules a whole URL in the place of that path.
+    let is_field = absolute.is_none() && method != b"CONNECT" && head.version() != Version::Http3;
     if !authority.is_empty() {
-        put(b":authority", authority);
+        put(if is_field { b"host" } else { b":authority" }, authority);
     }
     if let Some(protocol) = protocol {
         put(b":protocol", protocol);
