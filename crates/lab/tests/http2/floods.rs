@@ -154,6 +154,21 @@ fn floods_harm_nobody_else() {
     assert!(idle < Duration::from_millis(200), "{idle:?} of work for nobody");
 }
 
+/// CVE-2025-8671, "MadeYouReset".
+#[test]
+fn a_stream_that_is_made_to_fail_at_once_reaches_no_server() {
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = server.local_addr().expect("its address").port();
+    let subject = Subject::start("made-reset", &CONFIG.replace("SERVER", &port.to_string()));
+    let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
+    peer.say([get(1, "/bad"), number(WINDOW_UPDATE, 1, 0)].concat());
+    let deadline = Instant::now() + Duration::from_secs(10);
+    peer.until(deadline, |frame| frame.kind == RST_STREAM).expect("a reset");
+    peer.say(get(3, "/good"));
+    let first = (0..2).find_map(|_| Peer::accept(&server)?.take(9, deadline));
+    assert_eq!(first.as_deref(), Some(&b"GET /good"[..]));
+}
+
 #[test]
 fn who_reads_nothing_costs_little() {
     const CLIENTS: usize = 4;

@@ -144,6 +144,11 @@ impl Stream {
         self.id == NOWHERE
     }
 
+    /// It was broken off, by either side.
+    pub(crate) fn is_reset(&self) -> bool {
+        lock(&self.shared).connection.is_reset(self.id)
+    }
+
     /// Until the other side has broken the stream off.
     pub(crate) fn poll_broken(&self, context: &Context<'_>) -> Poll<()> {
         let mut shared = lock(&self.shared);
