@@ -50,6 +50,8 @@ pub struct Stream {
     told: u8,
     /// When a server was asked.
     asked: Option<Millis>,
+    /// See [`Self::is_one_of_many`].
+    is_one_of_many: bool,
 }
 
 /// How what comes is read.
@@ -75,6 +77,7 @@ impl Stream {
             begun: false,
             told: 0,
             asked: None,
+            is_one_of_many: false,
         }
     }
 
@@ -85,15 +88,17 @@ impl Stream {
     }
 
     /// This session serves it.
-    pub(crate) fn belongs_to(&self, served: &Arc<Served>) {
-        if let Some(user) = lock(&self.shared).connection.user(self.id) {
+    pub(crate) fn belongs_to(&mut self, served: &Arc<Served>) {
+        let connection = &mut lock(&self.shared).connection;
+        self.is_one_of_many = connection.streams() > FEW;
+        if let Some(user) = connection.user(self.id) {
             user.served = Some(Arc::clone(served));
         }
     }
 
-    /// Its connection carries so many streams that the memory of each one counts.
+    /// When it [got its session](Self::belongs_to), its connection had so many streams that the memory of each one counts.
     pub(crate) fn is_one_of_many(&self) -> bool {
-        lock(&self.shared).connection.streams() > FEW
+        self.is_one_of_many
     }
 
     /// Nobody but its client may use the whole connection any more.
@@ -142,11 +147,6 @@ impl Stream {
     /// Nothing was sent: its connection took no more requests.
     pub(crate) fn is_nowhere(&self) -> bool {
         self.id == NOWHERE
-    }
-
-    /// It was broken off, by either side.
-    pub(crate) fn is_reset(&self) -> bool {
-        lock(&self.shared).connection.is_reset(self.id)
     }
 
     /// Until the other side has broken the stream off.
