@@ -73,23 +73,42 @@ fn vector<'a>(rest: &mut &'a [u8], size: usize) -> Option<&'a [u8]> {
     Some(content)
 }
 
+/// The first message of a client among `all`: its version with the random bytes, its ciphers, and its extensions.
+fn client_parts(all: &[u8]) -> Option<[&[u8]; 3]> {
+    let (_, content) = each(all).find(|(kind, _)| *kind == 1)?;
+    let (start, mut rest) = content.split_at_checked(34)?;
+    vector(&mut rest, 1)?;
+    let ciphers = vector(&mut rest, 2)?;
+    vector(&mut rest, 1)?;
+    Some([start, ciphers, vector(&mut rest, 2).unwrap_or_default()])
+}
+
+/// Each extension: its kind and its content.
+fn each_extension(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let (kind, after) = rest.split_first_chunk()?;
+        rest = after;
+        Some((u16::from_be_bytes(*kind), vector(&mut rest, 2)?))
+    })
+}
+
 impl ClientHello {
+    /// Whether the one in what the client has sent has an extension of this kind.
+    pub fn has_extension(stream: &[u8], kind: u16) -> bool {
+        client_parts(&messages(stream))
+            .is_some_and(|[.., extensions]| each_extension(extensions).any(|it| it.0 == kind))
+    }
+
     /// Finds it in what the client has sent.
     pub fn read(stream: &[u8]) -> Option<Self> {
         let all = messages(stream);
-        let (_, content) = each(&all).find(|(kind, _)| *kind == 1)?;
-        let (start, mut rest) = content.split_at_checked(34)?;
+        let [start, ciphers, extensions] = client_parts(&all)?;
         let version = u16::from_be_bytes([start[0], start[1]]);
         let mut hello = Self { version, random: start[2..].to_vec(), ..Self::default() };
-        vector(&mut rest, 1)?;
-        hello.ciphers = vector(&mut rest, 2)?.to_vec();
-        vector(&mut rest, 1)?;
-        let mut extensions = vector(&mut rest, 2).unwrap_or_default();
-        while let Some((kind, after)) = extensions.split_first_chunk::<2>() {
-            extensions = after;
-            let Some(mut content) = vector(&mut extensions, 2) else { break };
-            hello.extensions.extend_from_slice(kind);
-            match u16::from_be_bytes(*kind) {
+        hello.ciphers = ciphers.to_vec();
+        for (kind, mut content) in each_extension(extensions) {
+            hello.extensions.extend(kind.to_be_bytes());
+            match kind {
                 10 => hello.groups = vector(&mut content, 2).unwrap_or_default().to_vec(),
                 11 => hello.formats = vector(&mut content, 1).unwrap_or_default().to_vec(),
                 13 => hello.signatures = vector(&mut content, 2).unwrap_or_default().to_vec(),
@@ -163,6 +182,7 @@ mod tests {
         assert_eq!((&hello.groups[..], &hello.formats[..]), (&[0, 29, 0, 23][..], &[0][..]));
         let parts: Vec<u8> = message.chunks(9).flat_map(record).collect();
         assert_eq!(ClientHello::read(&parts), Some(hello));
+        assert!(ClientHello::has_extension(&parts, 11) && !ClientHello::has_extension(&parts, 42));
         for end in 0..parts.len() {
             assert_eq!(ClientHello::read(&parts[..end]), None, "{end}");
         }

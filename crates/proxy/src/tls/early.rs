@@ -8,14 +8,14 @@ use rustls::server::NoServerSessionStorage;
 use sample::handshake::ClientHello;
 
 /// The number of the extension `early_data`.
-const EXTENSION: [u8; 2] = 42_u16.to_be_bytes();
+const EXTENSION: u16 = 42;
 /// So many bytes are passed over. Tickets allow 16 kB, but the library counts each record again whenever more bytes
 /// arrive behind it: with its own limit, half of that breaks the connection.
 const MOST: u32 = 1 << 20;
 
 /// Whether the hello at the beginning of these bytes says that early data follows.
 pub(super) fn is_announced(bytes: &[u8]) -> bool {
-    ClientHello::read(bytes).is_some_and(|it| it.extensions.chunks(2).any(|it| it == EXTENSION))
+    ClientHello::has_extension(bytes, EXTENSION)
 }
 
 /// Changes the settings for the handshake of such a client.
