@@ -1,9 +1,11 @@
 //! Tracks the addresses of this host, for `ha_suspend`.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
-use netlink::{Groups, Kernel as _, KernelError, Monitor, MonitorEvent, Netlink, ReceiveBuffer};
+use netlink::{
+    Address, Groups, Kernel as _, KernelError, Monitor, MonitorEvent, Netlink, ReceiveBuffer,
+};
 
 /// Maximum number of events per turn.
 const MAX_PER_TURN: usize = 4096;
@@ -14,9 +16,13 @@ pub(crate) type Change = (IpAddr, bool);
 /// The addresses of the network namespace.
 pub(crate) struct Addresses {
     monitor: Monitor,
-    /// Interface and address: two interfaces may have the same address.
-    here: HashSet<(u32, IpAddr)>,
+    here: Copies,
 }
+
+/// Interface and prefix length of each copy of an address. A reload that changes the prefix of a virtual address adds
+/// the new copy before it removes the old one.
+#[derive(Default)]
+struct Copies(HashMap<IpAddr, HashSet<(u32, u8)>>);
 
 impl Addresses {
     /// Starts watching; the existing addresses are returned as added.
@@ -26,9 +32,14 @@ impl Addresses {
     pub(crate) fn watch(buffer: ReceiveBuffer) -> Result<(Self, Vec<Change>), KernelError> {
         // Open the monitor first, so that changes during the dump are not lost.
         let monitor = Monitor::with(Groups::ADDRESSES, buffer)?;
-        let mut addresses = Self { monitor, here: HashSet::new() };
+        let mut addresses = Self { monitor, here: Copies::default() };
         let changes = addresses.read()?;
         Ok((addresses, changes))
+    }
+
+    /// Stops watching; all addresses are returned as removed, because nobody will tell when they go.
+    pub(crate) fn end(mut self) -> Vec<Change> {
+        self.here.replace(&[])
     }
 
     /// The netlink monitor, to poll.
@@ -42,20 +53,8 @@ impl Addresses {
         for _ in 0..MAX_PER_TURN {
             match self.monitor.next() {
                 None => break,
-                Some(MonitorEvent::AddressAdded(address)) => {
-                    let before = self.has(address.ip);
-                    self.here.insert((address.ifindex, address.ip));
-                    if !before {
-                        changes.push((address.ip, true));
-                    }
-                }
-                Some(MonitorEvent::AddressRemoved(address)) => {
-                    let before = self.has(address.ip);
-                    self.here.remove(&(address.ifindex, address.ip));
-                    if before && !self.has(address.ip) {
-                        changes.push((address.ip, false));
-                    }
-                }
+                Some(MonitorEvent::AddressAdded(it)) => changes.extend(self.here.add(&it)),
+                Some(MonitorEvent::AddressRemoved(it)) => changes.extend(self.here.remove(&it)),
                 Some(MonitorEvent::Overrun) => match self.read() {
                     Ok(others) => changes.extend(others),
                     Err(error) => log::warn!("addresses cannot be read: {error}"),
@@ -66,19 +65,37 @@ impl Addresses {
         changes
     }
 
-    fn has(&self, ip: IpAddr) -> bool {
-        self.here.iter().any(|(_, other)| *other == ip)
+    fn read(&mut self) -> Result<Vec<Change>, KernelError> {
+        Ok(self.here.replace(&Netlink::open()?.addresses()?))
+    }
+}
+
+impl Copies {
+    /// A change if it is the first copy.
+    fn add(&mut self, address: &Address) -> Option<Change> {
+        let copies = self.0.entry(address.ip).or_default();
+        let is_first = copies.is_empty();
+        copies.insert((address.ifindex, address.prefix_len));
+        is_first.then_some((address.ip, true))
     }
 
-    fn read(&mut self) -> Result<Vec<Change>, KernelError> {
-        let found = Netlink::open()?.addresses()?;
-        let found: HashSet<_> = found.into_iter().map(|a| (a.ifindex, a.ip)).collect();
-        let ips = |set: &HashSet<(u32, IpAddr)>| -> HashSet<IpAddr> {
-            set.iter().map(|(_, ip)| *ip).collect()
-        };
-        let (before, now) = (ips(&self.here), ips(&found));
-        self.here = found;
-        let gone = before.difference(&now).map(|ip| (*ip, false));
-        Ok(gone.chain(now.difference(&before).map(|ip| (*ip, true))).collect())
+    /// A change if it was the last copy.
+    fn remove(&mut self, address: &Address) -> Option<Change> {
+        let copies = self.0.get_mut(&address.ip)?;
+        copies.remove(&(address.ifindex, address.prefix_len));
+        copies.is_empty().then(|| {
+            self.0.remove(&address.ip);
+            (address.ip, false)
+        })
+    }
+
+    /// Takes a complete list, and returns the difference.
+    fn replace(&mut self, all: &[Address]) -> Vec<Change> {
+        let before = std::mem::take(&mut self.0);
+        let firsts = all.iter().filter_map(|address| self.add(address));
+        let added: Vec<Change> = firsts.filter(|(ip, _)| !before.contains_key(ip)).collect();
+        // Additions come first: a group whose address was replaced by another one is not suspended in between.
+        let gone = before.into_keys().filter(|ip| !self.0.contains_key(ip));
+        added.into_iter().chain(gone.map(|ip| (ip, false))).collect()
     }
 }

@@ -160,8 +160,8 @@ impl Balancer {
     /// Watches this host's addresses, if `ha_suspend` is used.
     pub(crate) fn watch_addresses(&mut self) {
         let wanted = self.core.plans().any(|plan| plan.suspend_without.is_some());
-        if !wanted {
-            self.addresses = None;
+        if let Some(addresses) = self.addresses.take_if(|_| !wanted) {
+            self.addresses_changed(addresses.end());
         }
         if !wanted || self.addresses.is_some() {
             return;

@@ -26,6 +26,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("only_one_of_them_by_option", only),
     ("only_virtual_servers_need_no_failover_role", alone),
     ("a_reload_starts_and_stops_the_balancer", reload),
+    ("ha_suspend_follows_the_addresses_through_reloads", suspended),
     ("both_refuse_a_bad_reload", bad_reload),
     ("files_are_beside_their_pid_files", files),
     ("processes_have_their_names", names),
@@ -335,6 +336,28 @@ fn reload(stage: &mut Stage) {
     stage.wait_vip();
     assert_eq!(stage.wait_pid(PID_FILE), balancer);
     assert_eq!(stage.stop(), 0);
+}
+
+/// The virtual address is there with two prefixes for a moment. The other one goes while nobody watches.
+fn suspended(stage: &mut Stage) {
+    let ip = |stage: &Stage, line: &str| stage.lab.node(1).command(line).expect("ip");
+    let reload = |stage: &Stage, config: &str| {
+        let since = stage.reload(config);
+        stage.wait_line_since("Reload complete", since);
+    };
+    let servers = SERVERS.replace("protocol TCP", "protocol TCP\n ha_suspend");
+    let config = format!("{CONFIG}{servers}{}", servers.replace("100.100", "100.99"));
+    stage.start(&config);
+    stage.wait_line("Activating healthcheckers for VS [198.51.100.100]");
+    let config = config.replace("100/24", "100/32");
+    reload(stage, &config);
+    ip(stage, "ip address add 198.51.100.99/32 dev lo");
+    stage.wait_line("Activating healthcheckers for VS [198.51.100.99]");
+    assert_eq!(stage.lines("Suspending healthcheckers"), 0);
+    reload(stage, &config.replace("ha_suspend", ""));
+    ip(stage, "ip address del 198.51.100.99/32 dev lo");
+    reload(stage, &config);
+    stage.wait_line("Suspending healthcheckers for VS [198.51.100.99]");
 }
 
 fn bad_reload(stage: &mut Stage) {
