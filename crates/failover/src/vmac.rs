@@ -181,9 +181,9 @@ impl Devices {
     fn settings(&mut self, device: &Device<'_>, kernel: &KernelState) {
         let Device { name, parent, families, .. } = device;
         let has_ipv6 = families.contains(&Family::V6);
-        if has_ipv6 {
-            self.set(&format!("net/ipv6/conf/{name}/accept_ra"), "0", false);
-        }
+        // Also without IPv6: who writes `all/disable_ipv6 = 0` switches it on. A BACKUP would get an address and a
+        // route there, and speak from the virtual MAC.
+        self.set(&format!("net/ipv6/conf/{name}/accept_ra"), "0", false);
         // With IPv6 it sends reports. A VMAC must not do so before `enable_ipv6`.
         let is_off = !has_ipv6 || device.is_vmac();
         self.set(

@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 37] = [
+    let tests: [(&str, fn()); 38] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -66,6 +66,7 @@ fn main() -> ExitCode {
         ("a_virtual_mac_finds_its_neighbours", kernel::a_virtual_mac_finds_its_neighbours),
         ("settings_are_made_in_a_container", kernel::settings_are_made_in_a_container),
         ("a_virtual_mac_needs_no_ipv6_below", kernel::a_virtual_mac_needs_no_ipv6_below),
+        ("a_virtual_mac_of_ipv4_ignores_routers", kernel::a_virtual_mac_of_ipv4_ignores_routers),
         ("a_virtual_mac_is_in_the_group_below", kernel::a_virtual_mac_is_in_the_group_below),
         ("a_vip_is_on_no_foreign_interface", kernel::a_vip_is_on_no_foreign_interface),
         ("routes_return_with_the_only_address", kernel::routes_return_with_the_only_address),

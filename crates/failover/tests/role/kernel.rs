@@ -113,6 +113,14 @@ pub(crate) fn a_virtual_mac_finds_its_neighbours() {
     }
 }
 
+/// `sysctl -p` may switch IPv6 on for all interfaces.
+pub(crate) fn a_virtual_mac_of_ipv4_ignores_routers() {
+    let mut node =
+        Node::start(&instance("A", 51, "198.51.100.100\n }\n use_vmac\n track_script {"));
+    node.await_address("198.51.100.100", true);
+    assert_eq!(sys::sysctl::read("net/ipv6/conf/vrrp.51/accept_ra").unwrap(), "0");
+}
+
 pub(crate) fn a_virtual_mac_needs_no_ipv6_below() {
     sys::sysctl::swap("net/ipv6/conf/near/disable_ipv6", "1").unwrap();
     let mut node = Node::start(&instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {"));
