@@ -313,9 +313,10 @@ impl KernelState {
             self.link_changed(link);
         }
         let there: HashSet<_> = addresses.iter().map(|a| (a.ifindex, a.ip, a.prefix_len)).collect();
-        let lost: Vec<_> = self
-            .addresses
-            .all()
+        // An IPv6 address that we have added is not known before its event, which may be among the lost ones.
+        let held = self.slots.keys().flat_map(|&owner| self.held_addresses(owner));
+        let unheard = held.filter(|a| a.ip.is_ipv6() && self.addresses.get(a).is_none());
+        let lost: Vec<_> = (self.addresses.all().chain(unheard))
             .filter(|a| !there.contains(&(a.ifindex, a.ip, a.prefix_len)))
             .cloned()
             .collect();

@@ -36,6 +36,18 @@ fn a_route_comes_back_although_we_added_an_address_before_we_heard_that_the_last
 }
 
 #[test]
+fn an_address_comes_back_although_we_heard_neither_that_it_came_nor_that_it_went() {
+    let mut bench = Bench::new();
+    bench.state.define(A, vips(&["2001:db8::7/64"]));
+    bench.state.hold(A);
+    bench.state.flush(at(1));
+    bench.other_hand(Request::DelAddress(Address::new(1, "2001:db8::7".parse().unwrap(), 64)));
+    bench.kernel.0.borrow_mut().lose_events();
+    bench.pursue(at(2));
+    assert_eq!(bench.addresses(), set(&["2001:db8::7/64@1"]));
+}
+
+#[test]
 fn what_is_refused_comes_when_it_can() {
     let mut bench = Bench::new();
     bench.state.define(A, holding(" virtual_ipaddress_excluded {\n 2001:db8::7/64\n }"));
