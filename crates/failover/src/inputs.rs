@@ -118,9 +118,8 @@ impl Role {
                 }
                 MonitorEvent::RouteRemoved(route) => self.kernel.route_removed(&route, by, now),
                 MonitorEvent::RuleRemoved(rule) => self.kernel.rule_removed(&rule, by, now),
-                MonitorEvent::RouteAdded(_) | MonitorEvent::RuleAdded(_) => {
-                    self.kernel.route_or_rule_added();
-                }
+                MonitorEvent::RouteAdded(route) => self.kernel.route_added(&route),
+                MonitorEvent::RuleAdded(_) => self.kernel.rule_added(),
                 MonitorEvent::Overrun => {
                     log::debug!("netlink events were lost; reading everything anew");
                     self.read_kernel_again();

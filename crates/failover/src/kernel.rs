@@ -289,8 +289,14 @@ impl KernelState {
         self.note_order(&address);
     }
 
-    /// A route or rule was added: failed requests may succeed now.
-    pub(crate) fn route_or_rule_added(&mut self) {
+    /// A route was added: failed requests may succeed now.
+    pub(crate) fn route_added(&mut self, route: &netlink::Route) {
+        self.retry_now = true;
+        self.note_interfaces(route);
+    }
+
+    /// A rule was added: failed requests may succeed now.
+    pub(crate) fn rule_added(&mut self) {
         self.retry_now = true;
     }
 

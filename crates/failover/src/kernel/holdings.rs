@@ -33,6 +33,8 @@ pub(super) struct Piece {
     pub(super) given_up: bool,
     /// It is an IPv6 route whose source address was gone: the kernel has kept it without one.
     pub(super) lost_source: bool,
+    /// For a route that leaves interfaces to the kernel: the one that each hop has got. Empty if that is not known.
+    pub(super) chosen: Vec<Option<u32>>,
     /// The request that adds it is queued.
     pub(super) asked: bool,
     pub(super) repaired: u32,
@@ -111,6 +113,7 @@ impl KernelState {
                         piece.ours = known.ours;
                         piece.stood_before = known.stood_before;
                         piece.given_up = known.given_up && !piece.tracked;
+                        piece.chosen = std::mem::take(&mut known.chosen);
                         piece.repaired = known.repaired;
                         piece.budget = known.budget;
                     }
@@ -193,6 +196,7 @@ impl KernelState {
         // Rules and routes first, because they depend on the addresses.
         for piece in slot.pieces.iter_mut().rev() {
             piece.set = false;
+            piece.chosen.clear();
             if std::mem::take(&mut piece.ours)
                 && let Some(form) = &piece.form
             {
@@ -331,6 +335,7 @@ impl KernelState {
             if form != piece.form {
                 let old = std::mem::replace(&mut piece.form, form);
                 (piece.set, piece.given_up) = (false, false);
+                piece.chosen.clear();
                 if std::mem::take(&mut piece.asked)
                     || self.goals.is_unmet(Goal::Present(owner, index))
                 {
@@ -415,6 +420,7 @@ fn pieces(holding: &Holding) -> Vec<Piece> {
         stood_before: false,
         given_up: false,
         lost_source: false,
+        chosen: Vec::new(),
         asked: false,
         repaired: 0,
         budget: Budget::default(),

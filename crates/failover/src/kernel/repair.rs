@@ -215,6 +215,23 @@ impl KernelState {
         }
     }
 
+    /// Notes which interfaces the kernel has chosen for a route of ours. The route is requested again with these: the
+    /// kernel may prefer others by then (a VMAC that has got an address), and would add a second route before the first.
+    pub(super) fn note_interfaces(&mut self, told: &netlink::Route) {
+        let is_it = |ours: &netlink::Route| {
+            ours.hops.iter().any(|hop| hop.ifindex.is_none())
+                && (ours.protocol, ours.hops.len()) == (told.protocol, told.hops.len())
+                && same_route(ours, told)
+        };
+        for (owner, index) in self.held.get(&Key::of_route(told)).cloned().unwrap_or_default() {
+            if let Some(piece) = self.piece_mut(owner, index)
+                && matches!(&piece.form, Some(Form::Route(ours)) if is_it(ours))
+            {
+                piece.chosen = told.hops.iter().map(|hop| hop.ifindex).collect();
+            }
+        }
+    }
+
     /// Requests the routes again that the kernel may have removed.
     fn restore_dropped_routes(&mut self, now: Time) {
         let disrupted = std::mem::take(&mut self.disrupted);

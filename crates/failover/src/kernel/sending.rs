@@ -69,10 +69,14 @@ impl KernelState {
             return true;
         }
         let mut request = form.add(piece.ours || self.must_go(form, &slot.holding));
-        if let Request::AddAddress { address, .. } = &mut request
-            && piece.stood_before
-        {
-            address.proto = 0;
+        match &mut request {
+            Request::AddAddress { address, .. } if piece.stood_before => address.proto = 0,
+            Request::AddRoute(route) => {
+                for (hop, chosen) in route.hops.iter_mut().zip(&piece.chosen) {
+                    hop.ifindex = hop.ifindex.or(*chosen);
+                }
+            }
+            _ => {}
         }
         if let Some(piece) = self.piece_mut(owner, index) {
             piece.asked = true;
@@ -176,10 +180,21 @@ impl KernelState {
         let form = self.piece_mut(owner, index).and_then(|piece| piece.form.clone());
         let Some(form) = form else { return self.goals.met(goal) };
         let exists = matches!(&answer, Err(error) if error.already_exists());
+        let is_refused = matches!(&answer, Err(KernelError::Refused { .. }) if !exists);
+        // The way that it had is gone: the kernel may choose another one.
+        if let Some(piece) = self.piece_mut(owner, index)
+            && is_refused
+            && !piece.chosen.is_empty()
+        {
+            piece.chosen.clear();
+            piece.asked = false;
+            self.ask(owner, index);
+            return;
+        }
         let is_multipath = matches!(&form, Form::Route(route) if route.hops.len() > 1);
         // It may take the route with fewer hops.
         let narrows = is_multipath
-            && matches!(&answer, Err(KernelError::Refused { .. }) if !exists)
+            && is_refused
             && self.slots.get_mut(&owner).is_some_and(|slot| {
                 std::mem::replace(&mut slot.hops, Hops::Addressed) != Hops::Addressed
             });
@@ -274,9 +289,9 @@ impl KernelState {
         }
     }
 
-    /// Whether a removal has to be repeated until nothing is found. A route that is requested again is there twice
-    /// if the kernel chooses another interface for its gateway. Not where that could take a route of the machine, or
-    /// one that is held.
+    /// Whether a removal has to be repeated until nothing is found. A route that the next process requests again is
+    /// there twice if the kernel chooses another interface for its gateway. Not where that could take a route of the
+    /// machine, or one that is held.
     fn may_have_copies(&self, form: &Form) -> bool {
         let Form::Route(route) = form else { return false };
         let has_gateway = |hop: &NextHop| route.hops.iter().any(|it| it.gateway == hop.gateway);

@@ -98,9 +98,8 @@ impl Bench {
                 MonitorEvent::RouteRemoved(route) => self.state.route_removed(&route, None, now),
                 MonitorEvent::RuleRemoved(rule) => self.state.rule_removed(&rule, None, now),
                 MonitorEvent::Overrun => self.read_again(now),
-                MonitorEvent::RouteAdded(_) | MonitorEvent::RuleAdded(_) => {
-                    self.state.route_or_rule_added();
-                }
+                MonitorEvent::RouteAdded(route) => self.state.route_added(&route),
+                MonitorEvent::RuleAdded(_) => self.state.rule_added(),
             }
         }
     }

@@ -10,6 +10,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
     ("one_with_another_metric_stays", metrics),
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
+    ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
     ("one_of_a_script_comes_back_while_the_direct_cable_is_dead", dead_cable),
     ("one_of_a_script_comes_back_although_the_role_dies", dead_role),
     ("they_come_back_after_the_last_address_of_their_interface", last_address),
@@ -59,25 +60,48 @@ fn metrics(stage: &mut Stage) {
     wait_routes(stage, are(2));
 }
 
-/// The routes are requested again when an IPv4 address goes, and the kernel has a better way to their gateways by then.
-fn moved_gateway(stage: &mut Stage) {
+/// Starts with two routes whose gateways are behind wan2. Then wan1 becomes the better way to these.
+fn move_gateways(stage: &mut Stage) {
     let uplink = |stage: &Stage, n: u8| {
         let line = format!(
             "ip link add wan{n} up type veth peer name far{n} && ip link set far{n} up \
-             && ip route add 203.0.113.9 dev wan{n} metric {n} && ip route add 2001:db8:4::9 dev wan{n} metric {n} \
-             && ip address add 203.0.113.1/32 dev far{n} && ip address del 203.0.113.1/32 dev far{n}"
+             && ip route add 203.0.113.9 dev wan{n} metric {n} && ip route add 2001:db8:4::9 dev wan{n} metric {n}"
         );
         stage.lab.node(1).feed(&["sh", "-c", &line], "").expect("a shell");
     };
     uplink(stage, 2);
     stage.start(&with(
-        "virtual_routes {\n default via 203.0.113.9\n 2001:db8:5::/64 via 2001:db8:4::9\n}",
+        "virtual_routes {\n default via 203.0.113.9\n 2001:db8:5::/64 via 2001:db8:4::9\n \
+         blackhole 203.0.113.128/25\n}",
     ));
     wait_routes(stage, |routes| routes.matches("wan2").count() == 2);
     uplink(stage, 1);
+}
+
+/// The next process requests the routes again, and the kernel has a better way to their gateways by then.
+fn moved_gateway(stage: &mut Stage) {
+    move_gateways(stage);
+    send(stage.wait_role(None), Signal::SIGKILL);
     wait_routes(stage, |routes| routes.matches("wan1").count() == 2);
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
+}
+
+/// The routes are requested again when an IPv4 address goes.
+fn chosen_way(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    };
+    move_gateways(stage);
+    shell(stage, "ip address add 203.0.113.1/32 dev far1; ip address del 203.0.113.1/32 dev far1");
+    // When this one is back for the second time, the requests for the others are answered.
+    for _ in 0..2 {
+        shell(stage, "ip route del blackhole 203.0.113.128/25");
+        wait_routes(stage, |routes| routes.contains("blackhole"));
+    }
+    wait_routes(stage, |routes| !routes.contains("wan1"));
+    shell(stage, "ip link set wan2 down");
+    wait_routes(stage, |routes| routes.matches("wan1").count() == 2);
 }
 
 /// The address on the cable is lost too, and last.
