@@ -3,6 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
+use netlink::{Family, Link, LinkKind};
+
 use super::form::{Form, Key};
 use super::goals::Goal;
 use super::hops::Hops;
@@ -47,6 +49,14 @@ impl Piece {
     /// Whether it should be added and can be.
     pub(super) fn is_missing(&self) -> bool {
         self.form.is_some() && !self.set && !self.given_up
+    }
+
+    /// Whether it is an IPv6 route of ours for which the kernel has chosen a VMAC. Unlike one of IPv4 it stays there when
+    /// the addresses go, and a BACKUP would send from the virtual MAC.
+    pub(super) fn may_stay_on_vmac(&self, links: &HashMap<u32, Link>) -> bool {
+        let Some(Form::Route(route)) = &self.form else { return false };
+        let is_vmac = |index| links.get(index).is_some_and(|it| it.kind == LinkKind::Macvlan);
+        self.ours && route.family() == Family::V6 && self.chosen.iter().flatten().any(is_vmac)
     }
 }
 

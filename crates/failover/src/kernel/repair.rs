@@ -261,6 +261,7 @@ impl KernelState {
                 everything || route.hops.iter().any(lost_way) || lost_source(route).is_some()
             }
         };
+        let lost_ipv6 = disrupted.iter().any(|it| matches!(it, Disrupted::Source(IpAddr::V6(_))));
         let mut doubtful = Vec::new();
         for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
             let addresses = slot.holding.addresses.len();
@@ -268,7 +269,8 @@ impl KernelState {
                 if let Some(Form::Route(route)) = &piece.form {
                     piece.lost_source |= lost_source(route).is_some_and(|ip| ip.is_ipv6());
                 }
-                if piece.set && piece.form.as_ref().is_some_and(may_be_gone) {
+                let may_be_stranded = lost_ipv6 && piece.may_stay_on_vmac(&self.links);
+                if piece.set && (may_be_stranded || piece.form.as_ref().is_some_and(may_be_gone)) {
                     doubtful.push((owner, index));
                 }
             }

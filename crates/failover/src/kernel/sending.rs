@@ -181,14 +181,7 @@ impl KernelState {
         let Some(form) = form else { return self.goals.met(goal) };
         let exists = matches!(&answer, Err(error) if error.already_exists());
         let is_refused = matches!(&answer, Err(KernelError::Refused { .. }) if !exists);
-        // The way that it had is gone: the kernel may choose another one.
-        if let Some(piece) = self.piece_mut(owner, index)
-            && is_refused
-            && !piece.chosen.is_empty()
-        {
-            piece.chosen.clear();
-            piece.asked = false;
-            self.ask(owner, index);
+        if is_refused && self.choose_anew(owner, index, &form) {
             return;
         }
         let is_multipath = matches!(&form, Form::Route(route) if route.hops.len() > 1);
@@ -251,6 +244,20 @@ impl KernelState {
                 }
             }
         }
+    }
+
+    /// The kernel refuses a route with the interfaces that it had chosen: it is to choose again. `false` if the request
+    /// named no such interfaces.
+    fn choose_anew(&mut self, owner: Owner, index: usize, form: &Form) -> bool {
+        let piece = self.slots.get_mut(&owner).and_then(|slot| slot.pieces.get_mut(index));
+        let Some(piece) = piece.filter(|piece| !piece.chosen.is_empty()) else { return false };
+        let stranded = piece.may_stay_on_vmac(&self.links).then(|| piece.text.clone());
+        piece.chosen.clear();
+        piece.asked = false;
+        if let Some(text) = stranded {
+            self.remove(owner, text, form.clone());
+        }
+        self.ask(owner, index)
     }
 
     fn taken_away(&mut self, id: u64, answer: Result<(), KernelError>, now: Time) {

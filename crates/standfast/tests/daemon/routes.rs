@@ -11,6 +11,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("one_with_another_metric_stays", metrics),
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
+    ("a_static_one_leaves_the_vmac_of_a_backup", stranded),
     ("one_of_a_script_comes_back_while_the_direct_cable_is_dead", dead_cable),
     ("one_of_a_script_comes_back_although_the_role_dies", dead_role),
     ("they_come_back_after_the_last_address_of_their_interface", last_address),
@@ -102,6 +103,20 @@ fn chosen_way(stage: &mut Stage) {
     wait_routes(stage, |routes| !routes.contains("wan1"));
     shell(stage, "ip link set wan2 down");
     wait_routes(stage, |routes| routes.matches("wan1").count() == 2);
+}
+
+/// The VMAC is the best way to the gateway while it has its address.
+fn stranded(stage: &mut Stage) {
+    let line = "ip address add 2001:db8:4::1/64 dev eth0 metric 500 nodad";
+    stage.lab.node(1).command(line).expect("ip");
+    let config = CONFIG.replace("198.51.100.100/24", "2001:db8:4::100/64");
+    let config = config.replace("version 3", "version 3\n use_vmac");
+    stage.launch(&config, &[]);
+    stage.wait_line("Entering MASTER STATE");
+    stage.reload(&format!("{config}static_routes {{\n 2001:db8:5::/64 via 2001:db8:4::9\n}}\n"));
+    wait_routes(stage, |routes| routes.contains("vrrp.51"));
+    stage.start_second(&config.replace("priority 200", "priority 250"));
+    wait_routes(stage, |routes| routes.contains("eth0") && !routes.contains("vrrp.51"));
 }
 
 /// The address on the cable is lost too, and last.
