@@ -6,6 +6,7 @@ use haproxy_cfg::model::action::Action;
 use sample::Value;
 
 use crate::health::names;
+use crate::rules::set_variable;
 use crate::transaction::Transaction;
 
 /// Looks the name up. Without an answer the variable stays as it was.
@@ -19,6 +20,6 @@ pub(crate) async fn name(action: &Action, name: String, txn: &mut Transaction) {
     let section = world.config.resolvers.iter().find(|section| section.name == *resolvers);
     let Some(section) = section else { return };
     if let Some(ip) = names::look_up(section, *v6 == Some(false), &name).await {
-        txn.variables.get_mut().set(variable, Value::Address(ip));
+        set_variable(txn, variable, Some(Value::Address(ip)));
     }
 }

@@ -13,6 +13,7 @@ use super::link::{ConnectSpec, Deadline, Link};
 use super::response::Response;
 use super::subject::{Subject, no_address};
 use super::{expect, request};
+use crate::rules::set_variable;
 use crate::transaction::Transaction;
 
 /// A script at work.
@@ -116,14 +117,14 @@ impl Run<'_> {
             }
             StepAction::SetVariable(name, Set::Format(format)) => {
                 let value = Value::Text(self.render(format).into());
-                self.txn.variables.get_mut().set(name, value);
+                set_variable(&mut self.txn, name, Some(value));
             }
             StepAction::SetVariable(name, Set::Expression(expression)) => {
                 if let Some(value) = self.eval(expression) {
-                    self.txn.variables.get_mut().set(name, value);
+                    set_variable(&mut self.txn, name, Some(value));
                 }
             }
-            StepAction::UnsetVariable(name) => self.txn.variables.get_mut().unset(name),
+            StepAction::UnsetVariable(name) => set_variable(&mut self.txn, name, None),
         }
         Ok(None)
     }
