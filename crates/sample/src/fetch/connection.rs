@@ -106,8 +106,11 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["fc_err_name"], Text, |inputs, _| error_name(inputs.client)).needs(CLIENT),
     Row::new(&["bc_err_name"], Text, |inputs, _| server(inputs).map_or(Found::Nothing, error_name))
         .needs(SERVER),
-    Row::new(&["fc_http_major"], Int, |inputs, _| major(inputs.request)).needs(CLIENT),
-    Row::new(&["bc_http_major"], Int, |inputs, _| major(inputs.response)).needs(SERVER),
+    Row::new(&["fc_http_major"], Int, |inputs, _| major(inputs, inputs.request)).needs(CLIENT),
+    Row::new(&["bc_http_major"], Int, |inputs, _| {
+        server(inputs).map_or(Found::Nothing, |_| major(inputs, inputs.response))
+    })
+    .needs(SERVER),
     Row::new(&["dst_conn"], Int, |inputs, _| {
         inputs.world.proxy(inputs.frontend).map(|it| number(it.frontend_sessions)).into()
     })
@@ -331,7 +334,11 @@ fn error_name<'a>(connection: &Connection) -> Found<'a> {
     Value::text(name.as_bytes()).into()
 }
 
-fn major<'a>(head: Option<&http::Head>) -> Found<'a> {
+/// A stream of `mode tcp` has no version, whatever its bytes look like.
+fn major<'a>(inputs: &Inputs<'_>, head: Option<&http::Head>) -> Found<'a> {
+    if !inputs.record.http {
+        return Found::Nothing;
+    }
     let major = |head: &http::Head| match head.version() {
         http::Version::Http10 | http::Version::Http11 => 1,
         http::Version::Http2 => 2,
