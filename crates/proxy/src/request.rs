@@ -535,7 +535,7 @@ impl Session {
                     Box::pin(crate::resolve::name(action, name, &mut self.txn)).await;
                 }
                 Verdict::SendGroup(engine, group) => {
-                    self.send_group(engine, group, Arrived(None, rest.body)).await;
+                    self.send_group(proxy, engine, group, Arrived(None, rest.body)).await;
                 }
                 Verdict::Hint => self.hint().await,
                 Verdict::Pause(time) => self.timer.until(clock::now() + time).await,

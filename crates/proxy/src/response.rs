@@ -70,14 +70,14 @@ impl Session {
             self.announce(Some(back), event, body).await;
         }
         let (rules, delay) = &back.config.answer_rules;
-        self.answer_rules(rules, *delay, coming).await?;
+        self.answer_rules(back, rules, *delay, coming).await?;
         // By what the server sent: rules may take the key away.
         self.remember_answer(back, coming);
         let body = Arrived(Some(&*coming.server), coming.framing);
         self.announce(Some(back), Event::HttpResponse, body).await;
         if self.txn.reporting.as_ref().is_none_or(|it| it.report.is_ruled()) {
             for proxy in both {
-                self.answer_rules(&proxy.config.response_rules, None, coming).await?;
+                self.answer_rules(proxy, &proxy.config.response_rules, None, coming).await?;
             }
         }
         if back.config.options.check_cache
@@ -128,12 +128,13 @@ impl Session {
         }
     }
 
-    /// Runs rules that look at an answer, and waits for what they want to see of it.
+    /// Runs rules of this proxy that look at an answer, and waits for what they want to see of it.
     ///
     /// # Errors
     /// The client does not get it.
     pub(crate) async fn answer_rules(
         &mut self,
+        proxy: &ProxyState,
         rules: &[Rule],
         delay: Option<Duration>,
         coming: &mut Coming<'_>,
@@ -209,7 +210,7 @@ impl Session {
                 }
                 Verdict::SendGroup(engine, group) => {
                     let body = Arrived(Some(&*coming.server), coming.framing);
-                    self.send_group(engine, group, body).await;
+                    self.send_group(proxy, engine, group, body).await;
                 }
                 Verdict::Pause(time) => self.timer.until(clock::now() + time).await,
                 Verdict::Wait if complete => at += 1,

@@ -533,7 +533,7 @@ impl Session {
                     }
                 }
                 Verdict::SendGroup(engine, group) => {
-                    self.send_group(engine, group, Arrived(None, Framing::None)).await;
+                    self.send_group(proxy, engine, group, Arrived(None, Framing::None)).await;
                 }
                 Verdict::Resolve(action, name) => {
                     crate::resolve::name(action, name, &mut self.txn).await;

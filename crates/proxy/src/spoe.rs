@@ -212,14 +212,16 @@ impl Session {
         }
     }
 
-    /// `send-spoe-group`
-    pub(crate) async fn send_group(&mut self, name: &str, group: &str, body: Arrived<'_>) {
-        let proxies = [Some(&self.txn.front), self.txn.back.as_ref()];
-        let mut engines = proxies.into_iter().flatten().flat_map(|proxy| &proxy.engines);
-        let engine = engines.find(|engine| *engine.config.name == *name).cloned();
-        drop(engines);
-        if let Some(engine) = engine {
-            Box::pin(self.consult(&engine, News::Group(group), body)).await;
+    /// `send-spoe-group` in a rule of this proxy. Another proxy may have another engine of the same name.
+    pub(crate) async fn send_group(
+        &mut self,
+        proxy: &ProxyState,
+        name: &str,
+        group: &str,
+        body: Arrived<'_>,
+    ) {
+        if let Some(engine) = proxy.engines.iter().find(|engine| *engine.config.name == *name) {
+            Box::pin(self.consult(engine, News::Group(group), body)).await;
         }
     }
 

@@ -77,7 +77,7 @@ impl Session {
         }
         let (rules, delay) = &back.config.answer_rules;
         let mut coming = Coming { server: &mut link.side, up, framing: Framing::UntilClose };
-        self.answer_rules(rules, *delay, &mut coming).await?;
+        self.answer_rules(&back, rules, *delay, &mut coming).await?;
         self.remember_answer(&back, &coming);
         up.head.extend_from_slice(&std::mem::take(&mut self.txn.ahead));
         if back.config.mode != Mode::Udp {
