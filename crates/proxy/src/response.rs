@@ -202,6 +202,7 @@ impl Session {
                         let _ = server.shutdown(std::net::Shutdown::Both);
                     }
                     coming.up.abandon();
+                    at = rules.len();
                 }
                 Verdict::Body(time, size) => {
                     deadline = clock::now().saturating_add(clock::span(time));

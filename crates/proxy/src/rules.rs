@@ -61,7 +61,7 @@ pub enum Verdict<'a> {
     SendGroup(&'a str, &'a str),
     /// The client is to be told of [`Transaction::hints`].
     Hint,
-    /// The server's connection ends; what came over it goes on.
+    /// The server's connection ends; what came over it goes on, and no further rule counts.
     Part,
     /// A script is to be run: [`Action::Script`].
     Script(&'a Action),
