@@ -269,7 +269,10 @@ static SERVICES: &[Row] = &[
         let word = args.need("a service name")?;
         match word.text.as_str() {
             name if name.starts_with("lua.") => lua_files::service(context, word),
-            "prometheus-exporter" => Ok(Action::Prometheus),
+            "prometheus-exporter" if context.list == REQUEST => Ok(Action::Prometheus),
+            "prometheus-exporter" => {
+                Err(bad(word, "this service speaks HTTP: write 'http-request use-service'"))
+            }
             name => {
                 let message = format!("'use-service' : service '{name}' is not here");
                 Err(Box::new(similar(message, word, ["prometheus-exporter"])))

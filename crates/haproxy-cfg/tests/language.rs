@@ -195,6 +195,14 @@ fn an_id_tells_servers_of_one_name_apart() {
 }
 
 #[test]
+fn metrics_are_no_service_of_tcp() {
+    listen("http-request use-service prometheus-exporter");
+    let loaded = read("listen a\n bind :80\n tcp-request content use-service prometheus-exporter");
+    assert!(loaded.config.is_none());
+    assert!(loaded.lines(1).contains("write 'http-request use-service'"), "{}", loaded.lines(1));
+}
+
+#[test]
 fn buffers_of_size_0_are_those_of_the_system() {
     let loaded = read(
         "global\n tune.rcvbuf.client 0\n tune.sndbuf.client 0\n tune.rcvbuf.server 0\n tune.sndbuf.server 0\n \
