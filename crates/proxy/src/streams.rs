@@ -142,6 +142,11 @@ impl Session {
 
     /// A session for one stream, with the head of its request.
     fn begin_stream(&mut self, mut stream: h2::Stream) -> Option<(Box<Self>, Parsed)> {
+        if stream.is_reset() {
+            // A wrong frame came with the head. A session would not hear of that reset, and would ask a server.
+            self.tell_malformed();
+            return None;
+        }
         let (request, parsed) = stream.take_head()?;
         self.txn.renew();
         let process = Arc::clone(&self.txn.world.process);

@@ -101,6 +101,11 @@ impl Stream {
         self.is_one_of_many
     }
 
+    /// It was broken off, by either side.
+    pub(crate) fn is_reset(&self) -> bool {
+        lock(&self.shared).connection.is_reset(self.id)
+    }
+
     /// Nobody but its client may use the whole connection any more.
     pub(crate) fn keep_private(&self) {
         lock(&self.shared).private = true;

@@ -29,14 +29,10 @@ impl<W: Default> Connection<W> {
     pub fn accept(&mut self) -> Option<u32> {
         while !self.fresh.is_empty() {
             let id = self.fresh.remove(0);
-            match self.find(id).filter(|stream| !stream.left).map(|stream| stream.reset) {
-                Some(None) => return Some(id),
-                // A wrong frame came with its head.
-                Some(Some(_)) => self.malformed += 1,
-                // The client has given it up at once.
-                None => {}
+            if self.find(id).is_some_and(|stream| !stream.left) {
+                return Some(id);
             }
-            // Who served it would not hear of a reset that is told already, and would ask a server.
+            // It was given up at once: nobody has any work with it.
             self.leave(id);
         }
         None
