@@ -349,6 +349,7 @@ fn empty(name: PathBuf, place: Span) -> Certificate {
         names: Vec::new(),
         place,
         response: None,
+        ocsp_update: None,
         listed: None,
         managed: None,
         is_default: false,

@@ -11,7 +11,7 @@ use crate::model::bind::Certificate;
 use crate::reader::Section;
 use crate::small_sections::lines;
 use crate::tls::{self, based};
-use crate::value::{NAME, put, set, text};
+use crate::value::{NAME, ON_OFF, put, set, text};
 
 /// A certificate of a store.
 pub(crate) struct Stored {
@@ -35,6 +35,7 @@ struct Load {
     key: Option<String>,
     alias: Option<String>,
     response: Option<String>,
+    ocsp_update: Option<bool>,
     wish: AcmeOptions,
 }
 
@@ -63,9 +64,9 @@ static OPTIONS: &[Keyword<Load>] = &[
     field("key", text("<file>", "a file with a key"), |it| &mut it.key),
     field("alias", NAME, |it| &mut it.alias),
     field("ocsp", text("<file>", "a file"), |it| &mut it.response),
+    field("ocsp-update", ON_OFF, |it| &mut it.ocsp_update),
     ignored_option("issuer", "<file>"),
     ignored_option("sctl", "<file>"),
-    ignored_option("ocsp-update", "<on>"),
     ignored_option("jwt", "<on>"),
     ignored_option("generate-dummy", "<on>"),
     ignored_option("keytype", "<type>"),
@@ -116,6 +117,7 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
             context.file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
         one.response = Some(response).filter(|der| !der.is_empty());
     }
+    certificates.iter_mut().for_each(|it| it.ocsp_update = load.ocsp_update);
     context.stored.push(Stored { names, file, certificates });
     Ok(())
 }

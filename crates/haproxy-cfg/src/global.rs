@@ -15,8 +15,8 @@ use crate::model::action::Set;
 use crate::model::bind::Versions;
 use crate::overlay::Origin;
 use crate::value::{
-    AMOUNT, COUNT, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS, SIZE, SWITCH,
-    TIME, TIMEOUT, Value, push, put, range, set, text, words,
+    ADDRESS, AMOUNT, COUNT, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS, SIZE,
+    SWITCH, TIME, TIMEOUT, Value, push, put, range, set, text, words,
 };
 use crate::{address, bind, log, tls};
 
@@ -322,6 +322,15 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     .also(&["tune.ssl.capture-cipherlist-size"]),
     field("tune.ssl.keylog", ON_OFF, |it| &mut it.tls.key_log),
     field("tune.ssl.lifetime", SECONDS.or_none(), |it| &mut it.tls.lifetime),
+    field("ocsp-update.mode", ON_OFF, |it| &mut it.tls.ocsp.usual),
+    field("ocsp-update.disable", ON_OFF, |it| &mut it.tls.ocsp.disabled),
+    field("ocsp-update.httpproxy", ADDRESS, |it| &mut it.tls.ocsp.proxy),
+    field("ocsp-update.mindelay", SECONDS.or_none(), |it: &mut Global| {
+        &mut it.tls.ocsp.least_delay
+    })
+    .also(&["tune.ssl.ocsp-update.mindelay"]),
+    field("ocsp-update.maxdelay", SECONDS.or_none(), |it: &mut Global| &mut it.tls.ocsp.most_delay)
+        .also(&["tune.ssl.ocsp-update.maxdelay"]),
     // ---- buffers and limits -------------------------------------------------------------------
     key("tune.bufsize", "<size>", ANY, |_, it, args| {
         put(&mut it.tune.buffer, args.size()?.max(1024))
@@ -570,11 +579,6 @@ const IDLE: &[&str] = &[
     "httpclient.resolvers.prefer",
     "httpclient.retries",
     "httpclient.timeout.connect",
-    "ocsp-update.disable",
-    "ocsp-update.httpproxy",
-    "ocsp-update.maxdelay",
-    "ocsp-update.mindelay",
-    "ocsp-update.mode",
     "profiling.memory",
     "setcap",
     "shm-stats-file",
@@ -648,7 +652,5 @@ const IDLE: &[&str] = &[
     "tune.sndbuf.frontend",
     "tune.ssl.certificate-compression",
     "tune.ssl.keyupdate-threshold",
-    "tune.ssl.ocsp-update.maxdelay",
-    "tune.ssl.ocsp-update.mindelay",
     "tune.takeover-other-tg-connections",
 ];

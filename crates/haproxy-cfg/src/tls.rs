@@ -16,7 +16,7 @@ use crate::keyword::{Keyword, Table, field, ignored_option, option};
 use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
 use crate::reader::Prefix;
-use crate::value::{CHOICE, FILE, ON, PROTOCOLS, put, set, text};
+use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set, text};
 
 /// A line that may allow only some versions, ciphers and curves.
 pub(crate) trait HasVersions {
@@ -87,7 +87,7 @@ static OPTIONS: &[Keyword<OwnTls>] = &[
     field("no-ca-names", ON, |it| &mut it.no_names),
     ignored_option("client-sigalgs", "<list>"),
     ignored_option("npn", "<protocols>"),
-    ignored_option("ocsp-update", "<on>"),
+    field("ocsp-update", ON_OFF, |it| &mut it.ocsp_update),
     ignored_option("sigalgs", "<list>"),
 ];
 
@@ -376,6 +376,7 @@ pub(crate) fn certificate(
         is_default: false,
         place: word.place,
         response: None,
+        ocsp_update: None,
         listed: None,
         managed: None,
     };
@@ -562,7 +563,12 @@ fn listed(
     let listed = Some(Arc::new(listed));
     let is_default =
         names.iter().any(|name| name == "*") && context.global.written_for.is_at_least("3.0");
-    let complete =
-        |it| Certificate { settings: settings.clone(), listed: listed.clone(), is_default, ..it };
+    let complete = |it: Certificate| Certificate {
+        settings: settings.clone(),
+        listed: listed.clone(),
+        is_default,
+        ocsp_update: settings.as_ref().and_then(|own| own.ocsp_update).or(it.ocsp_update),
+        ..it
+    };
     Ok(found.into_iter().map(complete).collect())
 }

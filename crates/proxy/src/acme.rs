@@ -15,12 +15,14 @@
 //! | `client` | requests to an authority |
 //! | `nodes` | other nodes with the same address |
 //! | `renewer` | the course of one certificate |
+//! | `stapling` | what authorities say of certificates (OCSP), whoever has ordered them |
 
 pub(crate) mod challenges;
 mod client;
 mod managed;
 pub(crate) mod nodes;
 mod renewer;
+pub(crate) mod stapling;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +34,7 @@ use acme::{Curve, Key, KeyKind, certificate};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::acme::Managed;
 use haproxy_cfg::model::bind::Certificate;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 
 use managed::ManagedCertificate;
@@ -99,10 +101,13 @@ impl Authorities {
         keeper: Option<Arc<dyn Keeper>>,
     ) -> io::Result<Self> {
         let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
+            let changed = Rc::new(Notify::new());
+            tokio::task::spawn_local(stapling::tend(Arc::clone(&running), Rc::clone(&changed)));
             let renewer = Rc::new(Renewer::new(running, keeper));
             let mut tended: BTreeMap<PathBuf, (Arc<ManagedCertificate>, AbortHandle)> =
                 BTreeMap::new();
             while let Some(world) = received.recv().await {
+                changed.notify_one();
                 let certificates = world.process.acme.arrange(&world);
                 tended.retain(|_, (own, task)| {
                     let stays = certificates.iter().any(|it| Arc::ptr_eq(it, own));

@@ -19,7 +19,7 @@ mod crt_list;
 mod dynamic;
 mod handover;
 mod limit;
-mod ocsp;
+pub(crate) mod ocsp;
 pub(crate) mod order;
 mod pattern;
 mod peers;

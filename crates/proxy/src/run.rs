@@ -14,7 +14,7 @@ use haproxy_cfg::model::bind::Endpoint;
 use tokio::sync::watch;
 
 use crate::accept::SocketCounters;
-use crate::acme::{Authorities, Keeper};
+use crate::acme::{Authorities, Keeper, stapling};
 pub use crate::build::Cause;
 use crate::events::Keep;
 use crate::listen::{Listener, Listeners, address};
@@ -232,7 +232,9 @@ impl Proxy {
             peers.hand_over(&world);
         }
         lock(&shared.checks).take();
-        lock(&shared.authorities).take();
+        // Its thread is waited for, and may need that lock for a change that it has begun.
+        let authorities = lock(&shared.authorities).take();
+        drop(authorities);
         // Who takes our place answers there now.
         lock(&shared.api).take();
         for worker in &*shared.workers {
@@ -451,14 +453,16 @@ impl Shared {
         }
     }
 
-    /// Tends certificates that authorities make.
+    /// Tends certificates that authorities make, and what they say of them.
     fn certify(self: &Arc<Self>, world: &Arc<World>) {
         let mut authorities = lock(&self.authorities);
-        if authorities.is_none() && !world.config.managed.is_empty() {
+        let config = &world.config;
+        let is_needed = !config.managed.is_empty() || stapling::wanted(config).next().is_some();
+        if authorities.is_none() && is_needed && !self.process.stopping.load(Ordering::Relaxed) {
             let running = Arc::new(Handle(Arc::clone(self)));
             match Authorities::start(running, self.keeper.clone()) {
                 Ok(begun) => *authorities = Some(begun),
-                Err(error) => log::error!("no certificates by acme: {error}"),
+                Err(error) => log::error!("no certificates by acme, and no ocsp-update: {error}"),
             }
         }
         if let Some(authorities) = &*authorities {

@@ -45,6 +45,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 pub use choice::Acceptor;
 pub(crate) use choice::only;
 use judge::Judge;
+pub(crate) use judge::has_answered;
 use watch::Secrets;
 
 use crate::acme;
@@ -116,7 +117,8 @@ pub(crate) fn check_pair(pem: &[u8]) -> Result<(), String> {
 
 const USUAL: &str = "CERTIFICATE-----";
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+/// The certificates of a file, in its order.
+pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     Ok(with_trust_marks(pem)?.iter().map(bare).collect())
 }
 

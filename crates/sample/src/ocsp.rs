@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use crate::sha1;
-use crate::x509::{self, Certificate, Name, SEQUENCE, element, expect, optional};
+use crate::x509::{self, Certificate, Name, SEQUENCE, each, element, expect, optional};
+use crate::{der, sha1};
 
 /// A response about one certificate.
 #[derive(Clone, Debug)]
@@ -28,11 +28,44 @@ pub struct Response<'a> {
     pub since: &'a [u8],
     /// When the next response comes at the latest.
     pub until: Option<&'a [u8]>,
+    /// All of this with its signature: see [`x509::Signed`].
+    pub signed: &'a [u8],
 }
 
 const TIME: u8 = 0x18;
 /// So many seconds clocks may differ.
 const SKEW: i64 = 300;
+
+/// Extensions of certificates.
+const EXTENDED_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
+const AUTHORITY_ACCESS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 1];
+/// The usage `OCSPSigning`.
+const SIGNING: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 9];
+/// The access by OCSP.
+const ACCESS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 0x30, 1];
+/// The algorithm SHA-1, which all responders know (RFC 5019).
+const SHA1: &[u8] = &[SEQUENCE, 9, 6, 5, 0x2b, 14, 3, 2, 26, 5, 0];
+
+/// The first URL with `http://` at which its authority answers for a certificate.
+pub fn responder<'a>(certificate: &Certificate<'a>) -> Option<&'a str> {
+    let (all, _) = expect(certificate.extension(AUTHORITY_ACCESS)?, SEQUENCE)?;
+    each(all).find_map(|entry| {
+        let (_, place) = expect(entry, 6).filter(|(access, _)| *access == ACCESS)?;
+        let (url, _) = expect(place, 0x86)?;
+        let is_plain = url.starts_with(b"http://") && url.iter().all(u8::is_ascii_graphic);
+        std::str::from_utf8(url).ok().filter(|_| is_plain)
+    })
+}
+
+/// The question about a certificate, as DER.
+pub fn request(certificate: &Certificate<'_>, issuer: &Certificate<'_>) -> Vec<u8> {
+    let hash = |bytes| der::element(der::OCTETS, &[&sha1(bytes)]);
+    let serial = der::element(der::INTEGER, &[certificate.serial]);
+    let (name, key) = (hash(certificate.issuer.der), hash(issuer.key_bits));
+    let id = der::element(SEQUENCE, &[SHA1, &name, &key, &serial]);
+    // One request, the list of requests, what could be signed, and the whole.
+    (0..4).fold(id, |inner, _| der::element(SEQUENCE, &[&inner]))
+}
 
 impl<'a> Response<'a> {
     /// Reads a response. `None`: it is none, or no good one.
@@ -40,7 +73,8 @@ impl<'a> Response<'a> {
         let (status, rest) = expect(expect(der, SEQUENCE)?.0, 0x0a)?;
         let (bytes, _) = expect(rest, 0xa0).filter(|_| status == [0])?;
         let (_, rest) = expect(expect(bytes, SEQUENCE)?.0, 6)?;
-        let (basic, _) = expect(expect(rest, 4)?.0, SEQUENCE)?;
+        let (signed, _) = expect(rest, 4)?;
+        let (basic, _) = expect(signed, SEQUENCE)?;
         let (_, rest) = optional(expect(basic, SEQUENCE)?.0, 0xa0);
         let (tag, responder, rest) = element(rest)?;
         let responder = match tag {
@@ -74,6 +108,22 @@ impl<'a> Response<'a> {
             revoked,
             since,
             until,
+            signed,
+        })
+    }
+
+    /// The certificates that come with it and are meant for signing responses. Who has issued them is not looked at.
+    pub fn delegates(&self) -> impl Iterator<Item = Certificate<'a>> {
+        let behind_signature = expect(self.signed, SEQUENCE).and_then(|(all, _)| each(all).nth(3));
+        let mut rest = behind_signature.and_then(|it| expect(it, SEQUENCE)).unwrap_or_default().0;
+        let all = std::iter::from_fn(move || {
+            let next = Certificate::parse(rest)?;
+            rest = element(rest)?.2;
+            Some(next)
+        });
+        all.filter(|it| {
+            let usage = it.extension(EXTENDED_USAGE).and_then(|usage| expect(usage, SEQUENCE));
+            usage.is_some_and(|(all, _)| each(all).any(|usage| usage == SIGNING))
         })
     }
 
@@ -107,6 +157,7 @@ mod tests {
             revoked: None,
             since: b"20261201000000Z",
             until,
+            signed: b"",
         };
         let next = Some(&b"20261208000000Z"[..]);
         let first = x509::seconds(b"20261201000000Z").unwrap();

@@ -112,7 +112,7 @@ pub(crate) fn optional(der: &[u8], wanted: u8) -> (Option<&[u8]>, &[u8]) {
 }
 
 /// The elements of a sequence.
-fn each(mut der: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn each(mut der: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (_, content, rest) = element(der)?;
         der = rest;

@@ -284,6 +284,8 @@ pub struct Certificate {
     pub place: Span,
     /// What its authority says of it (OCSP), for clients that ask: the file beside it with `.ocsp`.
     pub response: Option<Arc<[u8]>>,
+    /// `ocsp-update`: the authority is asked for that; `None`: as `global` says.
+    pub ocsp_update: Option<bool>,
     /// Its line, if that is in a `crt-list`.
     pub listed: Option<Arc<Listed>>,
     /// An authority makes it by ACME. As long as there is none, [`Self::pem`] is empty.
@@ -307,6 +309,8 @@ pub struct OwnTls {
     pub revoked: Option<PemFile>,
     /// `ssl-min-ver`, `ciphers` and the like.
     pub versions: Versions,
+    /// `ocsp-update`
+    pub ocsp_update: Option<bool>,
     /// `acme` and `domains`
     pub wish: AcmeOptions,
 }

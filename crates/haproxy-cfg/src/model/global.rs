@@ -280,4 +280,21 @@ pub struct TlsGlobal {
     pub key_log: bool,
     /// `issuers-chain-path` and its siblings, for certificates that come at run time.
     pub extras: crate::ExtraFiles,
+    /// `ocsp-update.…`
+    pub ocsp: OcspUpdate,
+}
+
+/// How OCSP responses are renewed.
+#[derive(Clone, Debug, Default)]
+pub struct OcspUpdate {
+    /// `mode`: for certificates whose lines say nothing of it.
+    pub usual: bool,
+    /// `disable`: for none, whatever their lines say.
+    pub disabled: bool,
+    /// `mindelay`
+    pub least_delay: Option<Duration>,
+    /// `maxdelay`
+    pub most_delay: Option<Duration>,
+    /// `httpproxy`
+    pub proxy: Option<std::net::SocketAddr>,
 }

@@ -35,17 +35,17 @@ pub(super) struct Client {
 
 /// Parts of a URL.
 #[derive(Debug, PartialEq, Eq)]
-struct Url<'a> {
+pub(super) struct Url<'a> {
     secured: bool,
     /// With the port, if that is not the usual one.
-    authority: &'a str,
-    host: &'a str,
-    port: u16,
-    target: &'a str,
+    pub(super) authority: &'a str,
+    pub(super) host: &'a str,
+    pub(super) port: u16,
+    pub(super) target: &'a str,
 }
 
 impl<'a> Url<'a> {
-    fn parse(text: &'a str) -> Option<Self> {
+    pub(super) fn parse(text: &'a str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
         let secured = scheme.eq_ignore_ascii_case("https");
         let (authority, target) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

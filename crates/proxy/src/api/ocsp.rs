@@ -14,7 +14,8 @@ use sample::x509;
 use super::command::{Answer, Call};
 use super::pem_texts::{date, digits};
 
-fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
+/// Those of all `bind` lines of proxies.
+pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates).map(|it| &**it)
 }
@@ -35,6 +36,11 @@ fn means(response: &Response<'_>, certificate: &Certificate) -> bool {
     x509::Certificate::parse(&der).is_some_and(|it| response.is_for(&it))
 }
 
+/// The same of a response that is not read yet.
+pub(crate) fn is_for(der: &[u8], certificate: &Certificate) -> bool {
+    Response::parse(der).is_some_and(|response| means(&response, certificate))
+}
+
 /// Reads a response that a client sends as base64.
 pub(super) fn read(text: &str) -> Option<Arc<[u8]>> {
     let text: String = text.split_whitespace().collect();
@@ -48,14 +54,22 @@ pub(super) fn replace(
     response: Option<&Arc<[u8]>>,
     which: impl Fn(&Certificate) -> bool,
 ) {
+    amend(config, |it| which(it).then(|| response.cloned()));
+}
+
+/// Gives each certificate for which `news` has any what that says: another response, or none.
+pub(crate) fn amend(config: &mut Config, news: impl Fn(&Certificate) -> Option<Option<Arc<[u8]>>>) {
     for proxy in &mut config.proxies {
         let mut tls = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
-        if !tls.any(|tls| tls.certificates.iter().any(|it| which(it))) {
+        if !tls.any(|tls| tls.certificates.iter().any(|it| news(it).is_some())) {
             continue;
         }
         let binds = Arc::make_mut(proxy).binds.iter_mut().filter_map(|bind| bind.tls.as_mut());
-        let all = binds.flat_map(|tls| &mut tls.certificates);
-        all.filter(|it| which(it)).for_each(|it| Arc::make_mut(it).response = response.cloned());
+        for it in binds.flat_map(|tls| &mut tls.certificates) {
+            if let Some(response) = news(it) {
+                Arc::make_mut(it).response = response;
+            }
+        }
     }
 }
 

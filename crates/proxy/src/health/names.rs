@@ -521,6 +521,21 @@ pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &s
     }
 }
 
+/// The addresses of a host. After `chroot` the system finds no names any more; the name servers of the configuration do.
+/// Where it does, its `/etc/hosts` goes first.
+pub(crate) async fn look_up_anywhere(
+    section: Option<&Resolvers>,
+    host: &str,
+    port: u16,
+) -> Vec<SocketAddr> {
+    let mut addresses = sys::blocking::look_up(host, port).await.unwrap_or_default();
+    if let Some(section) = section.filter(|_| addresses.is_empty()) {
+        let found = look_up_host(section, true, host).await;
+        addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, port)));
+    }
+    addresses
+}
+
 /// All addresses of a name; none if nobody has any. All are asked at once: a client waits, and one may be down.
 async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
     let mut questions = JoinSet::new();

@@ -16,7 +16,7 @@ use super::host::headers;
 use super::wait::{FOREVER, LARGEST, connect, within};
 use crate::ask;
 use crate::flow::Side;
-use crate::health::names::look_up_host;
+use crate::health::names::look_up_anywhere;
 use crate::stream::Stream;
 use crate::tls;
 
@@ -136,19 +136,14 @@ fn request(method: &[u8], host: &str, path: &str, about: &Datum) -> Head {
     request
 }
 
-/// Connects to a host. After `chroot` the system finds no names any more; the name servers of the configuration do.
-/// Where it does, its `/etc/hosts` goes first.
+/// Connects to a host.
 async fn reach(
     host: &str,
     port: u16,
     tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
 ) -> io::Result<Stream> {
-    let mut addresses = sys::blocking::look_up(host, port).await.unwrap_or_default();
     let resolvers = RESOLVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
-    if let Some(resolvers) = resolvers.filter(|_| addresses.is_empty()) {
-        let found = look_up_host(&resolvers, true, host).await;
-        addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, port)));
-    }
+    let addresses = look_up_anywhere(resolvers.as_deref(), host, port).await;
     let mut reached = Err(io::ErrorKind::NotFound.into());
     for address in addresses {
         reached = connect(&address.to_string(), None, tls).await;

@@ -18,6 +18,7 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use sample::inputs::Authorities;
+use sample::ocsp;
 use sample::x509::{
     Certificate, NETSCAPE_KIND, Purpose, RevocationList, Signed, Violation, is_trusted_for, seconds,
 };
@@ -254,7 +255,7 @@ impl Judge {
         for list in lists.filter(|list| !list.is_partial).filter(is_for_it) {
             let is_forged = match &list.signer {
                 ListSigner::Known(_) => false,
-                ListSigner::Unknown(der) => !issuers.iter().any(|by| has_listed(by, der)),
+                ListSigner::Unknown(der) => !issuers.iter().any(|by| has_signed(by, der)),
             };
             match (is_forged, list.until.is_some_and(|until| until < now)) {
                 (false, false) => return None,
@@ -283,7 +284,7 @@ fn lists(files: [&[u8]; 2], authorities: &[CertificateDer<'_>]) -> Result<Vec<Li
         let der = der.map_err(|error| format!("crl-file: {error}"))?;
         let list = RevocationList::parse(&der).ok_or("crl-file: a list cannot be read")?;
         let issuer = list.name.plain();
-        let by = authorities.iter().find(|(name, it)| *name == issuer && has_listed(it, &der));
+        let by = authorities.iter().find(|(name, it)| *name == issuer && has_signed(it, &der));
         Ok(List {
             signer: match by {
                 Some((_, it)) => ListSigner::Known(it.key_bits.to_vec()),
@@ -445,14 +446,24 @@ fn is_signed(signed: &Signed<'_>, by: &Certificate<'_>) -> bool {
     })
 }
 
-/// Whether the owner of that certificate has signed this revocation list. Some still do so with SHA-1.
-fn has_listed(by: &Certificate<'_>, list: &[u8]) -> bool {
+/// Whether the owner of that certificate has signed this revocation list or OCSP response. Some still do so with SHA-1.
+fn has_signed(by: &Certificate<'_>, list: &[u8]) -> bool {
     const RSA_SHA1: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 5];
     let Some(signed) = Signed::parse(list) else { return false };
     let is_old = signed.algorithm.starts_with(RSA_SHA1);
     let old =
         || UnparsedPublicKey::new(&SHA1, by.key_bits).verify(signed.content, signed.signature);
     is_signed(&signed, by) || is_old && old().is_ok()
+}
+
+/// Whether an OCSP response comes from this authority, or from a responder that it has certified for that.
+pub(crate) fn has_answered(issuer: &Certificate<'_>, response: &ocsp::Response<'_>) -> bool {
+    let now = sys::clock::unix_now().as_secs().cast_signed();
+    let is_delegate = |it: &Certificate<'_>| {
+        seconds(it.not_after).is_some_and(|end| now <= end) && is_signed(&it.signed, issuer)
+    };
+    has_signed(issuer, response.signed)
+        || response.delegates().any(|it| is_delegate(&it) && has_signed(&it, response.signed))
 }
 
 /// What a client or a server signs during the handshake, so that its certificate is its own.
