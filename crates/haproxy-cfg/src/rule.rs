@@ -143,13 +143,22 @@ pub(crate) fn inside(args: &Args<'_>) -> Result<Word> {
 
 /// The variable of `set-var(name[,condition…])`.
 pub(crate) fn variable(context: &mut Context<'_>, args: &Args<'_>) -> Result<(Name, Conditions)> {
-    let word = inside(args)?;
+    conditional_variable(context, args, &inside(args)?, &[])
+}
+
+/// The same from the word in the parentheses, for a variable of one of these scopes.
+pub(crate) fn conditional_variable(
+    context: &mut Context<'_>,
+    args: &Args<'_>,
+    word: &Word,
+    scopes: &[Scope],
+) -> Result<(Name, Conditions)> {
     let mut parts = word.text.split(',').map(str::trim);
     let name = parts.next().unwrap_or_default();
     let when = Conditions::parse(parts).map_err(|odd| {
-        bad(&word, format!("'{}' : unknown condition '{odd}': {}", args.keyword, Conditions::WORDS))
+        bad(word, format!("'{}' : unknown condition '{odd}': {}", args.keyword, Conditions::WORDS))
     })?;
-    Ok((context.variable(&word.with_text(name), &[])?, when))
+    Ok((context.variable(&word.with_text(name), scopes)?, when))
 }
 
 /// The number at a place in the parentheses; 0 where there is none.

@@ -10,6 +10,7 @@ use crate::keyword::{self, Table, field, listed, option};
 use crate::lexer::Word;
 use crate::model::action::Set;
 use crate::model::check::{Connect, Expect, Expected, HttpRequest, Step, StepAction, Wanted};
+use crate::rule::conditional_variable;
 use crate::value::{NAME, ON, PROTOCOLS, set, text};
 
 /// `http-check …`
@@ -116,16 +117,17 @@ fn common(
         None if word.text == "connect" => return connect(context, args).map(Some),
         None if word.text == "expect" => return expected(context, args, http).map(Some),
         Some((name, inside)) => {
-            let variable = inside.trim_end_matches(')');
-            let variable = context.variable(&word.with_text(variable), &scopes)?;
+            let inside = word.with_text(inside.trim_end_matches(')'));
+            let (variable, when) = conditional_variable(context, args, &inside, &scopes)?;
             match name {
                 "set-var" => {
                     let value = context.next_expression(args)?;
-                    StepAction::SetVariable(variable, Set::Expression(value))
+                    StepAction::SetVariable(variable, Set::Expression(value), when)
                 }
                 "set-var-fmt" => StepAction::SetVariable(
                     variable,
                     Set::Format(context.value_format(args.need("a format")?)?),
+                    when,
                 ),
                 "unset-var" => StepAction::UnsetVariable(variable),
                 _ => return Err(unknown(args, word, http)),

@@ -41,7 +41,7 @@ pub enum StepAction {
     /// `expect`
     Expect(Box<Expect>),
     /// `set-var`
-    SetVariable(variables::Name, super::action::Set),
+    SetVariable(variables::Name, super::action::Set, variables::Conditions),
     /// `unset-var`
     UnsetVariable(variables::Name),
 }

@@ -115,12 +115,16 @@ impl Run<'_> {
             StepAction::Expect(wanted) => {
                 return self.expect(wanted, step, number, deadline).await.map(Some);
             }
-            StepAction::SetVariable(name, Set::Format(format)) => {
-                let value = Value::Text(self.render(format).into());
-                set_variable(&mut self.txn, name, Some(value));
-            }
-            StepAction::SetVariable(name, Set::Expression(expression)) => {
-                if let Some(value) = self.eval(expression) {
+            StepAction::SetVariable(name, set, when) => {
+                let value = match set {
+                    Set::Format(format) => Some(Value::Text(self.render(format).into())),
+                    Set::Expression(expression) => self.eval(expression),
+                };
+                let holds = |new: &Value<'_>| {
+                    let old = self.txn.inputs(self.payload(), self.body()).variable(name);
+                    when.hold(name, old.as_ref(), new)
+                };
+                if let Some(value) = value.filter(holds) {
                     set_variable(&mut self.txn, name, Some(value));
                 }
             }
