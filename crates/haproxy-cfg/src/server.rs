@@ -185,14 +185,17 @@ static OPTIONS: &[Keyword<Draft>] = &[
             None => Ok(()),
         }
     }),
-    option("set-proxy-v2-tlv-fmt", "(<id>) <format>", |context, it, args| {
+    option("set-proxy-v2-tlv-fmt", "(<id>) [<format>]", |context, it, args| {
         let id = args.keyword.split_once('(').and_then(|(_, id)| id.strip_suffix(')'));
         let id = id.and_then(|id| match id.strip_prefix("0x") {
             Some(digits) => u8::from_str_radix(digits, 16).ok(),
             None => id.parse().ok(),
         });
         let id = id.ok_or_else(|| args.missing("a number from 0 to 255 in parentheses"))?;
-        let format = context.log_format(args.need("a format")?, Makes::Value)?;
+        let format = match args.word().filter(|word| !word.text.is_empty()) {
+            Some(word) => context.log_format(word, Makes::Value)?,
+            None => Format::literal(""),
+        };
         it.proxy_values.push((id, format));
         Ok(())
     }),
