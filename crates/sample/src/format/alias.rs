@@ -229,7 +229,8 @@ impl Alias {
         let mut words = line.splitn(3, |&byte| byte == b' ');
         let method = words.next().unwrap_or_default();
         let uri = words.next().unwrap_or_default();
-        let version = words.next().unwrap_or_default();
+        // As in HAProxy, where `tune.http.logurilen` has cut it off: readers of logs count on a word.
+        let version = words.next().filter(|it| !it.is_empty()).unwrap_or(b"HTTP/0.9");
         let query = uri.iter().position(|&byte| byte == b'?').unwrap_or(uri.len());
         match self {
             Self::Method => method,
