@@ -6,29 +6,39 @@ use http::Head;
 /// HAProxy.
 pub(crate) fn leaks_cookie(request: &Head, response: &Head) -> bool {
     let sets = response.has(b"set-cookie") || response.has(b"set-cookie2");
-    let stored = [200, 203, 204, 206, 300, 301, 404, 405, 410, 414, 501];
-    if !sets || request.method() != b"GET" || !stored.contains(&response.status()) {
+    if !sets || response.all(b"pragma").any(|value| value.eq_ignore_ascii_case(b"no-cache")) {
         return false;
     }
-    let named = |name: &[u8]| response.has(name);
-    let mut kept = named(b"etag") || named(b"last-modified") || named(b"expires");
-    if response.all(b"pragma").any(|value| value.eq_ignore_ascii_case(b"no-cache")) {
-        return false;
-    }
-    let directives = response.all(b"cache-control").flat_map(|it| it.split(|&byte| byte == b','));
-    for directive in directives.map(|it| it.trim_ascii().to_ascii_lowercase()) {
-        let (name, value) = match directive.iter().position(|&byte| byte == b'=') {
-            Some(at) => (&directive[..at], Some(&directive[at + 1..])),
-            None => (&directive[..], None),
-        };
-        match (name, value) {
+    let mut may_keep = is_usually_kept(request, response);
+    let mut lasts = [&b"etag"[..], b"last-modified", b"expires"].iter().any(|it| response.has(it));
+    let directives = response.all(b"cache-control").flat_map(http::list::values);
+    for directive in directives.map(<[u8]>::to_ascii_lowercase) {
+        let mut parts = directive.splitn(2, |&byte| byte == b'=');
+        match (parts.next().unwrap_or_default(), parts.next()) {
+            (b"private" | b"no-cache", Some(fields)) if !names_cookie(fields) => {}
             (b"private" | b"no-cache" | b"no-store", _) => return false,
             (b"max-age" | b"s-maxage", Some(b"0")) => return false,
-            (b"max-age" | b"s-maxage", Some(_)) => kept = true,
+            (b"max-age" | b"s-maxage", Some(_)) => lasts = true,
+            (b"public", None) => may_keep = true,
             _ => {}
         }
     }
-    kept
+    may_keep && lasts
+}
+
+/// By method and status a cache may keep this response. With `public` it may keep any: a redirection too.
+pub(crate) fn is_usually_kept(request: &Head, response: &Head) -> bool {
+    matches!(request.method(), b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE")
+        && matches!(
+            response.status(),
+            200 | 203 | 204 | 206 | 300 | 301 | 404 | 405 | 410 | 414 | 501
+        )
+}
+
+/// `private="…"` and `no-cache="…"` keep only the fields that they name out of caches.
+fn names_cookie(fields: &[u8]) -> bool {
+    let mut names = fields.split(|byte| b"\", \t".contains(byte));
+    names.any(|name| name.starts_with(b"set-cookie"))
 }
 
 #[cfg(test)]
@@ -38,25 +48,35 @@ mod tests {
     /// Each was shown to HAProxy 2.6.12.
     #[test]
     fn cookies_that_caches_would_keep_are_found() {
-        let mut request = Head::default();
-        request.begin_request(b"GET", b"/", http::Version::Http11);
-        for (status, name, value, leaks) in [
-            (200, "x", "y", false),
-            (200, "cache-control", "max-age=10", true),
-            (200, "cache-control", "max-age=10, private", false),
-            (200, "cache-control", "public,max-age=0", false),
-            (200, "cache-control", "public", false),
-            (200, "cache-control", "s-maxage=10", true),
-            (200, "expires", "0", true),
-            (200, "etag", "x", true),
-            (404, "cache-control", "max-age=9", true),
-            (302, "cache-control", "max-age=9", false),
+        for (method, status, name, value, leaks) in [
+            ("GET", 200, "x", "y", false),
+            ("GET", 200, "cache-control", "max-age=10", true),
+            ("GET", 200, "cache-control", "max-age=10, private", false),
+            ("GET", 200, "cache-control", "public,max-age=0", false),
+            ("GET", 200, "cache-control", "public", false),
+            ("GET", 200, "cache-control", "s-maxage=10", true),
+            ("GET", 200, "expires", "0", true),
+            ("GET", 200, "etag", "x", true),
+            ("GET", 404, "cache-control", "max-age=9", true),
+            ("GET", 302, "cache-control", "max-age=9", false),
+            ("GET", 302, "cache-control", "public, max-age=9", true),
+            ("GET", 200, "cache-control", "no-cache=\"other\", max-age=9", true),
+            ("GET", 200, "cache-control", "no-cache=\"Set-Cookie, other\", max-age=9", false),
+            ("HEAD", 200, "cache-control", "max-age=9", true),
+            ("POST", 200, "cache-control", "max-age=9", false),
+            ("POST", 200, "cache-control", "public, max-age=9", true),
         ] {
+            let mut request = Head::default();
+            request.begin_request(method.as_bytes(), b"/", http::Version::Http11);
             let mut response = Head::default();
             response.begin_response(status, b"", http::Version::Http11);
             response.add(b"set-cookie", b"a=b");
             response.add(name.as_bytes(), value.as_bytes());
-            assert_eq!(leaks_cookie(&request, &response), leaks, "{status} {name}: {value}");
+            assert_eq!(
+                leaks_cookie(&request, &response),
+                leaks,
+                "{method} {status} {name}: {value}"
+            );
             response.remove(b"set-cookie");
             assert!(!leaks_cookie(&request, &response));
         }

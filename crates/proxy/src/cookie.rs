@@ -247,13 +247,7 @@ fn is_cacheable(request: &Head, response: &Head) -> bool {
         (told(b"public") || hints.iter().any(|name| response.has(name)))
             && !response.all(b"pragma").any(|it| it.eq_ignore_ascii_case(b"no-cache"))
     };
-    let is_usual = matches!(request.method(), b"GET" | b"HEAD" | b"OPTIONS")
-        && matches!(
-            response.status(),
-            200 | 203 | 204 | 206 | 300 | 301 | 404 | 405 | 410 | 414 | 501
-        );
-    // `public` lets a cache keep any response: a redirection too.
-    (is_usual || told(b"public"))
+    (crate::checkcache::is_usually_kept(request, response) || told(b"public"))
         && !(told(b"private") || told(b"no-cache") || told(b"no-store"))
         && lasts(b"s-maxage=").or_else(|| lasts(b"max-age=")).unwrap_or_else(may_guess)
 }
