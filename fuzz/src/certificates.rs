@@ -2,7 +2,7 @@
 //! nothing panics, parts are parts of the whole, and names can be shown in every form.
 
 use sample::handshake::{ClientHello, ServerHello};
-use sample::ocsp::Response;
+use sample::ocsp::{self, Response};
 use sample::x509::{self, Certificate, Name, Purpose, RevocationList, Signed};
 
 pub fn run(data: &[u8]) {
@@ -23,6 +23,8 @@ pub fn run(data: &[u8]) {
             certificate.is_for(Purpose::Client),
         );
         let _ = certificate.has_key_for(Purpose::Server);
+        assert!(ocsp::responder(&certificate).is_none_or(|url| url.starts_with("http://")));
+        assert!(ocsp::request(&certificate, &certificate).ends_with(certificate.serial));
         let _ = (certificate.allows(&certificate, true), certificate.is_in_scope(data));
         if let Some(response) = Response::parse(data) {
             let _ = response.is_for(&certificate);
@@ -39,6 +41,8 @@ pub fn run(data: &[u8]) {
         }
         assert!(response.id.len() < data.len());
         let _ = response.counts();
+        assert!(response.signed.len() < data.len());
+        response.delegates().for_each(|it| named(&it.subject));
     }
     for name in ["CERTIFICATE", "PUBLIC KEY"] {
         if let Some(der) = x509::block(data, name) {
