@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use sample::variables::Scope;
+use sample::variables::{Conditions, Name, Scope};
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
@@ -14,6 +14,7 @@ use crate::model::Global;
 use crate::model::action::Set;
 use crate::model::bind::Versions;
 use crate::overlay::Origin;
+use crate::rule::conditional_variable;
 use crate::value::{
     ADDRESS, AMOUNT, COUNT, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS, SIZE,
     SWITCH, TIME, TIMEOUT, Value, push, put, range, set, text, words,
@@ -166,17 +167,15 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         Ok(())
     }),
     key("set-var", "<name> <expression>", ANY, |context, it, args| {
-        let name =
-            context.variable(args.need("a variable such as proc.name")?, &[Scope::Process])?;
+        let (name, when) = variable(context, args)?;
         let value = context.next_expression(args)?;
-        it.variables.push((name, Set::Expression(value)));
+        it.variables.push((name, Set::Expression(value), when));
         Ok(())
     }),
     key("set-var-fmt", "<name> <format>", ANY, |context, it, args| {
-        let name =
-            context.variable(args.need("a variable such as proc.name")?, &[Scope::Process])?;
+        let (name, when) = variable(context, args)?;
         let value = context.value_format(args.need("a format")?)?;
-        it.variables.push((name, Set::Format(value)));
+        it.variables.push((name, Set::Format(value), when));
         Ok(())
     }),
     key("default-path", "current|config|parent|origin <path>", ANY, |context, _, args| {
@@ -410,6 +409,12 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     // ---- known, and without effect here -------------------------------------------------------
     ignored(IDLE, ANY),
 ];
+
+/// The variable of `set-var`, with its conditions.
+fn variable(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(Name, Conditions), Fault> {
+    let word = args.need("a variable such as proc.name")?;
+    conditional_variable(context, args, word, &[Scope::Process])
+}
 
 /// A path.
 pub(crate) fn path(args: &mut Args<'_>) -> Result<PathBuf, Fault> {

@@ -18,7 +18,7 @@ use sample::inputs::{
     SocketId, TcpState,
 };
 use sample::record::Record;
-use sample::variables::{Name, Room, Variables};
+use sample::variables::{Conditions, Name, Room, Variables};
 
 use crate::clock;
 use crate::state::{ProxyState, World, lock};
@@ -55,10 +55,15 @@ impl World {
         })
     }
 
-    /// `set-var` and `set-var-fmt` of `global`. Returns those that got a value.
-    pub fn set_variables<'a>(&self, variables: &'a [(Name, Set)]) -> Vec<&'a Name> {
+    /// `set-var` and `set-var-fmt` of `global`. Returns those that got a value. `afresh`: for conditions the values
+    /// from before do not count, as at a start.
+    pub fn set_variables<'a>(
+        &self,
+        variables: &'a [(Name, Set, Conditions)],
+        afresh: bool,
+    ) -> Vec<&'a Name> {
         let mut done = Vec::new();
-        for (name, set) in variables {
+        for (name, set, when) in variables {
             let value = self.without_connection(&RefCell::default(), |inputs| match set {
                 Set::Expression(expression) => {
                     expression.eval(inputs).value().map(Value::into_owned)
@@ -69,8 +74,10 @@ impl World {
                     Some(Value::Text(text.into()))
                 }
             });
-            if let Some(value) = value {
-                lock(&self.process.variables).set(name, value);
+            let mut all = lock(&self.process.variables);
+            let old = all.get(name).filter(|_| !afresh || done.contains(&name));
+            if let Some(value) = value.filter(|new| when.hold(name, old, new)) {
+                all.set(name, value);
                 done.push(name);
             }
         }
@@ -86,7 +93,7 @@ impl World {
 
     /// Only the variables of the file are left. No request misses one of these meanwhile.
     fn renew_variables(&self) {
-        let own = self.set_variables(&self.config.global.variables);
+        let own = self.set_variables(&self.config.global.variables, true);
         let mut all = lock(&self.process.variables);
         let others = all.iter().map(|(name, _)| name).filter(|name| !own.contains(name));
         for name in others.cloned().collect::<Vec<_>>() {

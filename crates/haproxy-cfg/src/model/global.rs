@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use findings::source::Span;
+use sample::variables::{Conditions, Name};
 
 use super::bind::Bind;
 use super::log::Target;
@@ -120,7 +121,7 @@ pub struct Global {
     /// `h1-case-adjust` and its file: names as they are to go out, by their lower case.
     pub header_case: Vec<(String, String)>,
     /// `set-var`, `set-var-fmt`: variables of the process.
-    pub variables: Vec<(sample::variables::Name, super::action::Set)>,
+    pub variables: Vec<(Name, super::action::Set, Conditions)>,
     /// `tune.lua.*` and `lua-prepend-path`
     pub lua: lua::Settings,
     /// `tune.lua.bool-sample-conversion normal`: scripts get `true` and `false` from expressions, not 1 and 0.

@@ -70,7 +70,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     let errors: String = errors.map(|finding| format!("{}\n", finding.message)).collect();
     match loaded.config {
         Some(config) if errors.is_empty() => {
-            call.world.set_variables(&config.global.variables);
+            call.world.set_variables(&config.global.variables, false);
             Ok(String::new())
         }
         _ => Err(errors),
