@@ -1,23 +1,38 @@
 //! Digests, keyed digests and quick hashes.
 
 use aws_lc_rs::aead::{AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA224, SHA256, SHA384, SHA512};
+use aws_lc_rs::digest::{
+    Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA3_256, SHA3_384, SHA3_512, SHA224, SHA256, SHA384,
+    SHA512, SHA512_256,
+};
 use md5::{Digest as _, Md5};
 
 /// Algorithms by OpenSSL's names, in the order of the words in the tables.
-pub(crate) const ALGORITHMS: &str = "md5 sha1 sha224 sha256 sha384 sha512";
+pub(crate) const ALGORITHMS: &str =
+    "md5 sha1 sha224 sha256 sha384 sha512 sha512-256 sha3-256 sha3-384 sha3-512";
 
-/// The digest of bytes by the place of its algorithm in [`ALGORITHMS`].
-pub(crate) fn digest(algorithm: i64, bytes: &[u8]) -> Vec<u8> {
-    let algorithm = match algorithm {
-        0 => return Md5::digest(bytes).to_vec(),
+/// An algorithm by its place in [`ALGORITHMS`]. `None`: MD5, which another library has.
+fn algorithm(place: i64) -> Option<&'static Algorithm> {
+    Some(match place {
+        0 => return None,
         1 => &SHA1_FOR_LEGACY_USE_ONLY,
         2 => &SHA224,
         4 => &SHA384,
         5 => &SHA512,
+        6 => &SHA512_256,
+        7 => &SHA3_256,
+        8 => &SHA3_384,
+        9 => &SHA3_512,
         _ => &SHA256,
-    };
-    aws_lc_rs::digest::digest(algorithm, bytes).as_ref().to_vec()
+    })
+}
+
+/// The digest of bytes by the place of its algorithm in [`ALGORITHMS`].
+pub(crate) fn digest(place: i64, bytes: &[u8]) -> Vec<u8> {
+    match algorithm(place) {
+        Some(algorithm) => aws_lc_rs::digest::digest(algorithm, bytes).as_ref().to_vec(),
+        None => Md5::digest(bytes).to_vec(),
+    }
 }
 
 /// SHA-1.
@@ -26,13 +41,13 @@ pub fn sha1(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// HMAC with one of these digests.
-pub(crate) fn hmac(algorithm: i64, key: &[u8], bytes: &[u8]) -> Vec<u8> {
-    let block = if algorithm >= 4 { 128 } else { 64 };
-    let mut key = if key.len() > block { digest(algorithm, key) } else { key.to_vec() };
+pub(crate) fn hmac(place: i64, key: &[u8], bytes: &[u8]) -> Vec<u8> {
+    let block = algorithm(place).map_or(64, Algorithm::block_len);
+    let mut key = if key.len() > block { digest(place, key) } else { key.to_vec() };
     key.resize(block, 0);
     let pad = |byte: u8| key.iter().map(|key| key ^ byte).collect::<Vec<u8>>();
-    let inner = digest(algorithm, &[&pad(0x36), bytes].concat());
-    digest(algorithm, &[pad(0x5c), inner].concat())
+    let inner = digest(place, &[&pad(0x36), bytes].concat());
+    digest(place, &[pad(0x5c), inner].concat())
 }
 
 /// CRC-32C (RFC 4960).
