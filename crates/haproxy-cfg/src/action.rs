@@ -211,7 +211,7 @@ static VARIABLES: &[Row] = &[
     }),
     action!("set-var-fmt", "<format>", ALL, |context, args| {
         let (name, when) = variable(context, args)?;
-        let value = context.value_format(args.need("a format")?)?;
+        let value = context.next_value_format(args)?;
         Ok(Action::SetVariable(name, Set::Format(value), when))
     }),
     action!("unset-var", "", ALL, |context, args| {

@@ -337,6 +337,11 @@ impl<'a> Context<'a> {
         self.format_of(word, Makes::Value)
     }
 
+    /// The same from the next word. It may be `""`, of which nothing is left at the end of a line.
+    pub(crate) fn next_value_format(&mut self, args: &mut Args<'_>) -> Result<Format, Fault> {
+        args.word().map_or_else(|| Ok(Format::literal("")), |word| self.value_format(word))
+    }
+
     fn format_of(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {
         let made = self.compiler.format(&word.text, makes);
         let made = made.map_err(|error| Self::fault(std::slice::from_ref(word), error))?;

@@ -126,7 +126,7 @@ fn common(
                 }
                 "set-var-fmt" => StepAction::SetVariable(
                     variable,
-                    Set::Format(context.value_format(args.need("a format")?)?),
+                    Set::Format(context.next_value_format(args)?),
                     when,
                 ),
                 "unset-var" => StepAction::UnsetVariable(variable),
