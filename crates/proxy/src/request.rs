@@ -236,6 +236,7 @@ impl Session {
         }
         self.count_request();
         self.monitor(&front)?;
+        self.buffer_request(&front, rest).await?;
         self.announce(None, Event::FrontendHttp, Arrived(None, rest.body)).await;
         self.rules(&front, rest).await?;
 
@@ -249,6 +250,7 @@ impl Session {
         let session = self.txn.back.as_ref().map(|back| Counted::begin(&back.back));
         if !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back);
+            self.buffer_request(&back, rest).await?;
             self.announce(Some(&back), Event::BackendTcp, Arrived(None, rest.body)).await;
             let counted = self.txn.tracked.following();
             self.inspect_request(&back, rest).await?;
@@ -413,8 +415,8 @@ impl Session {
         Err(self.error(if failed { 503 } else { 200 }))
     }
 
-    /// `http-request`, then the statistics, then `redirect`.
-    async fn rules(&mut self, proxy: &ProxyState, rest: &mut Rest) -> Result<(), End> {
+    /// `option http-buffer-request`: waits for the body, which agents and rules are to judge.
+    async fn buffer_request(&mut self, proxy: &ProxyState, rest: &mut Rest) -> Result<(), End> {
         let config = &proxy.config;
         if config.options.buffer_request {
             self.body(clock::span(config.timeouts.request), None, rest).await?;
@@ -423,6 +425,12 @@ impl Session {
         } else {
             self.show_body(rest.body);
         }
+        Ok(())
+    }
+
+    /// `http-request`, then the statistics, then `redirect`.
+    async fn rules(&mut self, proxy: &ProxyState, rest: &mut Rest) -> Result<(), End> {
+        let config = &proxy.config;
         if self.request_rules(proxy, &config.request_rules, rest).await? {
             return Ok(());
         }
