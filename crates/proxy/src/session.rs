@@ -461,6 +461,7 @@ impl Session {
             clock::now().saturating_add(delay.map_or(0, |delay| delay.as_millis() as Millis));
         let mut complete = self.txn.record.http;
         let (mut at, room) = (0, self.limits().head);
+        let framing = rest.as_ref().map_or(Framing::None, |rest| rest.body);
         self.txn.opening = if complete { Opening::Headed } else { Opening::Unread };
         while at < rules.len() {
             complete |= self.client.input.has_enough(room);
@@ -533,7 +534,7 @@ impl Session {
                     }
                 }
                 Verdict::SendGroup(engine, group) => {
-                    self.send_group(proxy, engine, group, Arrived(None, Framing::None)).await;
+                    self.send_group(proxy, engine, group, Arrived(None, framing)).await;
                 }
                 Verdict::Resolve(action, name) => {
                     crate::resolve::name(action, name, &mut self.txn).await;
