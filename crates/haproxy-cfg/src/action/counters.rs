@@ -12,20 +12,25 @@ use crate::rule::list::ALL;
 const NUMBER: &str = "<number or expression>";
 
 pub(super) static ROWS: &[Row] = &[
-    action!("sc-inc-gpc0", "", ALL, |_, args| add(counter(args)?, 0, None)),
-    action!("sc-inc-gpc1", "", ALL, |_, args| add(counter(args)?, 1, None)),
-    action!("sc-inc-gpc", "", ALL, |_, args| add(index(args, 1)?, index(args, 0)?, None)),
+    action!("sc-inc-gpc0", "", ALL, |_, args| add(counter(args)?, Data::Gpc0, 0, None)),
+    action!("sc-inc-gpc1", "", ALL, |_, args| add(counter(args)?, Data::Gpc1, 0, None)),
+    action!("sc-inc-gpc", "", ALL, |_, args| add(
+        index(args, 1)?,
+        Data::Gpc,
+        index(args, 0)?,
+        None
+    )),
     action!("sc-add-gpc", NUMBER, ALL, |context, args| {
         let by = context.number(args.need("a number or an expression")?)?;
-        add(index(args, 1)?, index(args, 0)?, Some(by))
+        add(index(args, 1)?, Data::Gpc, index(args, 0)?, Some(by))
     }),
     action!("sc-set-gpt0", NUMBER, ALL, |context, args| {
         let value = context.number(args.need("a number or an expression")?)?;
-        set_tag(counter(args)?, 0, value)
+        set_tag(counter(args)?, Data::Gpt0, 0, value)
     }),
     action!("sc-set-gpt", NUMBER, ALL, |context, args| {
         let value = context.number(args.need("a number or an expression")?)?;
-        set_tag(index(args, 1)?, index(args, 0)?, value)
+        set_tag(index(args, 1)?, Data::Gpt, index(args, 0)?, value)
     }),
 ];
 
@@ -35,31 +40,23 @@ fn counter(args: &Args<'_>) -> Result<usize, Fault> {
 }
 
 /// Adds to one of the general purpose counters; without `by`: one.
-fn add(counter: usize, index: usize, by: Option<Expression>) -> Result<Action, Fault> {
+fn add(counter: usize, data: Data, index: usize, by: Option<Expression>) -> Result<Action, Fault> {
     edit(move |message| {
         let by = by.as_ref().map_or(Some(1), |by| message.number(by)).unwrap_or(0) as u64;
         let Some(tracked) = message.tracked(counter) else { return Ok(()) };
-        let add =
-            |data, index| tracked.table.add(&tracked.key, data, index, by, message.now()).is_some();
-        // The first two have names of their own in some tables.
-        let _ = match index {
-            0 => add(Data::Gpc0, 0),
-            1 => add(Data::Gpc1, 0),
-            _ => false,
-        } || add(Data::Gpc, index as u32);
+        tracked.table.add(&tracked.key, data, index as u32, by, message.now());
         Ok(())
     })
 }
 
 /// Sets one of the general purpose tags.
-fn set_tag(counter: usize, index: usize, value: Expression) -> Result<Action, Fault> {
+fn set_tag(counter: usize, data: Data, index: usize, value: Expression) -> Result<Action, Fault> {
     edit(move |message| {
         let Some(value) = message.number(&value) else { return Ok(()) };
         // A tag has 32 bits, also for peers.
         let value = u64::from(value as u32);
         let Some(tracked) = message.tracked(counter) else { return Ok(()) };
-        let set = |data, index| tracked.table.set(&tracked.key, data, index, value, message.now());
-        let _ = index == 0 && set(Data::Gpt0, 0) || set(Data::Gpt, index as u32);
+        tracked.table.set(&tracked.key, data, index as u32, value, message.now());
         Ok(())
     })
 }
