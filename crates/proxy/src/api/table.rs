@@ -15,7 +15,7 @@ enum Filter {
     All,
     Key(Key),
     /// Entries of which all of these hold.
-    Data(Vec<(Data, u32, Compare, u64)>),
+    Data(Vec<(Data, u32, Compare, i64)>),
 }
 
 #[derive(Clone, Copy)]
@@ -41,7 +41,8 @@ impl Compare {
         })
     }
 
-    fn holds(self, left: u64, right: u64) -> bool {
+    fn holds(self, left: u64, right: i64) -> bool {
+        let (left, right) = (i128::from(left), i128::from(right));
         match self {
             Self::Equal => left == right,
             Self::NotEqual => left != right,

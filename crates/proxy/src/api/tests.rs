@@ -381,10 +381,12 @@ fn stick_tables_answer_as_haproxys_do() {
             ("set table st key 1.2.3.4 data.gpc0 5", ""),
             ("set table st key 1.2.3.4 data.foo 5", "Unknown data type\n"),
             ("show table st data.gpc0 gt 5", "# table: st, type: ip, size:1024, used:1\n"),
+            ("show table st data.gpc0 lt -1", "# table: st, type: ip, size:1024, used:1\n"),
             ("show table st data.foo gt 0", "Filter entry #1: Unknown data type\n"),
             ("show table st key 9.9.9.9", ""),
         ],
     );
+    assert!(say(&proxy, Level::Admin, "show table st data.gpc0 gt -1").contains("key=1.2.3.4"));
     let shown = say(&proxy, Level::Admin, "show table st data.gpc0 eq 5");
     assert!(
         shown.contains(": key=1.2.3.4 use=0 exp=") && shown.contains(" gpc0=5 conn_cnt=0"),
