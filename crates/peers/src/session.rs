@@ -86,6 +86,8 @@ pub struct Session {
     /// Tables that were defined, and the one that is meant now.
     defined: Vec<bool>,
     meant: Option<usize>,
+    /// Tables of which the other side has acknowledged an entry. It may not have the others yet.
+    taken: Vec<bool>,
     teaching: Teaching,
     asks: bool,
     /// The other side was asked and has not told everything yet.
@@ -134,6 +136,7 @@ impl Session {
         Self {
             positions: positions.collect(),
             defined: vec![false; tables.len()],
+            taken: vec![false; tables.len()],
             tables,
             timed,
             input: Vec::new(),
@@ -223,8 +226,13 @@ impl Session {
             }
             Message::Confirm => {
                 if let Teaching::Waiting(last) = &self.teaching {
-                    for (position, last) in self.positions.iter_mut().zip(last) {
-                        (position.sent, position.confirmed) = (*last, *last);
+                    for ((position, last), taken) in
+                        self.positions.iter_mut().zip(last).zip(&self.taken)
+                    {
+                        position.sent = *last;
+                        if *taken {
+                            position.confirmed = *last;
+                        }
                     }
                     self.teaching = Teaching::No;
                     self.events.push_back(Event::Learned);
@@ -294,6 +302,7 @@ impl Session {
     fn acknowledged(&mut self, table: u64, number: u32) {
         let place = (table as usize).wrapping_sub(1);
         let Some(position) = self.positions.get_mut(place) else { return };
+        self.taken[place] = true;
         if !matches!(self.teaching, Teaching::No) {
             return;
         }

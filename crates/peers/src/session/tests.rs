@@ -101,6 +101,21 @@ fn of_entries_that_were_taught_the_oldest_makes_room() {
 }
 
 #[test]
+fn a_lesson_does_not_count_for_a_table_that_the_peer_gets_later() {
+    let (here, there) = (usual(), usual());
+    here.touch(&key(1), at(0));
+    let (mut one, mut other) = (session(&here), Session::new(Arc::new([]), &[], true, at(0)));
+    other.ask();
+    let mut question = Vec::new();
+    other.poll_output(false, at(0), &mut question);
+    one.handle(&question, at(0)).unwrap();
+    assert!(talk(&mut one, &mut other, at(0), 1000).contains(&Event::Learned));
+    let mut again = Session::new(shared(&here), one.positions(), true, at(0));
+    talk(&mut again, &mut session(&there), at(0), 1000);
+    assert!(there.contains(&key(1), at(0)));
+}
+
+#[test]
 fn changes_are_told_and_confirmed() {
     let (here, there) = (usual(), usual());
     let (mut one, mut other) = (session(&here), session(&there));
