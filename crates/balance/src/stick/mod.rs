@@ -230,17 +230,25 @@ impl Table {
         .is_some()
     }
 
-    /// It ends: once for each [`Self::track`].
+    /// It ends: once for each [`Self::track`]. That is a use of the entry only where it changes `conn_cur`.
     pub fn untrack(&self, key: &Key, now: Time) {
-        let place = self.place(Data::ConnectionsNow, 0);
-        self.with(key, now, false, |entry| {
-            entry.uses = entry.uses.saturating_sub(1);
-            if let Some((Value::Number(number), _)) =
-                place.map(|(place, period)| (&mut entry.values[place], period))
-            {
-                *number = number.saturating_sub(1);
-            }
-        });
+        if let Some((place, _)) = self.place(Data::ConnectionsNow, 0) {
+            self.with(key, now, false, |entry| {
+                entry.uses = entry.uses.saturating_sub(1);
+                if let Value::Number(number) = &mut entry.values[place] {
+                    *number = number.saturating_sub(1);
+                }
+            });
+            return;
+        }
+        let mut shard = self.shard(key);
+        let Some(place) = shard.find(key) else { return };
+        let entry = shard.entry(place);
+        entry.uses = entry.uses.saturating_sub(1);
+        if self.is_over(entry, now) {
+            shard.remove(place);
+            self.used.fetch_sub(1, Relaxed);
+        }
     }
 
     /// Removes the entry of a key (`clear table … key`).
@@ -460,7 +468,9 @@ impl Table {
 
     /// Removes at most `most` entries whose time is over.
     fn purge(&self, shard: &mut Shard, most: usize, now: Time) {
-        let Some(expire) = self.settings.expire else { return };
+        if self.settings.expire.is_none() {
+            return;
+        }
         // Entries in use go to the end of the line, so that none is looked at twice.
         for _ in 0..most.min(shard.len()) {
             let Some(place) = shard.oldest() else { return };
@@ -469,7 +479,8 @@ impl Table {
                 return;
             }
             if entry.uses > 0 {
-                shard.use_again(place, now + expire);
+                let expires = entry.expires;
+                shard.use_again(place, expires);
             } else {
                 shard.remove(place);
                 self.used.fetch_sub(1, Relaxed);

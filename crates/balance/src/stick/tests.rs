@@ -87,6 +87,17 @@ fn entries_go_when_nobody_uses_them() {
 }
 
 #[test]
+fn the_end_of_a_connection_is_no_use_without_conn_cur() {
+    let table = table(10, Some(10 * SECOND), "gpc0");
+    assert!(table.track(&key(1), at(0)) && table.track(&key(2), at(0)));
+    table.untrack(&key(1), at(9_000));
+    assert_eq!([9_999, 10_000, 50_000].map(|now| table.len(at(now))), [2, 1, 1]);
+    table.touch(&key(3), at(50_000));
+    table.untrack(&key(2), at(51_000));
+    assert!(!table.contains(&key(2), at(51_000)) && table.len(at(51_000)) == 1);
+}
+
+#[test]
 fn rows_are_not_held_all_at_once() {
     let table = table(3, None, "gpc0");
     for number in [3, 2, 1] {
