@@ -37,7 +37,6 @@ impl Status {
     pub(super) const INVALID: Self = Self(4);
     const NO_VERSION: Self = Self(5);
     const NO_SIZE: Self = Self(6);
-    const NO_CAPABILITIES: Self = Self(7);
     const BAD_VERSION: Self = Self(8);
     const BAD_SIZE: Self = Self(9);
     const FRAGMENTED: Self = Self(10);
@@ -271,9 +270,8 @@ impl<'a> Reader<'a> {
         Some(Some(match head & 0x0f {
             0 => return Some(None),
             1 => Value::Bool(head & 0x10 != 0),
-            2 => Value::Int((self.number()? as i32).into()),
-            3 => Value::Int((self.number()? as u32).into()),
-            4 | 5 => Value::Int(self.number()? as i64),
+            // Whatever width and sign they are said to have.
+            2..=5 => Value::Int(self.number()? as i64),
             6 => Value::Address(Ipv4Addr::from(*self.take(4)?.first_chunk()?).into()),
             7 => Value::Address(Ipv6Addr::from(*self.take(16)?.first_chunk()?).into()),
             8 => Value::Text(self.text()?.into()),
@@ -296,7 +294,7 @@ impl<'a> Reader<'a> {
         Some(match kind {
             101 => self.hello()?.map(Frame::Hello),
             102 => Ok(Frame::Disconnect(self.status()?)),
-            _ => Ok(Frame::Ack { of, actions: self.actions()? }),
+            _ => Ok(Frame::Ack { of, actions: self.actions() }),
         })
     }
 
@@ -320,7 +318,7 @@ impl<'a> Reader<'a> {
                 return Err(Status::BAD_VERSION);
             }
             let largest = usize::try_from(largest.ok_or(Status::NO_SIZE)?).unwrap_or(0);
-            let (fragments, pipelines) = able.ok_or(Status::NO_CAPABILITIES)?;
+            let (fragments, pipelines) = able.unwrap_or_default();
             match largest {
                 ..SMALLEST => Err(Status::BAD_SIZE),
                 _ => Ok(Agreed { largest, fragments, pipelines }),
@@ -339,27 +337,29 @@ impl<'a> Reader<'a> {
         Some(status)
     }
 
-    fn actions(&mut self) -> Option<Vec<Action>> {
-        let mut actions = Vec::new();
-        while !self.0.is_empty() {
-            let (what, count) = (self.byte()?, self.byte()?);
-            let scope = match self.byte()? {
-                0 => Scope::Process,
-                1 => Scope::Session,
-                2 => Scope::Transaction,
-                3 => Scope::Request,
-                4 => Scope::Response,
-                _ => return None,
-            };
-            let name = String::from_utf8_lossy(self.text()?).into_owned();
-            let value = match (what, count) {
-                (1, 3) => self.value()?.map(Value::into_owned),
-                (2, 2) => None,
-                _ => return None,
-            };
-            actions.push(Action { scope, name, value });
-        }
-        Some(actions)
+    /// The actions up to one that cannot be read, as in HAProxy: several libraries for agents write `unset-var` wrongly,
+    /// and the verdict before it must count.
+    fn actions(&mut self) -> Vec<Action> {
+        std::iter::from_fn(|| self.action()).collect()
+    }
+
+    fn action(&mut self) -> Option<Action> {
+        let (what, count) = (self.byte()?, self.byte()?);
+        let scope = match self.byte()? {
+            0 => Scope::Process,
+            1 => Scope::Session,
+            2 => Scope::Transaction,
+            3 => Scope::Request,
+            4 => Scope::Response,
+            _ => return None,
+        };
+        let name = String::from_utf8_lossy(self.text()?).into_owned();
+        let value = match (what, count) {
+            (1, 3) => self.value()?.map(Value::into_owned),
+            (2, 2) => None,
+            _ => return None,
+        };
+        Some(Action { scope, name, value })
     }
 }
 
@@ -405,6 +405,11 @@ mod tests {
             put_value(value.as_ref(), &mut out);
             assert_eq!(Reader(&out).value(), Some(value));
         }
+        for kind in 2..=5 {
+            let mut out = vec![kind];
+            put_number(1 << 33, &mut out);
+            assert_eq!(Reader(&out).value(), Some(Some(Value::Int(1 << 33))));
+        }
     }
 
     /// A frame of an agent.
@@ -425,6 +430,9 @@ mod tests {
         };
         let agreed = Agreed { largest: 256, fragments: true, pipelines: false };
         assert_eq!(told(101, &hello(0xf0)).unwrap().unwrap().0, Frame::Hello(agreed));
+        let bare =
+            told(101, b"\x07version\x08\x032.0\x0emax-frame-size\x03\xf0\x01").unwrap().unwrap();
+        assert_eq!(bare.0, Frame::Hello(Agreed { largest: 256, ..Agreed::default() }));
         assert_eq!(told(101, b"\x07version\x08\x031.0"), Err(Status::BAD_VERSION));
         assert_eq!(told(101, b"\x07version\x08\x032.0"), Err(Status::NO_SIZE));
         assert_eq!(told(101, b"\x07version\x08\x092.0"), Err(Status::INVALID));
@@ -436,7 +444,8 @@ mod tests {
         ];
         let ack = told(103, b"\x01\x03\x02\x01a\x02\x07\x02\x02\x01\x01b").unwrap().unwrap();
         assert_eq!(ack.0, Frame::Ack { of: (300, 2), actions });
-        assert_eq!(told(103, b"\x01\x02\x02\x01a"), Err(Status::INVALID));
+        let unreadable = told(103, b"\x01\x02\x02\x01a").unwrap().unwrap();
+        assert_eq!(unreadable.0, Frame::Ack { of: (300, 2), actions: Vec::new() });
         assert_eq!(told(200, b"any").unwrap().unwrap().0, Frame::Other);
         assert_eq!(read(&[0, 0, 4, 0], 1000), Err(Status::TOO_BIG));
     }
