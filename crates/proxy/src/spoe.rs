@@ -331,11 +331,12 @@ impl Session {
                 continue;
             }
             let name = Name { scope, name: format!("{}.{name}", engine.prefix).into() };
-            let is_there = || {
-                let variables = lock(&self.txn.world.process.variables);
-                variables.get(&name).is_some()
+            let is_known = || {
+                let World { config, process, .. } = &*self.txn.world;
+                config.named_variables.contains(&name)
+                    || lock(&process.variables).get(&name).is_some()
             };
-            if scope != Scope::Process || engine.trusted || is_there() {
+            if scope != Scope::Process || engine.trusted || is_known() {
                 set_variable(&mut self.txn, &name, value);
             }
         }
