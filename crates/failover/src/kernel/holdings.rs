@@ -33,7 +33,7 @@ pub(super) struct Piece {
     pub(super) stood_before: bool,
     /// Another program removed it, and it is not tracked.
     pub(super) given_up: bool,
-    /// It is an IPv6 route whose source address was gone: the kernel has kept it without one.
+    /// It is an IPv6 route whose source address was gone: the kernel may have kept it without one.
     pub(super) lost_source: bool,
     /// For a route that leaves interfaces to the kernel: the one that each hop has got. Empty if that is not known.
     pub(super) chosen: Vec<Option<u32>>,
@@ -128,6 +128,7 @@ impl KernelState {
                         piece.budget = known.budget;
                     }
                     known => {
+                        piece.lost_source = known.as_ref().is_some_and(|(it, _)| it.lost_source);
                         piece.ours = known.is_some_and(|(known, old)| known.ours && old.same(form));
                         additions.push((index, form.clone()));
                     }
@@ -185,6 +186,10 @@ impl KernelState {
                 && self.addresses.is_set(address)
             {
                 (piece.set, piece.ours) = (true, true);
+            }
+            if let Some(Form::Route(route)) = &piece.form {
+                piece.lost_source |=
+                    route.prefsrc.is_some_and(|ip| ip.is_ipv6() && !self.addresses.has(ip));
             }
         }
         let count = slot.pieces.len();

@@ -8,6 +8,7 @@ use crate::stage::{CONFIG, LIMIT, Stage, VIP, send};
 
 pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
+    ("an_ipv6_route_gets_its_source_back_after_a_crash_and_a_reload", source_later),
     ("one_with_another_metric_stays", metrics),
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
@@ -44,6 +45,33 @@ fn source(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("src 2001:db8::100"));
     stage.lab.node(1).command("ip address del 2001:db8::100/64 dev eth0").expect("ip");
     wait_routes(stage, |routes| routes.contains("src 2001:db8::100"));
+}
+
+/// The source is an address of the machine, which is away for a while.
+fn source_later(stage: &mut Stage) {
+    let address = |stage: &Stage, verb: &str, has_source: bool| {
+        let line = format!("ip address {verb} 2001:db8::100/64 dev lo nodad");
+        stage.lab.node(1).feed(&["sh", "-c", &line], "").expect("a shell");
+        wait_routes(stage, |routes| routes.contains("src 2001:db8::100") == has_source);
+    };
+    let config = with("virtual_routes {\n 2001:db8:5::/64 dev eth0 src 2001:db8::100\n}");
+    stage.start(&config);
+    address(stage, "add", true);
+
+    let since = stage.lab.now();
+    address(stage, "del", false);
+    stage.wait_line_since("the kernel refuses", since);
+    let since = stage.reload(&config.replace("100.100/24", "100.100/24\n 198.51.100.101/24"));
+    stage.wait_line_since("Reload complete", since);
+    address(stage, "add", true);
+
+    let role = stage.wait_role(None);
+    send(role, Signal::SIGSTOP);
+    address(stage, "del", false);
+    let since = stage.lab.now();
+    send(role, Signal::SIGKILL);
+    stage.wait_line_since("the kernel refuses", since);
+    address(stage, "add", true);
 }
 
 /// The start removes virtual routes that may be left over, the reload those that are there.
