@@ -134,6 +134,7 @@ impl Role {
             self.feed_sources();
         }
         self.let_the_machine_first();
+        self.keep_ways();
         self.tell_kernel_troubles();
     }
 

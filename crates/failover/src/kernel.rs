@@ -37,8 +37,8 @@ pub(crate) use self::goals::Goal;
 use self::goals::Goals;
 use self::holdings::Slot;
 use self::order::Subnet;
-pub(crate) use self::repair::Budget;
 use self::repair::Disrupted;
+pub(crate) use self::repair::{Budget, Ways};
 use self::sending::{Job, Removal};
 
 /// Who holds addresses, routes and rules.
@@ -114,6 +114,9 @@ pub(crate) struct KernelState {
     /// Unmarked objects that an earlier process added; `None` if there was none.
     inherited: Option<HashSet<String>>,
     unmarked_changed: bool,
+    /// The interfaces that the kernel had chosen for the routes of an earlier process.
+    inherited_ways: Ways,
+    ways_changed: bool,
 }
 
 impl KernelState {
@@ -153,6 +156,8 @@ impl KernelState {
             marks: false,
             inherited: None,
             unmarked_changed: false,
+            inherited_ways: Ways::new(),
+            ways_changed: false,
         };
         for link in links {
             out.link_changed(link);

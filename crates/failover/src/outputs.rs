@@ -252,6 +252,7 @@ impl Role {
         if let Some(unmarked) = self.kernel.unmarked() {
             self.store.update(|kept| kept.unmarked = unmarked);
         }
+        self.keep_ways();
         self.tell_kernel_troubles();
     }
 

@@ -144,6 +144,13 @@ impl Role {
         });
     }
 
+    /// Saves which interfaces the kernel has chosen for routes.
+    pub(crate) fn keep_ways(&mut self) {
+        if let Some(ways) = self.kernel.ways() {
+            self.store.update(|kept| kept.ways = ways);
+        }
+    }
+
     /// Saves new records and the states of tracked objects, and hands what decided to the journal.
     pub(crate) fn keep_news(&mut self) {
         if self.frame.has_new_journal_file() {

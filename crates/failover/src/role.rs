@@ -171,6 +171,7 @@ impl Role {
         devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
         if found.earlier {
             kernel.inherit(&store.kept().unmarked);
+            kernel.inherit_ways(store.kept().ways.clone());
         }
         devices.settle(&mut model, &mut kernel);
         if !frame.launch.release {

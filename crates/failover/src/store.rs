@@ -14,6 +14,7 @@ use status::Record;
 use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, Time, Transmit};
 
 use crate::anycast::Standing;
+use crate::kernel::Ways;
 use crate::routers::Routers;
 use crate::sessions::SavedSession;
 use crate::trackers::SavedTrackers;
@@ -56,6 +57,9 @@ pub(crate) struct GeneralData {
     /// Addresses that somebody has removed, for which scripts have yet to be told MASTER again.
     #[serde(default)]
     pub(crate) lost: BTreeSet<IpAddr>,
+    /// The interfaces of routes that name none.
+    #[serde(default)]
+    pub(crate) ways: Ways,
 }
 
 /// The data of the previous process.

@@ -187,9 +187,14 @@ impl KernelState {
             {
                 (piece.set, piece.ours) = (true, true);
             }
-            if let Some(Form::Route(route)) = &piece.form {
+            if let Some(form @ Form::Route(route)) = &piece.form {
                 piece.lost_source |=
                     route.prefsrc.is_some_and(|ip| ip.is_ipv6() && !self.addresses.has(ip));
+                if !self.inherited_ways.is_empty()
+                    && let Some(chosen) = self.inherited_ways.get(&form.name())
+                {
+                    piece.chosen.clone_from(chosen);
+                }
             }
         }
         let count = slot.pieces.len();

@@ -1,6 +1,7 @@
 //! Restores what other programs remove: at once, or once a second if this happens repeatedly. Also
 //! re-adds routes that the kernel may have removed without notification.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -27,6 +28,9 @@ const BREATH: Duration = Duration::from_millis(10);
 const TELL_EVERY: u32 = 60;
 /// How long the notification of our own removal may take.
 const NOTIFICATION_DELAY: Duration = Duration::from_secs(5);
+
+/// The interface that the kernel has chosen for each hop, by the [name](Form::name) of the route.
+pub(crate) type Ways = BTreeMap<String, Vec<Option<u32>>>;
 
 /// Token bucket for repairs.
 #[derive(Clone, Copy, Debug)]
@@ -228,8 +232,26 @@ impl KernelState {
                 && matches!(&piece.form, Some(Form::Route(ours)) if is_it(ours))
             {
                 piece.chosen = told.hops.iter().map(|hop| hop.ifindex).collect();
+                self.ways_changed = true;
             }
         }
+    }
+
+    /// Takes over what an earlier process has noted, for the routes that are held from the start.
+    pub(crate) fn inherit_ways(&mut self, ways: Ways) {
+        self.ways_changed = !ways.is_empty();
+        self.inherited_ways = ways;
+    }
+
+    /// What the next process has to know of [`Self::note_interfaces`], if there is news since the last call.
+    pub(crate) fn ways(&mut self) -> Option<Ways> {
+        if !std::mem::take(&mut self.ways_changed) {
+            return None;
+        }
+        self.inherited_ways.clear();
+        let pieces = self.slots.values().flat_map(|slot| &slot.pieces);
+        let noted = pieces.filter(|piece| !piece.chosen.is_empty());
+        Some(noted.filter_map(|it| Some((it.form.as_ref()?.name(), it.chosen.clone()))).collect())
     }
 
     /// Requests the routes again that the kernel may have removed.

@@ -296,8 +296,8 @@ impl KernelState {
         }
     }
 
-    /// Whether a removal has to be repeated until nothing is found. A route that the next process requests again is
-    /// there twice if the kernel chooses another interface for its gateway. Not where that could take a route of the
+    /// Whether a removal has to be repeated until nothing is found. A route that is requested again before its
+    /// interface is known is there twice if the kernel chooses another one. Not where that could take a route of the
     /// machine, or one that is held.
     fn may_have_copies(&self, form: &Form) -> bool {
         let Form::Route(route) = form else { return false };

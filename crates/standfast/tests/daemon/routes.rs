@@ -4,7 +4,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, VIP, send};
+use crate::stage::{CONFIG, LIMIT, Stage, VIP, send, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
@@ -107,10 +107,31 @@ fn move_gateways(stage: &mut Stage) {
     uplink(stage, 1);
 }
 
-/// The next process requests the routes again, and the kernel has a better way to their gateways by then.
+/// The next processes request the routes again, and the kernel has a better way to their gateways by then.
 fn moved_gateway(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    };
+    // When this route is back, the role has heard of all others, and its requests for them are answered.
+    let catch_up = |stage: &Stage| {
+        shell(stage, "ip route del blackhole 203.0.113.128/25");
+        wait_routes(stage, |routes| routes.contains("blackhole"));
+    };
     move_gateways(stage);
-    send(stage.wait_role(None), Signal::SIGKILL);
+    catch_up(stage);
+    for _ in 0..2 {
+        let role = stage.wait_role(None);
+        send(role, Signal::SIGKILL);
+        wait_gone(role);
+        catch_up(stage);
+        wait_routes(stage, |routes| !routes.contains("wan1"));
+    }
+    // The copies of a process that did not know the way.
+    shell(
+        stage,
+        "ip route prepend default via 203.0.113.9 proto 18 \
+         && ip route prepend 2001:db8:5::/64 via 2001:db8:4::9 proto 18",
+    );
     wait_routes(stage, |routes| routes.matches("wan1").count() == 2);
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
