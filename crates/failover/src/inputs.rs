@@ -90,6 +90,9 @@ impl Role {
                             || (old.kind, old.master) != (link.kind, link.master)
                     });
                     // It may be back, with the same index, from a moment in another namespace.
+                    if before.is_none() {
+                        self.devices.note_appeared(index);
+                    }
                     if before.is_none_or(|old| !old.fits_ipv6() && link.fits_ipv6()) {
                         self.adverts.sockets.groups_lost(index);
                     }

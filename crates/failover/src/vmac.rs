@@ -23,6 +23,8 @@ pub(crate) struct Devices {
     created: BTreeSet<String>,
     /// Those on which this process has switched IPv6 on.
     with_ipv6: HashSet<String>,
+    /// Indexes of interfaces that have appeared since the last [`Self::create`].
+    appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.
     changed: Vec<(String, String)>,
     /// Failures to create or remove interfaces.
@@ -37,6 +39,11 @@ impl Devices {
         self.created = created.iter().cloned().collect();
         self.is_igmp_off = changed.iter().any(|(key, _)| key == LOCAL_IGMP);
         self.changed = changed;
+    }
+
+    /// An interface has appeared. One that is back from another namespace still has its VMACs, but not its settings.
+    pub(crate) fn note_appeared(&mut self, index: u32) {
+        self.appeared.insert(index);
     }
 
     /// Prepares for a new configuration. An interface of ours gets another name where somebody else's has the
@@ -93,6 +100,7 @@ impl Devices {
                 }
             }
         }
+        self.appeared.clear();
         // Read the links again to get their flags.
         if !created.is_empty()
             && let Err(error) = kernel.read_links(&created)
@@ -133,6 +141,9 @@ impl Devices {
             let is_complete = there.flags.contains(LinkFlags::UP) || self.made(device.name);
             if is_it && is_complete && !has_lost_ipv6(there, &parent) {
                 self.created.insert(device.name.to_owned());
+                if self.appeared.contains(&parent.index) {
+                    self.settings_below(device);
+                }
                 return Ok(false);
             }
             self.delete(kernel, device.name)?;
@@ -179,7 +190,7 @@ impl Devices {
     /// Only a VMAC may answer ARP requests for the addresses on it, and the interface must accept packets with the
     /// parent's source address.
     fn settings(&mut self, device: &Device<'_>, kernel: &KernelState) {
-        let Device { name, parent, families, .. } = device;
+        let Device { name, families, .. } = device;
         let has_ipv6 = families.contains(&Family::V6);
         // Also without IPv6: who writes `all/disable_ipv6 = 0` switches it on. A BACKUP would get an address and a
         // route there, and speak from the virtual MAC.
@@ -203,9 +214,15 @@ impl Devices {
         {
             self.set(&format!("net/ipv4/conf/{name}/{key}"), value, false);
         }
-        if device.is_vmac() {
-            self.set(&format!("net/ipv4/conf/{parent}/arp_ignore"), "1", true);
-            self.set(&format!("net/ipv4/conf/{parent}/arp_filter"), "1", true);
+        self.settings_below(device);
+    }
+
+    /// The interface below a VMAC must not answer ARP requests for the addresses on that.
+    fn settings_below(&mut self, device: &Device<'_>) {
+        if device.is_vmac() && device.families.contains(&Family::V4) {
+            for key in ["arp_ignore", "arp_filter"] {
+                self.set(&format!("net/ipv4/conf/{}/{key}", device.parent), "1", true);
+            }
         }
     }
 

@@ -26,6 +26,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("scripts_get_the_capabilities_that_the_daemon_was_given", capabilities),
     ("a_check_whose_user_cannot_be_taken_keeps_no_address_away", other_user),
     ("an_interface_that_is_missing_is_taken_up_later", missing_interface),
+    ("an_interface_back_from_another_namespace_leaves_arp_to_its_vmac", returned_interface),
     ("a_restarted_network_keeps_the_machines_address", restarted_network),
     ("startup_and_shutdown_scripts_run_and_time_out", scripts),
     ("signals_are_heard_during_the_startup_script", startup_signals),
@@ -414,6 +415,22 @@ fn network_namespace(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
     stage.launch(CONFIG, &["-s", "nowhere"]);
     assert_eq!(stage.exit_status(), 1);
+}
+
+fn returned_interface(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
+    };
+    let set_up = "ip link set wan up && ip address add 203.0.113.1/24 dev wan";
+    shell(stage, &format!("ip link add wan type veth peer far && ip link set far up && {set_up}"));
+    stage.launch(&CONFIG.replace("eth0", "wan\n use_vmac"), &[]);
+    stage.wait_line("Entering MASTER STATE");
+    let away =
+        "ip netns add away && ip link set wan netns away && ip -n away link set wan netns $$";
+    shell(stage, &format!("{away} && {set_up}"));
+    let settings = || shell(stage, "cd /proc/sys/net/ipv4/conf/wan && cat arp_ignore arp_filter");
+    let are_back = wait_until(LIMIT, || (settings() == "1\n1\n").then_some(()));
+    assert!(are_back.is_some(), "{}", settings());
 }
 
 fn first_process(stage: &mut Stage) {
