@@ -82,14 +82,16 @@ impl Read {
     }
 }
 
+/// The id for `@ID` lines without `-i`.
+pub(crate) fn host_id() -> String {
+    let name = sys::users::host_name();
+    name.split('.').next().unwrap_or_default().to_owned()
+}
+
 /// The options of the command line for reading files.
 pub(crate) fn load_options(config_id: Option<&str>, all_checks: bool) -> LoadOptions {
-    let host = || {
-        let name = sys::users::host_name();
-        name.split('.').next().unwrap_or_default().to_owned()
-    };
     LoadOptions {
-        config_id: config_id.map_or_else(host, str::to_owned),
+        config_id: config_id.map_or_else(host_id, str::to_owned),
         all_checks,
         seed: sys::clock::Clock::Boottime.now(),
     }

@@ -202,7 +202,7 @@ pub struct Configuration {
     /// The same, file by file; the main one first.
     #[serde(default)]
     pub files: Vec<ConfigurationFile>,
-    /// The id for its `@ID` lines, if the daemon was started with `-i`.
+    /// The id for its `@ID` lines: that of `-i`, or the machine's name when the daemon was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_id: Option<String>,
     /// What the proxies of this machine run.

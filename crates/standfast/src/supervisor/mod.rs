@@ -140,7 +140,10 @@ pub(crate) fn run(mut options: Options) -> u8 {
         // Without it only relative paths go astray, and the error will name them.
         let _ = std::env::set_current_dir(&predecessor.directory);
         options.detail = predecessor.detail;
+        options.config_id = predecessor.config_id.clone().or(options.config_id);
     }
+    // As in Keepalived, the file goes on meaning the same when the machine gets another name.
+    options.config_id.get_or_insert_with(reading::host_id);
     let directory = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
     anchor(&mut options);
     // Whatever has happened to the files: only a reload takes that up.

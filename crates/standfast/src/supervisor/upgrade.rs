@@ -73,6 +73,8 @@ pub(super) struct Predecessor {
     configuration: Option<RawFd>,
     /// The kernel's pattern of core dumps before `--core-dump-pattern`.
     pub(super) core_pattern: Option<String>,
+    /// Its id for `@ID` lines. Early versions left none.
+    pub(super) config_id: Option<String>,
     roles: Vec<Left>,
 }
 
@@ -225,6 +227,7 @@ impl Supervisor {
             detail: self.options.detail,
             configuration: Some(configuration.as_raw_fd()),
             core_pattern: self.core_pattern.as_ref().map(|it| it.before.clone()),
+            config_id: self.options.config_id.clone(),
             roles: Kind::all().into_iter().map(left).collect(),
         };
         let written = sys::memfd::sealed_by("standfast-predecessor", |to| {

@@ -28,6 +28,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_interface_that_is_missing_is_taken_up_later", missing_interface),
     ("an_interface_back_from_another_namespace_leaves_arp_to_its_vmac", returned_interface),
     ("a_restarted_network_keeps_the_machines_address", restarted_network),
+    ("lines_for_this_machine_count_after_it_was_renamed", renamed_machine),
     ("startup_and_shutdown_scripts_run_and_time_out", scripts),
     ("signals_are_heard_during_the_startup_script", startup_signals),
     ("processes_have_the_names_that_scripts_look_for", process_names),
@@ -415,6 +416,28 @@ fn network_namespace(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
     stage.launch(CONFIG, &["-s", "nowhere"]);
     assert_eq!(stage.exit_status(), 1);
+}
+
+fn renamed_machine(stage: &mut Stage) {
+    stage.write(CONFIG_PATH, &CONFIG.replace("priority", "@first priority"));
+    let start = format!(
+        "echo first > /proc/sys/kernel/hostname && STATE_DIRECTORY={} /run/lab/keepalived -f {CONFIG_PATH} \
+         && echo second > /proc/sys/kernel/hostname",
+        lab::daemon::STATE
+    );
+    stage.lab.node(1).feed(&["unshare", "--uts", "sh", "-c", &start], "").expect("it starts");
+    let daemon = stage.wait_pid("/run/keepalived.pid");
+    let priorities = [("reload", 2), ("upgrade", 3)].map(|(order, generation)| {
+        stage.run("standfast", &[order]);
+        wait_until(LIMIT, || {
+            let status = stage.try_ask(&["status"])?;
+            let priority = status["instances"][0]["priority"]["effective"].as_u64();
+            priority.filter(|_| status["daemon"]["config_generation"] == generation)
+        })
+    });
+    send(daemon, Signal::SIGTERM);
+    wait_gone(daemon);
+    assert_eq!(priorities, [Some(200); 2]);
 }
 
 fn returned_interface(stage: &mut Stage) {
