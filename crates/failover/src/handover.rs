@@ -5,7 +5,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use status::api::Reply;
-use vrrp::{Event, EventKind, RouterId, State};
+use vrrp::{Event, EventKind, RouterId, RouterSnapshot, State, TrackKind};
 
 /// Clients that wait for the outcome of a handover.
 #[derive(Debug, Default)]
@@ -17,15 +17,16 @@ impl Handovers {
         self.0.push((router, answer));
     }
 
-    /// Answers the clients if this event ends a handover.
-    pub(crate) fn hear(&mut self, event: &Event) {
+    /// Answers the clients if this event ends a handover. `router`: what the event has left of its router.
+    pub(crate) fn hear(&mut self, event: &Event, router: impl FnOnce() -> Option<RouterSnapshot>) {
         if self.0.is_empty() {
             return;
         }
         let name = &event.name;
         let reply = match &event.kind {
             EventKind::Yielded { successor: Some(successor), after } => {
-                Reply::Done(format!("{successor} took over after {}", seconds(*after)))
+                let doubt = router().as_ref().and_then(doubt).unwrap_or_default();
+                Reply::Done(format!("{successor} took over after {}{doubt}", seconds(*after)))
             }
             EventKind::Yielded { successor: None, after } => Reply::Error(format!(
                 "{name} was given up, but nobody was heard to take over within {}",
@@ -50,6 +51,26 @@ impl Handovers {
             !meant
         });
     }
+}
+
+/// What speaks against the successor. A BACKUP is silent, and an advert does not say why its priority is low. But
+/// where checks can move the addresses, a healthy node has more than this one would have with a failed check.
+fn doubt(router: &RouterSnapshot) -> Option<String> {
+    let theirs = i64::from(router.master.as_ref()?.priority?);
+    // A file's weight is a factor.
+    let checks = router.terms.iter().filter(|term| term.kind != TrackKind::File);
+    let weights = checks.filter_map(|it| it.weight.map(|by| if it.reverse { -by } else { by }));
+    let gains: i64 = weights.clone().map(|weight| i64::from(weight.max(0))).sum();
+    let loss = i64::from(weights.map(i32::abs).max()?);
+    let failed = (i64::from(router.base_priority) + gains - loss).clamp(1, 254);
+    (theirs < failed || theirs == 1).then(|| {
+        format!(
+            "\nwarning: its priority is {theirs}, and this node would have {failed} with a failed check: \
+             a check fails there, or the weights are too small to move the address\n\
+             run `standfast status` there; `standfast handover {} --undo` ends the handover",
+            router.name
+        )
+    })
 }
 
 fn seconds(time: Duration) -> String {
@@ -89,10 +110,10 @@ mod tests {
         ] {
             let (answer, answers) = sync_channel(1);
             handovers.wait(RouterId(1), answer);
-            handovers.hear(&event(2, kind.clone()));
-            handovers.hear(&event(1, EventKind::HandedOver));
+            handovers.hear(&event(2, kind.clone()), || None);
+            handovers.hear(&event(1, EventKind::HandedOver), || None);
             assert!(answers.try_recv().is_err(), "another router, or not the end");
-            handovers.hear(&event(1, kind));
+            handovers.hear(&event(1, kind), || None);
             assert_eq!(answers.try_recv(), Ok(expected));
             assert!(handovers.0.is_empty());
         }

@@ -264,7 +264,7 @@ impl Role {
 
     /// Reports an engine event to the log, records and clients.
     fn tell(&mut self, event: &Event) {
-        self.handovers.hear(event);
+        self.handovers.hear(event, || self.engine.router(event.router?));
         let record = records::of_event(event);
         if let EventKind::Changed { old_name: Some(old) } = &event.kind {
             self.frame.records.rename(old, &event.name);

@@ -1,5 +1,7 @@
 //! Both command lines: Keepalived's options, `-t`, signals and files; `standfast COMMAND`.
 
+use std::time::Duration;
+
 use nix::sys::signal::Signal;
 
 use crate::Test;
@@ -19,6 +21,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_configuration_in_the_log", dump_conf),
     ("status_explain_events", questions),
     ("handover_and_back", handover),
+    ("a_handover_to_a_node_whose_check_fails_warns", doubtful_handover),
     ("two_masters_are_told", two_masters),
     ("nobody_to_ask", nobody),
 ];
@@ -332,6 +335,28 @@ fn handover(stage: &mut Stage) {
     assert_eq!(text(&again.stdout), "A is not handed over on this node\n");
     let output = stage.run("standfast", &["handover", "B"]);
     assert_eq!(output.status.code(), Some(1));
+}
+
+fn doubtful_handover(stage: &mut Stage) {
+    let config = |priority: &str, check: &str| {
+        let tracks = format!("track_script {{\n c\n }}\n priority {priority}");
+        format!("vrrp_script c {{\n script /bin/{check}\n user root\n weight -60\n}}\n")
+            + &CONFIG.replace("priority 200", &tracks)
+    };
+    stage.start(&config("200", "true"));
+    for (check, priority, warns) in [("false", 90, true), ("true", 150, false)] {
+        stage.start_second(&config("150", check));
+        let result = stage.lab.daemon(2).wait_line("VRRP_Script(c)", Duration::ZERO, LIMIT);
+        assert!(result.is_some());
+        stage.wait_advert();
+        let told = text(&stage.run("standfast", &["handover", "A"]).stdout);
+        assert!(told.contains("took over"), "{told}");
+        assert_eq!(told.contains(&format!("warning: its priority is {priority}")), warns, "{told}");
+        let since = stage.lab.now();
+        stage.lab.daemon(2).signal(Signal::SIGTERM);
+        assert!(stage.lab.daemon(2).wait_exit(LIMIT).is_some());
+        stage.wait_line_since("Entering MASTER STATE", since);
+    }
 }
 
 fn two_masters(stage: &mut Stage) {
