@@ -135,6 +135,13 @@ pub fn running(path: &Path) -> Option<u32> {
     read_pid(&mut file).filter(|pid| is_keepalived(*pid))
 }
 
+/// Whether a [`PidFile`] of this path exists in any process. Unlike its number, that cannot be left over.
+pub fn is_held(path: &Path) -> bool {
+    let flags = (OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits();
+    let file = OpenOptions::new().write(true).custom_flags(flags).open(path);
+    matches!(file.and_then(|file| lock(&file)), Ok(false))
+}
+
 fn open(path: &Path) -> Result<File, PidFileError> {
     // Do not block on a FIFO.
     let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();

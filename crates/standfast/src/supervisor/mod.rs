@@ -300,6 +300,15 @@ impl Supervisor {
                 return Err(fatal(&format!("pid file {}", paths.pid.display()), &error));
             }
         };
+        // The other daemon's own pid file may have been removed, or be elsewhere.
+        let wanted = Kind::all().into_iter().filter(|&kind| settings.wants_with(&options, kind));
+        let mut of_wanted = wanted.filter_map(|kind| paths.pid_of(kind));
+        if predecessor.is_none()
+            && let Some(file) = of_wanted.find(|file| sys::pidfile::is_held(file))
+        {
+            log::info!("daemon is already running (it holds {})", file.display());
+            return Err(exit::OK);
+        }
         // Scripts search for the process by this name, whatever the name of the program's file.
         sys::process::set_name(settings.name.as_deref().unwrap_or(PROCESS_NAME));
         if options.core_dump

@@ -14,7 +14,6 @@ use super::respawn::Verdict;
 use super::role::Role;
 use super::sockets::Sockets;
 use super::{Supervisor, exit, log_options};
-use crate::cli::keepalived::Only;
 
 /// Timeout and interval for waiting until a predecessor has ended.
 const PREDECESSOR: Duration = Duration::from_secs(5);
@@ -34,11 +33,7 @@ impl Supervisor {
 
     /// Whether the configuration needs this role and the command line allows it.
     pub(super) fn wants(&self, kind: Kind) -> bool {
-        match self.options.only {
-            Some(Only::All) if kind.alone.is_some() => true,
-            Some(_) if kind.alone.is_some() && self.options.only != kind.alone => false,
-            _ => self.settings.wanted[kind.place()],
-        }
+        self.settings.wants_with(&self.options, kind)
     }
 
     /// Starts the due roles. Returns whether there were any.

@@ -12,7 +12,7 @@ use notify::settings::ScriptCommand;
 
 use super::kind::{ForEach, Kind};
 use super::schedule::ReloadTime;
-use crate::cli::keepalived::Options;
+use crate::cli::keepalived::{Only, Options};
 
 /// The supervisor's part of a configuration.
 #[derive(Clone, Debug, Default)]
@@ -125,6 +125,15 @@ impl Settings {
     /// The network namespace of the daemon: the command line's, or else the configuration's.
     pub(crate) fn namespace_with<'a>(&'a self, options: &'a Options) -> Option<&'a str> {
         options.namespace.as_deref().or(self.namespace.as_deref())
+    }
+
+    /// Whether the configuration needs this role and the command line allows it.
+    pub(crate) fn wants_with(&self, options: &Options, kind: Kind) -> bool {
+        match options.only {
+            Some(Only::All) if kind.alone.is_some() => true,
+            Some(_) if kind.alone.is_some() && options.only != kind.alone => false,
+            _ => self.wanted[kind.place()],
+        }
     }
 
     /// Uses new answers about the machine.

@@ -81,6 +81,11 @@ fn already_running(stage: &mut Stage) {
     assert_eq!(output.status.code(), Some(0));
     assert!(stage.daemon().running());
     assert_eq!(stage.wait_pid("/run/keepalived.pid"), stage.daemon().pid());
+    // Start scripts do this. The pid file of the role is still there.
+    stage.lab.node(1).command("rm /run/keepalived.pid").expect("rm");
+    let output = stage.run("keepalived", &["-n", "-l", "-G", "-f", CONFIG_PATH]);
+    assert_eq!(output.status.code(), Some(0));
+    assert!(text(&output.stderr).contains("daemon is already running"));
     assert_eq!(stage.removals(), 0);
 }
 
