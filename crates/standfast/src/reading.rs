@@ -213,7 +213,12 @@ fn read_opened(opened: &Opened, options: &Options) -> Read {
 
 fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
     let Loaded { tree, sources, diagnostics: mut findings } = opened.load(options);
-    let is_empty = tree.items.is_empty();
+    let matches = opened.matches.take();
+    // A folder with a file for each instance may have lost its last one.
+    let is_vacant = |(pattern, files): (&String, &Vec<String>)| {
+        files.is_empty() && pattern.contains(['*', '?', '['])
+    };
+    let is_empty = tree.items.is_empty() && !matches.iter().any(is_vacant);
     let routers = tree.items.iter().filter(|item| item.keyword.as_str() == "vrrp_instance");
     // One without a name is reported and left out; the others run.
     let mut unusable: Vec<String> = routers.filter_map(|r| Some(r.arg(0)?.to_string())).collect();
@@ -224,7 +229,7 @@ fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
     Read {
         model: lowered.model,
         sources,
-        matches: opened.matches.take(),
+        matches,
         findings,
         is_empty,
         unusable,

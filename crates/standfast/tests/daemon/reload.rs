@@ -12,6 +12,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, text};
 pub(crate) const TESTS: &[Test] = &[
     ("a_good_file_is_a_difference", good),
     ("a_bad_file_changes_nothing", bad),
+    ("the_last_included_file_can_be_removed", last_included),
     ("mistakes_of_the_start_may_stay", old_mistakes),
     ("a_storm_ends_with_the_last_file", storm),
     ("each_configuration_is_saved", saved),
@@ -28,6 +29,18 @@ const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 101));
 
 fn with_other() -> String {
     CONFIG.replace("100.100/24\n", "100.100/24\n 198.51.100.101/24\n")
+}
+
+fn last_included(stage: &mut Stage) {
+    let main = "include /run/more/*.conf\n";
+    stage.write("/run/more/a.conf", CONFIG);
+    stage.start(main);
+    stage.write("/run/more/a.conf", "");
+    let since = stage.reload(main);
+    stage.wait_line_since("Reload refused", since);
+    stage.lab.node(1).command("rm /run/more/a.conf").expect("rm");
+    stage.reload(main);
+    stage.wait_no_vip();
 }
 
 fn good(stage: &mut Stage) {
