@@ -26,11 +26,13 @@ pub(crate) struct Text {
     pub(crate) files: Vec<ConfigurationFile>,
     /// The files that each pattern of an `include` matched.
     matches: BTreeMap<String, Vec<String>>,
+    /// What `${_RANDOM}` was made from. Early versions left none.
+    seed: Option<u64>,
 }
 
 impl Text {
     pub(crate) fn of(read: &Read) -> Self {
-        Self { files: files(&read.sources), matches: read.matches.clone() }
+        Self { files: files(&read.sources), matches: read.matches.clone(), seed: Some(read.seed) }
     }
 }
 
@@ -48,6 +50,7 @@ pub(crate) struct Read {
     pub(crate) model: Model,
     pub(crate) sources: SourceMap,
     matches: BTreeMap<String, Vec<String>>,
+    seed: u64,
     pub(crate) findings: Vec<Diagnostic>,
     /// Whether it is empty.
     pub(crate) is_empty: bool,
@@ -192,6 +195,7 @@ pub(crate) fn read_again(text: Text, options: &Options) -> Option<Read> {
 
 fn read_opened(opened: &Opened, options: &Options) -> Read {
     let mut load = load_options(options.config_id.as_deref(), options.all_includes);
+    load.seed = opened.earlier.seed.unwrap_or(load.seed);
     let names = MachineNames::default();
     let mut read = once(opened, &load, &names);
     if let Some(seed) = read.model.global.random_seed {
@@ -230,6 +234,7 @@ fn once(opened: &Opened, options: &LoadOptions, names: &MachineNames) -> Read {
         model: lowered.model,
         sources,
         matches,
+        seed: options.seed,
         findings,
         is_empty,
         unusable,
@@ -262,6 +267,7 @@ mod tests {
         let router = |name: &str, vip: u8| {
             format!(
                 "vrrp_instance {name} {{\n interface eth0\n virtual_router_id {vip}\n \
+                 priority ${{_RANDOM 1 254}}\n \
                  virtual_ipaddress {{\n 198.51.100.{vip}\n }}\n}}\n"
             )
         };
