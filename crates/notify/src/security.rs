@@ -324,7 +324,7 @@ pub fn resolve(
                         .map(|word| Finding::ShellSyntax { word: word.clone() }),
                 );
             }
-            locate(program, system, &mut findings)
+            locate(program, &runner, system, &mut findings)
         }
     };
     let walk = program.as_deref().and_then(|program| match Walk::along(program, system) {
@@ -442,7 +442,12 @@ pub(crate) fn default_ids(policy: &Policy, system: &dyn FileSystem) -> Option<(u
 }
 
 /// Makes the program's path absolute: as configured, from the current directory, or through `PATH`.
-fn locate(program: &str, system: &dyn FileSystem, findings: &mut Vec<Finding>) -> Option<PathBuf> {
+fn locate(
+    program: &str,
+    runner: &Runner,
+    system: &dyn FileSystem,
+    findings: &mut Vec<Finding>,
+) -> Option<PathBuf> {
     let path = Path::new(program);
     if path.is_absolute() {
         return Some(path.to_owned());
@@ -452,11 +457,17 @@ fn locate(program: &str, system: &dyn FileSystem, findings: &mut Vec<Finding>) -
         return Some(system.current_dir().join(path));
     }
     let searched = system.search_path();
-    let found = searched
-        .iter()
-        .filter(|dir| dir.is_absolute())
-        .map(|dir| dir.join(path))
-        .find(|candidate| Walk::along(candidate, system).is_ok());
+    let candidates = searched.iter().filter(|dir| dir.is_absolute()).map(|dir| dir.join(path));
+    let mut found = None;
+    for candidate in candidates {
+        let Ok(walk) = Walk::along(&candidate, system) else { continue };
+        if walk.unexecutable(runner).is_none() {
+            found = Some(candidate);
+            break;
+        }
+        // If there is no better one, the finding says what is wrong with this one.
+        found.get_or_insert(candidate);
+    }
     findings.push(match &found {
         Some(found) => Finding::FoundInPath { name: program.to_owned(), program: found.clone() },
         None => Finding::NotInPath { name: program.to_owned(), searched },

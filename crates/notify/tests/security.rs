@@ -346,6 +346,17 @@ fn names_are_searched_and_relative_paths_are_told() {
 }
 
 #[test]
+fn the_search_passes_over_what_cannot_be_executed() {
+    let mut fake = Fake::new();
+    fake.add("/sbin", Kind::Directory, 0, 0o755);
+    fake.add("/sbin/check", Kind::File, 0, 0o644);
+    assert_eq!(program(&as_root(&mut fake, "check", &policy())), "/usr/bin/check");
+    fake.change("/usr/bin/check", |it| it.mode = 0o644);
+    let refused = Finding::NotExecutable { at: "/sbin/check".into(), uid: 0 };
+    assert_eq!(as_root(&mut fake, "check", &policy()).refusal(), Some(&refused));
+}
+
+#[test]
 fn shell_syntax_without_a_shell_is_told() {
     let mut fake = Fake::new();
     let told = |fake: &mut Fake, line: &str| -> Vec<String> {
