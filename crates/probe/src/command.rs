@@ -234,6 +234,7 @@ impl ChildReaper {
                 Err(NotStarted {
                     reason: format!("{}: cannot wait for it: {error}", command.program.display()),
                     is_shortage: is_shortage(&error),
+                    is_being_written: false,
                 })
             }
         }

@@ -118,6 +118,8 @@ pub struct NotStarted {
     pub reason: String,
     /// This machine is out of descriptors, processes or memory: the program is not the cause.
     pub is_shortage: bool,
+    /// Somebody has its file open for writing.
+    pub is_being_written: bool,
 }
 
 impl ScriptCommand {
@@ -171,7 +173,7 @@ impl ScriptCommand {
                         "{}, and {link} leads to no file that is root's alone",
                         explain(self, &error)
                     );
-                    return Err(NotStarted { reason, is_shortage: false });
+                    return Err(NotStarted { reason, is_shortage: false, is_being_written: false });
                 }
                 let by_link = Self { program: link.clone(), link: None, ..self.clone() };
                 by_link.start_writing_to(pipe, on_parent_exit)
@@ -179,6 +181,7 @@ impl ScriptCommand {
             _ => Err(NotStarted {
                 reason: explain(self, &error),
                 is_shortage: is_shortage(&error.source),
+                is_being_written: error.source.kind() == io::ErrorKind::ExecutableFileBusy,
             }),
         })
     }

@@ -23,6 +23,9 @@ const MAX_PER_TURN: usize = 32;
 /// Time between SIGTERM and SIGKILL for a run that timed out.
 const KILL_AFTER: Duration = Duration::from_secs(2);
 
+/// So long a script's file may be open for writing before that counts as a failure.
+const WRITING: Duration = Duration::from_secs(10);
+
 /// A script, its results and its next start.
 #[derive(Debug)]
 pub(crate) struct ScriptTracker {
@@ -40,6 +43,8 @@ pub(crate) struct ScriptTracker {
     /// Position of the second run within the interval, 0 < share ≤ 1.
     share: f64,
     running: bool,
+    /// Since when it cannot be started because its file is being written.
+    written_since: Option<Instant>,
 }
 
 impl ScriptTracker {
@@ -69,6 +74,7 @@ impl ScriptTracker {
             next_start: now,
             share,
             running: false,
+            written_since: None,
         }
     }
 
@@ -136,6 +142,9 @@ impl ScriptTracker {
 
     /// Processes a result: at the end of the run, or after a timeout.
     pub(crate) fn result(&mut self, run: Run) -> Option<TrackerReport> {
+        if !matches!(run.outcome, Outcome::NotStarted(_)) {
+            self.written_since = None;
+        }
         let success = run.outcome.is_success();
         self.in_a_row =
             if self.last == Some(success) { self.in_a_row.saturating_add(1) } else { 1 };
@@ -154,9 +163,12 @@ impl ScriptTracker {
     }
 
     /// The program could not be started. A lack of processes or memory is the machine's, and says nothing of
-    /// what the script checks: on all nodes at once it would take the addresses away.
-    fn not_started(&mut self, error: NotStarted) -> Option<TrackerReport> {
-        if error.is_shortage {
+    /// what the script checks: on all nodes at once it would take the addresses away. Nor does the moment in which
+    /// `cp` or `scp` writes a new version.
+    fn not_started(&mut self, error: NotStarted, now: Instant) -> Option<TrackerReport> {
+        if error.is_shortage
+            || error.is_being_written && now < *self.written_since.get_or_insert(now) + WRITING
+        {
             return None;
         }
         let (outcome, took) = (Outcome::NotStarted(error.reason), Some(Duration::ZERO));
@@ -297,7 +309,7 @@ impl ScriptTrackers {
                     if error.is_shortage && !std::mem::replace(&mut self.told_shortage, true) {
                         log::error!("checks stay as they are: {}", error.reason);
                     }
-                    if let Some(report) = slot.tracker.not_started(error) {
+                    if let Some(report) = slot.tracker.not_started(error, now) {
                         outbox.put(Report::Tracker(report));
                     }
                 }
@@ -414,9 +426,26 @@ mod tests {
     fn a_lack_of_processes_is_no_result() {
         let mut tracker = ScriptTracker::new(config(1, 1, false), Instant::now(), 0, 1);
         feed(&mut tracker, "+");
-        let error = |is_shortage| NotStarted { reason: "no".to_owned(), is_shortage };
-        assert_eq!(tracker.not_started(error(true)), None);
-        assert_eq!(tracker.not_started(error(false)).unwrap().state, TrackerState::Down);
+        let error = |is_shortage| NotStarted {
+            reason: "no".to_owned(),
+            is_shortage,
+            is_being_written: false,
+        };
+        let now = Instant::now();
+        assert_eq!(tracker.not_started(error(true), now), None);
+        assert_eq!(tracker.not_started(error(false), now).unwrap().state, TrackerState::Down);
+    }
+
+    #[test]
+    fn a_script_may_be_written_for_a_while_each_time() {
+        let now = Instant::now();
+        let mut tracker = ScriptTracker::new(config(1, 1, false), now, 0, 1);
+        let busy = NotStarted { reason: String::new(), is_shortage: false, is_being_written: true };
+        for at in [now, now + WRITING] {
+            feed(&mut tracker, "+");
+            assert_eq!(tracker.not_started(busy.clone(), at), None);
+        }
+        assert_eq!(tracker.not_started(busy, now + 2 * WRITING).unwrap().state, TrackerState::Down);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
+    ("a_script_that_is_being_written_has_not_failed", written_script),
     ("a_key_that_is_away_at_a_reload_stays", key),
     ("a_key_that_is_away_at_the_start_is_waited_for", late_key),
     ("a_new_key_that_cannot_be_read_refuses_a_reload", new_key),
@@ -51,6 +52,23 @@ fn script(stage: &mut Stage) {
     // It is run as before once it is there.
     stage.write("/run/check.sh", "#!/bin/sh\nexit 0\n");
     stage.wait_vip();
+}
+
+fn written_script(stage: &mut Stage) {
+    stage.write("/run/check.sh", "#!/bin/sh\n");
+    stage.write("/run/count.sh", "#!/bin/sh\necho >> /run/runs\n");
+    let scripts = ["check", "count"].map(|name| {
+        format!("vrrp_script {name} {{\n script /run/{name}.sh\n user root\n interval 1\n timeout 20\n}}\n")
+    });
+    let tracks = "track_script {\n check\n count\n }\n priority";
+    stage.start(&(scripts.concat() + &CONFIG.replace("priority", tracks)));
+    let path = stage.lab.node(1).outside("/run/check.sh");
+    let open = || std::fs::OpenOptions::new().append(true).open(&path).ok();
+    let _writer = wait_until(LIMIT, open).expect("it can be written");
+    let runs = || stage.lab.read(1, "/run/runs").len();
+    let before = runs();
+    assert!(wait_until(LIMIT, || (runs() >= before + 3).then_some(())).is_some());
+    assert_eq!(stage.removals(), 0);
 }
 
 fn key(stage: &mut Stage) {
