@@ -112,6 +112,13 @@ impl ScriptTracker {
         }
     }
 
+    /// A reload: who has mended what a failed check found need not wait for the end of its interval.
+    fn try_again(&mut self, now: Instant) {
+        if self.up == Some(false) && !self.running {
+            self.next_start = self.next_start.min(now);
+        }
+    }
+
     /// A run was started, or failed to start.
     pub(crate) fn started(&mut self, now: Instant) {
         self.running = true;
@@ -242,7 +249,10 @@ impl ScriptTrackers {
             let known = old.iter().position(|slot| slot.tracker.config.name == config.name);
             let known = known.map(|known| old.swap_remove(known));
             let slot = match known {
-                Some(slot) if slot.tracker.config == *config => slot,
+                Some(mut slot) if slot.tracker.config == *config => {
+                    slot.tracker.try_again(now);
+                    slot
+                }
                 known => {
                     let mut tracker = ScriptTracker::new(config.clone(), now, index, configs.len());
                     // `init_fail` is for the start: later it would take the addresses from a healthy MASTER.

@@ -13,6 +13,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_good_file_is_a_difference", good),
     ("a_bad_file_changes_nothing", bad),
     ("the_last_included_file_can_be_removed", last_included),
+    ("a_failed_check_is_run_again_at_once", failed_check),
     ("mistakes_of_the_start_may_stay", old_mistakes),
     ("a_storm_ends_with_the_last_file", storm),
     ("each_configuration_is_saved", saved),
@@ -41,6 +42,18 @@ fn last_included(stage: &mut Stage) {
     stage.lab.node(1).command("rm /run/more/a.conf").expect("rm");
     stage.reload(main);
     stage.wait_no_vip();
+}
+
+fn failed_check(stage: &mut Stage) {
+    let config = format!(
+        "vrrp_script c {{\n script \"/bin/test -e /run/mended\"\n user root\n interval 600\n}}\n{}",
+        CONFIG.replace("priority", "track_script {\n c\n }\n priority")
+    );
+    stage.launch(&config, &[]);
+    stage.wait_line("Entering FAULT STATE");
+    stage.write("/run/mended", "");
+    stage.reload(&config);
+    stage.wait_vip();
 }
 
 fn good(stage: &mut Stage) {
