@@ -22,7 +22,7 @@ const SETTLED: Duration = Duration::from_secs(1);
 pub(crate) struct Notifications {
     alerts: Alerts,
     /// Scripts of instances and groups that a reload removes: they run once more.
-    leaving: HashMap<String, Scripts>,
+    leaving: HashMap<Subject, Scripts>,
     /// Whose notifications wait, and for the lingering addresses of which router.
     waiting: HashMap<Subject, RouterId>,
 }
@@ -30,10 +30,15 @@ pub(crate) struct Notifications {
 impl Notifications {
     /// A reload begins: keeps the scripts of the old plan.
     pub(crate) fn keep_scripts(&mut self, old: &Plan) {
-        let routers = old.routers.iter().map(|router| (&router.name, &router.scripts));
-        let groups = old.groups.iter().map(|group| (&group.name, &group.scripts));
-        let all = routers.chain(groups);
-        self.leaving = all.map(|(name, scripts)| (name.clone(), scripts.clone())).collect();
+        let routers = old
+            .routers
+            .iter()
+            .map(|router| (Subject::Instance(router.name.clone()), router.scripts.clone()));
+        let groups = old
+            .groups
+            .iter()
+            .map(|group| (Subject::Group(group.name.clone()), group.scripts.clone()));
+        self.leaving = routers.chain(groups).collect();
     }
 
     /// The mail and the notification for what the engine tells.
@@ -49,7 +54,7 @@ impl Notifications {
                 (Subject::Group(name.clone()), group.map(|group| &group.scripts))
             }
         };
-        let scripts = scripts.or_else(|| self.leaving.get(name));
+        let scripts = scripts.or_else(|| self.leaving.get(&subject));
         let notification = Notification {
             subject,
             happening: StateChange::Vrrp(notify.kind),

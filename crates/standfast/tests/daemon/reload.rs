@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_bad_file_changes_nothing", bad),
     ("the_last_included_file_can_be_removed", last_included),
     ("a_failed_check_is_run_again_at_once", failed_check),
+    ("a_removed_instance_with_the_name_of_its_group_has_its_own_scripts", namesakes),
     ("mistakes_of_the_start_may_stay", old_mistakes),
     ("a_storm_ends_with_the_last_file", storm),
     ("each_configuration_is_saved", saved),
@@ -54,6 +55,14 @@ fn failed_check(stage: &mut Stage) {
     stage.write("/run/mended", "");
     stage.reload(&config);
     stage.wait_vip();
+}
+
+fn namesakes(stage: &mut Stage) {
+    let deleted = "notify_deleted \"/bin/touch /run/deleted\" root\n priority";
+    let group = "vrrp_sync_group A {\n group {\n A\n }\n}\n";
+    stage.start(&(CONFIG.replace("priority", deleted) + group));
+    stage.reload(&CONFIG.replace(" A ", " B ").replace("id 51", "id 52"));
+    assert!(wait_until(LIMIT, || stage.exists("/run/deleted").then_some(())).is_some());
 }
 
 fn good(stage: &mut Stage) {
