@@ -38,7 +38,10 @@ pub(crate) fn missing_before() -> Vec<String> {
 
 /// Answers that question.
 pub(crate) fn answer(name: &str, directory: &str, options: &[String]) -> u8 {
-    if let Err(error) = std::env::set_current_dir(directory) {
+    // The supervisor goes on without it: it may have been started in a temporary one.
+    if let Err(error) = std::env::set_current_dir(directory)
+        && name == "haproxy"
+    {
         println!("{directory}: {error}");
         return 1;
     }

@@ -8,10 +8,11 @@ use crate::Test;
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, send, text};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("another_program_takes_over_without_a_failover", takes_over),
+    ("the_directory_of_the_start_need_not_be_there", without_directory),
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
@@ -47,6 +48,20 @@ fn takes_over(stage: &mut Stage) {
     assert_eq!(stage.lines("Entering MASTER STATE"), 1);
     assert_eq!(stage.stop(), 0);
     stage.wait_no_vip();
+}
+
+fn without_directory(stage: &mut Stage) {
+    stage.write(CONFIG_PATH, CONFIG);
+    let start = format!(
+        "mkdir /run/gone && cd /run/gone && STATE_DIRECTORY={} /run/lab/keepalived -f {CONFIG_PATH} && rmdir /run/gone",
+        lab::daemon::STATE
+    );
+    stage.lab.node(1).feed(&["sh", "-c", &start], "").expect("it starts");
+    let daemon = stage.wait_pid("/run/keepalived.pid");
+    let told = stage.run("standfast", &["upgrade"]);
+    send(daemon, Signal::SIGTERM);
+    wait_gone(daemon);
+    assert!(told.status.success(), "{}", text(&told.stderr));
 }
 
 fn refused(stage: &mut Stage) {
