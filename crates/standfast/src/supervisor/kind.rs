@@ -35,7 +35,7 @@ pub(crate) struct Descriptor {
     /// running. The daemon is also not ready without it.
     pub(crate) is_essential: bool,
     /// Whether its first start waits for a role whose supervisor was killed, and which would remove
-    /// what the new one sets up. Failover roles handle this themselves.
+    /// what the new one sets up.
     pub(crate) waits_for_predecessor: bool,
     /// Whether its state can only be continued with the configuration that it belongs to, which names
     /// what is in the kernel. After a crash it first goes on with that one, and then reloads.
@@ -84,7 +84,7 @@ static ROLES: [Descriptor; 5] = [
         pid_file: |options| &options.vrrp_pid_file,
         process_name: (|names| &names.vrrp, "keepalived_vrrp"),
         is_essential: true,
-        waits_for_predecessor: false,
+        waits_for_predecessor: true,
         needs_its_configuration: true,
         is_on_demand: false,
         alone: Some(Only::Vrrp),

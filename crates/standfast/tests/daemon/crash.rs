@@ -20,6 +20,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("without_room_for_a_role_its_address_goes_until_there_is_some", no_room),
     ("a_supervisor_that_dies_takes_its_role_along", supervisor),
     ("started_again_at_once_it_can_be_asked", at_once),
+    ("started_again_at_once_it_waits_for_the_role_before", after_the_orphan),
     ("without_respawn_the_end_is_clean", no_respawn),
     ("between_two_lives_a_stop_cleans_up", between),
     ("a_role_that_hangs_is_killed_and_cleaned_up_behind", hanging),
@@ -210,6 +211,29 @@ fn at_once(stage: &mut Stage) {
     let role = lab::journal::wait_until(LIMIT, answers).expect("nobody answers");
     assert_ne!(role, i64::from(old));
     send(old, Signal::SIGKILL);
+}
+
+/// The old role waits a second for a successor. Then it tells scripts of the stop, and restores kernel settings.
+fn after_the_orphan(stage: &mut Stage) {
+    stage.write("/run/tell", "echo $3 >> /run/told");
+    let config = CONFIG
+        .replace("priority 200", "priority 255\n use_vmac\n notify \"/bin/sh /run/tell\" root");
+    let config = config.replace("advert_int 0.1", "advert_int 1");
+    let told = |stage: &Stage, lines: usize| {
+        let enough =
+            || Some(stage.lab.read(1, "/run/told")).filter(|it| it.lines().count() >= lines);
+        lab::journal::wait_until(LIMIT, enough).unwrap_or_default()
+    };
+    stage.launch(&config, &[]);
+    assert_eq!(told(stage, 1), "MASTER\n");
+    let old = stage.wait_role(None);
+    stage.daemon().signal(Signal::SIGKILL);
+    wait_gone(stage.daemon().pid());
+    stage.launch(&config, &[]);
+    wait_gone(old);
+    assert_eq!(told(stage, 3), "MASTER\nSTOP\nMASTER\n");
+    let setting = stage.lab.node(1).command("cat /proc/sys/net/ipv4/conf/eth0/arp_ignore");
+    assert_eq!(setting.expect("cat").trim(), "1");
 }
 
 fn no_respawn(stage: &mut Stage) {
