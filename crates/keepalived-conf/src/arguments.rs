@@ -17,7 +17,7 @@ const OPTIONS: &[(&str, &str)] = &[
 ];
 
 /// The command line with its passwords blotted out, byte for byte as long as before.
-pub(crate) fn masked(line: &str) -> String {
+pub fn masked(line: &str) -> String {
     let mut out = line.to_owned();
     for secret in secrets(line) {
         out.replace_range(secret.clone(), &"*".repeat(secret.len()));

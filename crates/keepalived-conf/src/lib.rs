@@ -13,7 +13,7 @@
 #![forbid(unsafe_code)]
 
 pub mod adverts;
-mod arguments;
+pub mod arguments;
 mod bytes;
 mod checker;
 pub mod checks;

@@ -10,6 +10,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, wait_gone};
 pub(crate) const TESTS: &[Test] = &[
     ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
     ("a_script_that_is_being_written_has_not_failed", written_script),
+    ("a_password_that_a_script_prints_is_not_told", printed_password),
     ("a_key_that_is_away_at_a_reload_stays", key),
     ("a_key_that_is_away_at_the_start_is_waited_for", late_key),
     ("a_new_key_that_cannot_be_read_refuses_a_reload", new_key),
@@ -69,6 +70,16 @@ fn written_script(stage: &mut Stage) {
     let before = runs();
     assert!(wait_until(LIMIT, || (runs() >= before + 3).then_some(())).is_some());
     assert_eq!(stage.removals(), 0);
+}
+
+fn printed_password(stage: &mut Stage) {
+    stage.write("/run/check.sh", "#!/bin/sh -x\nfalse mysqladmin -uroot -pSekret ping\n");
+    let script = "vrrp_script c {\n script /run/check.sh\n user root\n timeout 20\n}\n";
+    let tracks = "track_script {\n c\n }\n priority";
+    stage.launch(&(script.to_owned() + &CONFIG.replace("priority", tracks)), &[]);
+    stage.wait_line("mysqladmin -uroot -p");
+    assert_eq!(stage.lines("Sekret"), 0);
+    assert!(!stage.ask(&["status"]).to_string().contains("Sekret"));
 }
 
 fn key(stage: &mut Stage) {
