@@ -51,6 +51,7 @@ impl Role {
                 }
                 Order::ReloadRefused => self.keep(),
                 Order::Replaced => {
+                    self.frame.interrupt_checks();
                     self.dismiss_watchers();
                     self.tell_sessions_busy(true);
                 }

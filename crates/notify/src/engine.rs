@@ -44,6 +44,8 @@ pub(crate) enum Command {
     Stop(Duration),
     /// For a proxy that waits.
     HandedOver,
+    /// Another process is about to take our place.
+    InterruptChecks,
 }
 
 /// Why a process was started.
@@ -194,6 +196,9 @@ impl Engine {
                 Ok(Command::Stop(within)) => self.begin_stop(within),
                 Ok(Command::HandedOver) => {
                     self.trackers.handed_over(&mut self.outbox, Instant::now());
+                }
+                Ok(Command::InterruptChecks) => {
+                    self.scripts.interrupt(&mut self.jobs, Instant::now())
                 }
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => {

@@ -95,6 +95,12 @@ impl Worker {
         self.send(Command::HandedOver);
     }
 
+    /// Ends the runs of checks with all their processes, because this process is about to be replaced. If it is
+    /// not, they go on after a moment.
+    pub fn interrupt_checks(&self) {
+        self.send(Command::InterruptChecks);
+    }
+
     /// The next report, if any.
     pub fn try_report(&self) -> Option<Report> {
         self.reports.try_recv().ok()

@@ -122,6 +122,13 @@ impl Frame {
         }
     }
 
+    /// This process is about to be replaced: no run of a check may outlive it.
+    pub fn interrupt_checks(&self) {
+        if let Some(worker) = &self.worker {
+            worker.interrupt_checks();
+        }
+    }
+
     fn worker_report(&mut self, report: Report) {
         match report {
             Report::Tracker(_) | Report::ProxyLeaves { .. } | Report::ProxyLeft => {}

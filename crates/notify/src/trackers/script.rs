@@ -26,6 +26,9 @@ const KILL_AFTER: Duration = Duration::from_secs(2);
 /// So long a script's file may be open for writing before that counts as a failure.
 const WRITING: Duration = Duration::from_secs(10);
 
+/// How long no check starts after an interruption.
+const INTERRUPTION: Duration = Duration::from_secs(2);
+
 /// A script, its results and its next start.
 #[derive(Debug)]
 pub(crate) struct ScriptTracker {
@@ -358,6 +361,18 @@ impl ScriptTrackers {
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.slots.iter().filter_map(|slot| slot.tracker.next_start()).min()
+    }
+
+    /// Terminates the runs without a result, and starts none for a moment. The end of our process would terminate
+    /// only the scripts themselves: what they have started would go on, and keep the lock of a script from its next run.
+    pub(crate) fn interrupt(&mut self, jobs: &mut Jobs<Purpose>, now: Instant) {
+        for slot in &mut self.slots {
+            slot.tracker.next_start = slot.tracker.next_start.max(now + INTERRUPTION);
+            if let Some(job) = slot.job {
+                slot.judged = true;
+                jobs.terminate(job, now);
+            }
+        }
     }
 
     /// Stops all trackers; running scripts are terminated.

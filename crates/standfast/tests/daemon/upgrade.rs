@@ -13,6 +13,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, send, text, w
 pub(crate) const TESTS: &[Test] = &[
     ("another_program_takes_over_without_a_failover", takes_over),
     ("the_directory_of_the_start_need_not_be_there", without_directory),
+    ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
@@ -62,6 +63,25 @@ fn without_directory(stage: &mut Stage) {
     send(daemon, Signal::SIGTERM);
     wait_gone(daemon);
     assert!(told.status.success(), "{}", text(&told.stderr));
+}
+
+/// Its child could hold a lock that the next run needs.
+fn running_check(stage: &mut Stage) {
+    stage.write(
+        "/run/check.sh",
+        "#!/bin/sh\nrm /run/slow || exit 0\nsleep 60 &\necho $! > /run/child\nwait\n",
+    );
+    let script = "vrrp_script c {\n script /run/check.sh\n user root\n timeout 60\n}\n";
+    stage.start(
+        &(script.to_owned() + &CONFIG.replace("priority", "track_script {\n c\n }\n priority")),
+    );
+    stage.write("/run/slow", "");
+    let (child, role) = (stage.wait_pid("/run/child"), stage.wait_role(None));
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    wait_gone(role);
+    wait_gone(child);
+    stage.wait_advert();
+    assert_eq!(stage.removals(), 0);
 }
 
 fn refused(stage: &mut Stage) {
