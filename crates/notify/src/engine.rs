@@ -198,7 +198,7 @@ impl Engine {
                     self.trackers.handed_over(&mut self.outbox, Instant::now());
                 }
                 Ok(Command::InterruptChecks) => {
-                    self.scripts.interrupt(&mut self.jobs, Instant::now())
+                    self.scripts.interrupt(&mut self.jobs, Instant::now());
                 }
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => {
