@@ -184,6 +184,8 @@ pub struct Program {
     pub pid: u32,
     /// It is Standfast.
     pub is_ours: bool,
+    /// Another file has taken the place of its program.
+    pub is_replaced: bool,
     /// The service that has started it, as in `keepalived`.
     pub service: Option<String>,
     /// A configuration file of its command line that does not exist any more.

@@ -56,11 +56,33 @@ fn without_file(facts: &Facts, found: &mut Vec<Complaint>) {
     );
 }
 
+/// A version was installed, and the daemon has not gone over to it.
+fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
+    let mut ours = facts.programs.iter().filter(|it| it.role == role && it.is_ours).peekable();
+    // After an upgrade the old worker may still end its last requests.
+    if ours.peek().is_none() || !ours.all(|it| it.is_replaced) {
+        return;
+    }
+    let (daemon, command) = match role {
+        "haproxy" => ("the proxy", format!("systemctl reload {}", proxy_service(facts))),
+        _ => ("the daemon", "standfast upgrade".to_owned()),
+    };
+    found.push(
+        Complaint::warning(
+            "old-version-runs",
+            format!("{daemon} runs another version than the one that is installed"),
+            "What the update has mended is not mended here. It can go over without an interruption.",
+        )
+        .mend(command),
+    );
+}
+
 pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let facts = subject.facts;
     absent(facts, found);
     without_file(facts, found);
     for (original, own) in SERVICES {
+        outdated(facts, original, found);
         let running = |is_ours| {
             facts.programs.iter().find(move |it| it.role == original && it.is_ours == is_ours)
         };

@@ -245,10 +245,17 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
         role,
         pid,
         is_ours: is_ours(&file),
+        is_replaced: is_replaced(&file),
         service,
         lost_file,
         descriptors: used.zip(most),
     })
+}
+
+/// Whether a running program, as the kernel names it, was deleted, and another file has its name.
+fn is_replaced(program: &Path) -> bool {
+    let name = program.to_str().and_then(|it| it.strip_suffix(" (deleted)"));
+    name.is_some_and(|it| Path::new(it).exists())
 }
 
 /// The first file of a proxy's command line that is gone.
