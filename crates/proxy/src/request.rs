@@ -251,10 +251,15 @@ impl Session {
         if !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back);
             self.buffer_request(&back, rest).await?;
+            self.catch_up(&back, Event::ClientSession, Arrived(None, rest.body)).await;
             self.announce(Some(&back), Event::BackendTcp, Arrived(None, rest.body)).await;
             let counted = self.txn.tracked.following();
             self.inspect_request(&back, rest).await?;
             self.txn.tracked.count_request_without(counted);
+            // As in HAProxy: behind a frontend of `mode http` that event is over.
+            if front.config.mode != Mode::Http {
+                self.catch_up(&back, Event::FrontendHttp, Arrived(None, rest.body)).await;
+            }
             self.announce(Some(&back), Event::BackendHttp, Arrived(None, rest.body)).await;
             self.rules(&back, rest).await?;
         }

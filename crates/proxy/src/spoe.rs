@@ -12,6 +12,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use haproxy_cfg::model::proxy::Kind;
 use haproxy_cfg::model::spoe::{Engine, Event, Message};
 use http::h1::Framing;
 use sample::inputs::Bytes;
@@ -209,6 +210,16 @@ impl Session {
             for engine in &proxy.engines {
                 Box::pin(self.consult(engine, News::Event(event), body)).await;
             }
+        }
+    }
+
+    /// Tells the agents of a `listen` that serves as another proxy's backend of an event that they have missed.
+    pub(crate) async fn catch_up(&mut self, back: &ProxyState, event: Event, body: Arrived<'_>) {
+        if back.config.kind != Kind::Listen {
+            return;
+        }
+        for engine in &back.engines {
+            Box::pin(self.consult(engine, News::Event(event), body)).await;
         }
     }
 

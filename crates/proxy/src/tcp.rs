@@ -176,6 +176,7 @@ impl Session {
         let back = self.choose_backend()?;
         if back.config.mode != Mode::Http && !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back);
+            self.catch_up(&back, Event::ClientSession, Arrived(None, Framing::None)).await;
             self.announce(Some(&back), Event::BackendTcp, Arrived(None, Framing::None)).await;
         }
         if back.config.mode == Mode::Http
