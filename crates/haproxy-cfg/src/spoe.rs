@@ -110,10 +110,7 @@ static MESSAGE: &[&[Keyword<Message>]] = &[&[
     key("args", "[<name>=]<expression> …", ANY, |context, it, args| {
         while let Some(word) = args.word() {
             // The name ends at the first `=` that no expression can have before it.
-            let named = word.text.split_once('=').filter(|(name, _)| {
-                name.bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-'))
-            });
+            let named = word.text.split_once('=').filter(|(name, _)| !name.contains('('));
             let (name, expression) = named.unwrap_or(("", &word.text));
             let expression = context.expression(&word.with_text(expression))?;
             it.arguments.push((name.to_owned(), expression));
