@@ -6,7 +6,7 @@ mod gone;
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use http::h1::{Body, Framing};
 
@@ -95,6 +95,11 @@ impl Side {
             // It tells its end or its reset again.
             let _ = self.input.poll_fill(context, &mut self.stream);
         }
+    }
+
+    /// The same for rules that look at a body without waiting for it.
+    pub(crate) fn take_what_came(&mut self) {
+        self.take_from_stream(&mut Context::from_waker(Waker::noop()));
     }
 
     /// Until more of an answer is there. 0: nothing more will come.

@@ -1,18 +1,14 @@
 //! The body of a request, where rules look at it before a server does.
 
-use std::task::{Context, Waker};
-
 use http::Head;
 use http::h1::Framing;
 use sample::Needs;
 
 use crate::clock::{self, Millis};
-use crate::flow::Side;
 use crate::headers;
 use crate::request::Rest;
 use crate::session::{End, Session};
 use crate::state::ProxyState;
-use crate::stream::Stream;
 use crate::timer::Elapsed;
 use crate::transaction::{Opening, size};
 
@@ -22,13 +18,8 @@ impl Session {
         if framing == Framing::None || !self.txn.world.config.needs.contains(Needs::BODY) {
             return;
         }
-        let Side { input, stream, .. } = &mut self.client;
-        // In HTTP/2 what came with the head is still with the connection. Nobody waits here, and an end is seen by who
-        // reads next.
-        if input.is_empty() && matches!(stream, Stream::Http2(_)) {
-            let _ = input.poll_fill(&mut Context::from_waker(Waker::noop()), stream);
-        }
-        self.txn.body = headers::payload(input.bytes(), framing).into_owned();
+        self.client.take_what_came();
+        self.txn.body = headers::payload(self.client.input.bytes(), framing).into_owned();
     }
 
     /// Waits for the body of the request: until it is complete, has `least` bytes, fills the buffer, or

@@ -10,6 +10,7 @@ use haproxy_cfg::model::proxy::ConnectionMode;
 use haproxy_cfg::model::spoe::Event;
 use haproxy_cfg::model::stick::StickKind;
 use http::h1::Framing;
+use sample::Needs;
 use sample::inputs::Bytes;
 
 use crate::checkcache;
@@ -65,6 +66,9 @@ impl Session {
             &txn.response,
             &mut txn.captured_response,
         );
+        if coming.framing != Framing::None && txn.world.config.needs.contains(Needs::BODY) {
+            coming.server.take_what_came();
+        }
         for event in [Event::ServerSession, Event::TcpResponse] {
             let body = Arrived(Some(&*coming.server), coming.framing);
             self.announce(Some(back), event, body).await;
