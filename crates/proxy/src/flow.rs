@@ -69,7 +69,16 @@ impl Side {
     /// What comes from now on is an answer for this client. One with many streams can leave all of their answers
     /// waiting, so less of each is read ahead.
     pub(crate) fn read_for(&mut self, client: &Self) {
-        self.input.keep_small(matches!(&client.stream, Stream::Http2(it) if it.is_one_of_many()));
+        self.input.keep_small(client.is_one_of_many());
+    }
+
+    /// This client's body is read before any server takes it. One with many streams can leave all of them in a queue.
+    pub(crate) fn read_for_rules(&mut self) {
+        self.input.keep_small(self.is_one_of_many());
+    }
+
+    fn is_one_of_many(&self) -> bool {
+        matches!(&self.stream, Stream::Http2(it) if it.is_one_of_many())
     }
 
     /// Before a body with a length goes on to another stream. `true`: trailers may follow it, so it comes in chunks.

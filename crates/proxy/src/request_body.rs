@@ -18,6 +18,7 @@ impl Session {
         if framing == Framing::None || !self.txn.world.config.needs.contains(Needs::BODY) {
             return;
         }
+        self.client.read_for_rules();
         self.client.take_what_came();
         self.txn.body = headers::payload(self.client.input.bytes(), framing).into_owned();
     }
@@ -68,6 +69,7 @@ impl Session {
         let room = self.limits().head.saturating_sub(self.txn.request.size());
         let wanted = least.unwrap_or(u64::MAX).min(room as u64);
         let mut in_time = true;
+        self.client.read_for_rules();
         while !headers::is_complete(self.client.input.bytes(), rest.body)
             && came(self.client.input.bytes()) < wanted
         {

@@ -200,6 +200,45 @@ fn who_reads_nothing_costs_little() {
     assert!(wait_for_answer(subject.port) < Duration::from_secs(2));
 }
 
+/// What rules have seen of a body stays in memory as long as its request waits, and the client may send so much more.
+#[test]
+fn rules_take_little_of_the_uploads_of_a_crowded_connection() {
+    let config = "
+defaults
+  mode http
+  timeout connect 5s
+  timeout client 20s
+  timeout server 20s
+listen fe
+  bind 127.0.0.1:PORT proto h2
+  use_backend waits if { path /waits }
+  http-request return content-type a/b lf-string %[req.body_len] if { path /hurries }
+backend waits
+  option http-buffer-request
+  http-request return content-type a/b lf-string %[req.body_len]
+";
+    let subject = Subject::start("crowded", config);
+    let post = |id, path| {
+        let fields = [
+            (":method", "POST"),
+            (":scheme", "http"),
+            (":path", path),
+            (":authority", "a.example"),
+        ];
+        headers(id, END_HEADERS, &fields)
+    };
+    let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
+    peer.say((0..20).flat_map(|at| post(at * 2 + 1, "/waits")).collect::<Vec<_>>());
+    let deadline = Instant::now() + Duration::from_secs(10);
+    for (id, path) in [(41, "/hurries"), (43, "/waits")] {
+        let data = frame(DATA, 0, id, [b'x'; 15_000]);
+        peer.say([post(id, path), data.clone(), data].concat());
+        let answer = peer.until(deadline, |frame| frame.kind == DATA && frame.stream == id);
+        let seen = String::from_utf8(answer.expect("an answer").payload).expect("text");
+        assert!(seen.parse::<usize>().expect("a length") < 30_000, "stream {id}: {seen} bytes");
+    }
+}
+
 #[test]
 fn who_reads_nothing_is_sent_away() {
     let config = CONFIG.replace("client 20s", "client 300ms");
