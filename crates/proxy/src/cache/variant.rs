@@ -35,7 +35,10 @@ pub(super) struct Accepts {
 impl Accepts {
     /// Of this request.
     pub(super) fn of(request: &Head) -> Self {
-        let referer = digest(&[request.get(b"referer").unwrap_or_default()]);
+        // All of them: nobody knows which one the server goes by.
+        let mut referers = request.all(b"referer");
+        let first = digest(&[referers.next().unwrap_or_default()]);
+        let referer = referers.fold(first, |before, next| digest(&[&before, next]));
         if !request.has(b"accept-encoding") {
             return Self { codings: ALL, referer };
         }
