@@ -224,10 +224,13 @@ impl Proxy {
         let _ = shared.process.stopped.set(clock::now());
         shared.process.stopping.store(true, Ordering::Relaxed);
         shared.process.watchers.tell();
+        // A change that is under way would give the threads their sockets back.
+        let alone = lock(&shared.changing);
         let world = shared.world();
         // Each thread shall be the last to have its sockets.
         *lock(&shared.listeners) = Listeners::default();
         shared.listen(&world, Vec::new());
+        drop(alone);
         if let Some(peers) = &*lock(&shared.peers) {
             peers.hand_over(&world);
         }
@@ -359,6 +362,9 @@ impl Shared {
     /// Changes the configuration in force; nobody else changes it meanwhile.
     fn amend(self: &Arc<Self>, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
         let _alone = lock(&self.changing);
+        if self.process.stopping.load(Ordering::Relaxed) {
+            return Err("the process is stopping".to_owned());
+        }
         let mut config = (*self.world().config).clone();
         change(&mut config);
         let listeners = lock(&self.listeners).clone();
@@ -669,3 +675,6 @@ fn openings(
     }
     Ok(openings)
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,38 @@
+use std::time::Instant;
+
+use haproxy_cfg::Memory;
+
+use super::*;
+
+#[test]
+fn a_change_that_is_under_way_does_not_undo_a_stop() {
+    let text = format!("global\n nbthread 1\nlisten l\n bind abns@stop-{}\n", std::process::id());
+    let here = Memory::new().with("/cfg", text);
+    let loaded = haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here);
+    let config = loaded.config.unwrap();
+    let listeners = crate::listen::bind(&config).unwrap();
+    let options = Options { quiet: true, ..Options::default() };
+    let proxy = Proxy::start(config, options, listeners).unwrap();
+    let (world, began) = (proxy.world(), Instant::now());
+    let until = |holds: &dyn Fn() -> bool| {
+        while !holds() {
+            assert!(began.elapsed() < Duration::from_secs(20), "it does not happen");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    };
+    let (begin, begun) = channel();
+    let mut change = |config: &mut Config| {
+        Arc::make_mut(&mut config.proxies[0]).retries = 1;
+        begin.send(()).unwrap();
+    };
+    std::thread::scope(|threads| {
+        // The change has to wait for this after it has taken the sockets.
+        let _pool = lock(&world.proxies[0].pool);
+        threads.spawn(|| proxy.0.amend(&mut change).unwrap());
+        begun.recv().unwrap();
+        threads.spawn(|| proxy.soft_stop());
+        until(&|| world.process.stopping.load(Ordering::Relaxed));
+    });
+    assert!(lock(&proxy.0.listeners).iter().next().is_none());
+    until(&|| proxy.is_idle());
+}
