@@ -2,6 +2,7 @@
 //! authorities between it and those that clients know.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use sample::x509::{self, Certificate};
 
@@ -16,6 +17,8 @@ pub struct ExtraFiles {
     pub(crate) keys: bool,
     /// Answers of authorities (OCSP).
     pub(crate) responses: bool,
+    /// Certificates of authorities that clients do not get.
+    pub(crate) issuers: bool,
     /// `ssl-load-extra-del-ext`: `a.key` lies beside `a.crt`, not `a.crt.key`.
     pub(crate) cuts_ending: bool,
     /// `ssl-skip-self-issued-ca`
@@ -27,7 +30,15 @@ pub struct ExtraFiles {
 impl Default for ExtraFiles {
     fn default() -> Self {
         let (cuts_ending, skips_roots, chains) = (false, false, Vec::new());
-        Self { bundles: true, keys: true, responses: true, cuts_ending, skips_roots, chains }
+        Self {
+            bundles: true,
+            keys: true,
+            responses: true,
+            issuers: true,
+            cuts_ending,
+            skips_roots,
+            chains,
+        }
     }
 }
 
@@ -100,6 +111,19 @@ impl ExtraFiles {
             }
         }
         text.into_bytes()
+    }
+
+    /// The certificates of authorities, as PEM, of which [`Self::complete`] may leave one out. It takes that of the issuer
+    /// to ask about a certificate (OCSP).
+    pub fn skipped(&self, pem: &[u8]) -> Vec<Arc<[u8]>> {
+        if !self.skips_roots {
+            return Vec::new();
+        }
+        let text = String::from_utf8_lossy(pem);
+        let all = certificates(&text);
+        let Some(((_, own), others)) = all.split_first() else { return Vec::new() };
+        let chains = self.chains.iter().filter(|chain| issued(chain, own)).map(Vec::as_slice);
+        others.iter().map(|(text, _)| text.as_bytes()).chain(chains).map(Arc::from).collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the tables share while a configuration is read: the world outside, settings of `global` that
 //! change what follows, and the compiler of expressions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -87,6 +87,8 @@ pub(crate) struct Context<'a> {
     pub(crate) key_base: Option<PathBuf>,
     /// `ssl-load-extra-files` and its siblings.
     pub(crate) extras: ExtraFiles,
+    /// See [`crate::model::global::OcspUpdate::issuers`].
+    pub(crate) issuers: BTreeSet<Arc<[u8]>>,
     /// `ssl-default-bind-…`
     pub(crate) bind_tls: ServerTls,
     /// `ssl-default-server-…`
@@ -156,6 +158,7 @@ impl<'a> Context<'a> {
             crt_base: None,
             key_base: None,
             extras: ExtraFiles::default(),
+            issuers: BTreeSet::new(),
             bind_tls: ServerTls::default(),
             server_versions: Versions::default(),
             server_no_tickets: false,

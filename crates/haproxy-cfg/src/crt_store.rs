@@ -35,6 +35,7 @@ struct Load {
     key: Option<String>,
     alias: Option<String>,
     response: Option<String>,
+    issuer: Option<String>,
     ocsp_update: Option<bool>,
     wish: AcmeOptions,
 }
@@ -65,7 +66,7 @@ static OPTIONS: &[Keyword<Load>] = &[
     field("alias", NAME, |it| &mut it.alias),
     field("ocsp", text("<file>", "a file"), |it| &mut it.response),
     field("ocsp-update", ON_OFF, |it| &mut it.ocsp_update),
-    ignored_option("issuer", "<file>"),
+    field("issuer", text("<file>", "a file"), |it| &mut it.issuer),
     ignored_option("sctl", "<file>"),
     ignored_option("jwt", "<on>"),
     ignored_option("generate-dummy", "<on>"),
@@ -116,6 +117,10 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
         let response =
             context.file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
         one.response = Some(response).filter(|der| !der.is_empty());
+    }
+    if let Some(path) = &load.issuer {
+        let pem = context.file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
+        context.issuers.insert(tls::tidy_pem(&pem).into());
     }
     certificates.iter_mut().for_each(|it| it.ocsp_update = load.ocsp_update);
     context.stored.push(Stored { names, file, certificates });

@@ -244,8 +244,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
             if words.is_empty() || (words.len() > 1 && (has("none") || has("all"))) {
                 return Err(args.missing("one of these words, 'none' and 'all' alone"));
             }
-            (extras.bundles, extras.keys, extras.responses) =
-                (has("bundle"), has("key"), has("ocsp"));
+            (extras.bundles, extras.keys, extras.responses, extras.issuers) =
+                (has("bundle"), has("key"), has("ocsp"), has("issuer"));
             Ok(())
         },
     ),

@@ -113,6 +113,7 @@ pub(crate) fn configuration(
     config.resolvers.iter_mut().for_each(|it| it.only_ipv4 = config.global.only_ipv4);
     resolve::all(drafts, &mut context, &mut config);
     acme::finish(&mut context, &mut config);
+    config.global.tls.ocsp.issuers.extend(std::mem::take(&mut context.issuers));
     lua_files::initialize(&mut context, &config);
     crate::action::patterns::find_lists(&mut context);
     context.compiler.number_lists();

@@ -273,6 +273,10 @@ pub(crate) fn certificates(
     wish: &AcmeOptions,
 ) -> Result<Vec<Certificate>, Fault> {
     let mut found = all_certificates(context, word, names, wish)?;
+    for certificate in found.iter().filter(|_| context.extras.issuers) {
+        let issuer = context.environment.read(&context.extras.beside(&certificate.path, "issuer"));
+        context.issuers.extend(issuer.map(|pem| Arc::from(tidy_pem(&pem))));
+    }
     if !context.extras.responses {
         return Ok(found);
     }
@@ -440,6 +444,7 @@ pub(crate) fn certificate(
         ));
     }
     context.findings.extend(aged(context, word, path, &pem));
+    context.issuers.extend(context.extras.skipped(&pem));
     Ok(vec![made(path.to_owned(), context.extras.complete(pem))])
 }
 

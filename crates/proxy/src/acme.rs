@@ -34,7 +34,7 @@ use acme::{Curve, Key, KeyKind, certificate};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::acme::Managed;
 use haproxy_cfg::model::bind::Certificate;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use managed::ManagedCertificate;
@@ -101,13 +101,12 @@ impl Authorities {
         keeper: Option<Arc<dyn Keeper>>,
     ) -> io::Result<Self> {
         let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
-            let changed = Rc::new(Notify::new());
-            tokio::task::spawn_local(stapling::tend(Arc::clone(&running), Rc::clone(&changed)));
+            tokio::task::spawn_local(stapling::tend(Arc::clone(&running)));
             let renewer = Rc::new(Renewer::new(running, keeper));
             let mut tended: BTreeMap<PathBuf, (Arc<ManagedCertificate>, AbortHandle)> =
                 BTreeMap::new();
             while let Some(world) = received.recv().await {
-                changed.notify_one();
+                world.process.stapling.changed.notify_one();
                 let certificates = world.process.acme.arrange(&world);
                 tended.retain(|_, (own, task)| {
                     let stays = certificates.iter().any(|it| Arc::ptr_eq(it, own));

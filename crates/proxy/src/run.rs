@@ -156,7 +156,7 @@ impl Proxy {
     /// It cannot be used; nothing has changed then.
     pub fn reload(
         &self,
-        config: Config,
+        mut config: Config,
         listeners: Listeners,
         maxconn: Option<u32>,
         cause: Cause,
@@ -165,6 +165,7 @@ impl Proxy {
         unheeded::warn_anew(&before.config, &config);
         let running = (!States::of(&config).is_empty()).then(|| api::states(&before));
         let alone = lock(&self.0.changing);
+        self.0.process.stapling.pass_on(&mut config);
         self.0.go_over(config, listeners, cause, maxconn)?;
         drop(alone);
         // Not before: orders hold the shelves while they wait for their turn to change something.
@@ -463,7 +464,7 @@ impl Shared {
     fn certify(self: &Arc<Self>, world: &Arc<World>) {
         let mut authorities = lock(&self.authorities);
         let config = &world.config;
-        let is_needed = !config.managed.is_empty() || stapling::wanted(config).next().is_some();
+        let is_needed = !config.managed.is_empty() || stapling::is_needed(config);
         if authorities.is_none() && is_needed && !self.process.stopping.load(Ordering::Relaxed) {
             let running = Arc::new(Handle(Arc::clone(self)));
             match Authorities::start(running, self.keeper.clone()) {

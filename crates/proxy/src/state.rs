@@ -183,6 +183,8 @@ pub struct Process {
     pub clients: crate::client_list::ClientList,
     /// Certificates that authorities make.
     pub(crate) acme: crate::acme::ManagedCertificates,
+    /// What authorities say of certificates.
+    pub(crate) stapling: crate::acme::stapling::Stapling,
     /// With whom stick tables are shared.
     pub(crate) peers: Mutex<Vec<Arc<crate::peers::board::Board>>>,
     /// Certificates, authorities and revocation lists that the runtime API has brought.

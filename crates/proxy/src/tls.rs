@@ -45,7 +45,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 pub use choice::Acceptor;
 pub(crate) use choice::only;
 use judge::Judge;
-pub(crate) use judge::has_answered;
+pub(crate) use judge::{has_answered, has_signed};
 use watch::Secrets;
 
 use crate::acme;

@@ -20,6 +20,11 @@ pub fn http_date(seconds: i64) -> String {
     Date::new(seconds, 0).http()
 }
 
+/// `01/Jan/1970:00:00:00 +0000`, so many seconds after 1970.
+pub fn log_date(seconds: i64) -> String {
+    Date::new(seconds, 0).log_with_zone()
+}
+
 /// A format with the digits of these nanoseconds in place of `%N`, and the first three in place of `%3N`.
 pub(crate) fn with_fraction(format: &str, nanos: i64) -> String {
     let digits = format!("{nanos:09}");

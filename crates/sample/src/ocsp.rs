@@ -57,14 +57,18 @@ pub fn responder<'a>(certificate: &Certificate<'a>) -> Option<&'a str> {
     })
 }
 
-/// The question about a certificate, as DER.
-pub fn request(certificate: &Certificate<'_>, issuer: &Certificate<'_>) -> Vec<u8> {
+/// What questions and responses call a certificate, as DER.
+pub fn id(certificate: &Certificate<'_>, issuer: &Certificate<'_>) -> Vec<u8> {
     let hash = |bytes| der::element(der::OCTETS, &[&sha1(bytes)]);
     let serial = der::element(der::INTEGER, &[certificate.serial]);
     let (name, key) = (hash(certificate.issuer.der), hash(issuer.key_bits));
-    let id = der::element(SEQUENCE, &[SHA1, &name, &key, &serial]);
+    der::element(SEQUENCE, &[SHA1, &name, &key, &serial])
+}
+
+/// The question about a certificate, as DER.
+pub fn request(certificate: &Certificate<'_>, issuer: &Certificate<'_>) -> Vec<u8> {
     // One request, the list of requests, what could be signed, and the whole.
-    (0..4).fold(id, |inner, _| der::element(SEQUENCE, &[&inner]))
+    (0..4).fold(id(certificate, issuer), |inner, _| der::element(SEQUENCE, &[&inner]))
 }
 
 impl<'a> Response<'a> {

@@ -298,4 +298,7 @@ pub struct OcspUpdate {
     pub most_delay: Option<Duration>,
     /// `httpproxy`
     pub proxy: Option<std::net::SocketAddr>,
+    /// Certificates of authorities that clients do not get, as PEM: files with `.issuer`, and what
+    /// `ssl-skip-self-issued-ca` leaves out.
+    pub issuers: Vec<Arc<[u8]>>,
 }

@@ -1,11 +1,11 @@
 //! `ocsp-update`: asks authorities what they say of their certificates, again and again, for clients to get it in the
 //! handshake.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use haproxy_cfg::model::Config;
@@ -16,7 +16,7 @@ use sample::{ocsp, x509};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::client::Url;
 use super::now;
@@ -24,7 +24,7 @@ use crate::api::{self, Running};
 use crate::flow::Side;
 use crate::health::names;
 use crate::log::level;
-use crate::state::World;
+use crate::state::{World, lock};
 use crate::stream::{Socket, Stream};
 use crate::{ask, tls};
 
@@ -40,8 +40,25 @@ const LARGEST: usize = 1 << 15;
 const DELAYS: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(3600));
 /// The pause after a first failure. It doubles with each further one.
 const AGAIN: Duration = Duration::from_secs(60);
+/// Each change builds the settings of all certificates anew. So answers are gathered for so many times as long as the
+/// last one took, but no longer than this.
+const GATHERING: (u32, Duration) = (20, Duration::from_secs(2));
+
+/// What a process knows of the responses for its certificates. It outlasts reloads.
+#[derive(Debug, Default)]
+pub(crate) struct Stapling {
+    /// By the contents of their files.
+    known: Mutex<BTreeMap<Pem, Result<Tended, Lack>>>,
+    /// Certificates of authorities that the runtime API has brought.
+    issuers: Mutex<BTreeSet<Pem>>,
+    /// Rings when there is another configuration, or an order.
+    pub(super) changed: Notify,
+}
+
+type Pem = Arc<[u8]>;
 
 /// What is asked about one certificate, and whom.
+#[derive(Debug)]
 struct Question {
     path: PathBuf,
     url: String,
@@ -50,117 +67,282 @@ struct Question {
 }
 
 /// A certificate that is looked after.
+#[derive(Debug)]
 struct Tended {
-    question: Rc<Question>,
-    due: Instant,
-    failures: u32,
-    /// The last good answer. It outlasts a reload, which finds an older one on the disk or none.
+    question: Arc<Question>,
+    /// Else it is asked about once, by an order.
+    repeats: bool,
+    /// `None`: it is being asked about, or will not be again.
+    due: Option<Instant>,
+    /// Failures since the last good answer.
+    misses: u32,
+    /// The last good answer. A reload finds an older one on the disk, or none.
     response: Option<Arc<[u8]>>,
+    record: Record,
 }
 
-/// By the contents of their files. `None`: nobody can be asked.
-type Known = BTreeMap<Arc<[u8]>, Option<Tended>>;
-
-/// The certificates whose responses are to be renewed.
-pub(crate) fn wanted(config: &Config) -> impl Iterator<Item = &Certificate> {
-    let global = &config.global.tls.ocsp;
-    let is_wanted = |it: &&Certificate| !global.disabled && it.ocsp_update.unwrap_or(global.usual);
-    api::ocsp::certificates(config).filter(is_wanted)
+/// How the questions about a certificate have gone.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Record {
+    pub(crate) last: Outcome,
+    /// Of the last good answer, in seconds after 1970.
+    pub(crate) time: Option<i64>,
+    pub(crate) successes: u64,
+    pub(crate) failures: u64,
 }
 
-/// Looks after them as long as the task lives. `changed`: there is another configuration.
-pub(super) async fn tend(running: Arc<dyn Running>, changed: Rc<Notify>) {
-    let mut known = Known::new();
-    loop {
-        let world = running.world();
-        let mut before = std::mem::take(&mut known);
-        for it in wanted(&world.config) {
-            let tended = || before.remove(&it.pem).unwrap_or_else(|| Tended::new(it));
-            known.entry(Arc::clone(&it.pem)).or_insert_with(tended);
-        }
-        staple(&*running, &world, &known);
-        let due = known.values().flatten().map(|it| it.due).min();
-        if due.is_some_and(|due| due <= Instant::now()) {
-            renew(&world, &mut known).await;
-            continue;
-        }
-        drop((world, before));
-        // Both mean that everything is looked at again.
-        let _ = timeout_at(due.unwrap_or(Instant::now() + DELAYS.1), changed.notified()).await;
-    }
+/// What came of a question.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// Nothing yet.
+    #[default]
+    Open,
+    Good,
+    Unanswered,
+    Unfit,
 }
 
-/// Gives certificates the answers that they do not have, unless an operator has brought later ones.
-fn staple(running: &dyn Running, world: &World, known: &Known) {
-    let since = |der: &[u8]| x509::seconds(ocsp::Response::parse(der)?.since);
-    let news = |it: &Certificate| {
-        let new = known.get(&it.pem)?.as_ref()?.response.as_ref()?;
-        let is_behind = |old: &Arc<[u8]>| {
-            old != new && (since(old) <= since(new) || !api::ocsp::is_for(old, it))
-        };
-        it.response.as_ref().is_none_or(is_behind).then(|| Arc::clone(new))
-    };
-    if !wanted(&world.config).any(|it| news(it).is_some()) {
-        return;
-    }
-    if let Err(error) =
-        running.amend(&mut |config| api::ocsp::amend(config, |it| news(it).map(Some)))
-    {
-        log::warn!("ocsp-update: new responses cannot be used: {error}");
-    }
+/// One line of `show ssl ocsp-updates`.
+pub(crate) struct Update {
+    /// See [`ocsp::id`].
+    pub(crate) id: Vec<u8>,
+    pub(crate) path: PathBuf,
+    /// In seconds after 1970.
+    pub(crate) next: i64,
+    pub(crate) record: Record,
 }
 
-/// Asks about some of those that are due.
-async fn renew(world: &Arc<World>, known: &mut Known) {
+/// Why nobody can be asked about a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Lack {
+    #[error("the certificate names no responder with 'http://'")]
+    Responder,
+    #[error("the issuer's certificate is neither in the file nor in one with '.issuer' beside it")]
+    Issuer,
+}
+
+/// Whether there is a certificate whose response is renewed, or may be by an order.
+pub(crate) fn is_needed(config: &Config) -> bool {
+    api::ocsp::certificates(config).any(|it| may_be_ordered(config, it))
+}
+
+/// Whether `update ssl ocsp-response` may name it.
+pub(crate) fn may_be_ordered(config: &Config, certificate: &Certificate) -> bool {
+    certificate.response.is_some() || is_wanted(&config.global.tls.ocsp, certificate)
+}
+
+/// Whether its response is to be renewed.
+fn is_wanted(settings: &OcspUpdate, certificate: &Certificate) -> bool {
+    !settings.disabled && certificate.ocsp_update.unwrap_or(settings.usual)
+}
+
+/// Looks after the certificates as long as the task lives. A responder that is slow holds up no answer of another one.
+pub(super) async fn tend(running: Arc<dyn Running>) {
+    let process = Arc::clone(&running.world().process);
+    let all = &process.stapling;
     let mut questions = JoinSet::new();
-    let all = known.iter().filter_map(|(pem, it)| Some((pem, it.as_ref()?)));
-    for (pem, it) in all.filter(|(_, it)| it.due <= Instant::now()).take(MOST) {
-        let (pem, question, config) =
-            (Arc::clone(pem), Rc::clone(&it.question), Arc::clone(&world.config));
-        questions.spawn_local(async move { (pem, question.ask(&config).await) });
+    let (mut has_news, mut gathered) = (false, Instant::now());
+    loop {
+        let due = all.ask(&running.world().config, &mut questions);
+        let wake = due.into_iter().chain(has_news.then_some(gathered)).min();
+        tokio::select! {
+            () = all.changed.notified() => {
+                all.arrange(&running.world().config);
+                has_news = true;
+            }
+            Some(Ok((pem, answer))) = questions.join_next() => {
+                all.note(&running.world(), &pem, answer);
+                has_news = true;
+            }
+            () = sleep_until(wake.unwrap_or(Instant::now() + DELAYS.1)) => {}
+        }
+        let began = Instant::now();
+        if has_news && gathered <= began {
+            all.staple(&*running);
+            has_news = false;
+            gathered = Instant::now() + (began.elapsed() * GATHERING.0).min(GATHERING.1);
+        }
     }
-    let global = &world.config.global;
-    for (pem, answer) in questions.join_all().await {
-        let Some(Some(tended)) = known.get_mut(&pem) else { continue };
-        let Err(why) = tended.note(answer, &global.tls.ocsp) else { continue };
+}
+
+impl Stapling {
+    /// Gives the configuration of a reload the answers that are known: no client is to come in between, and get none.
+    pub(crate) fn pass_on(&self, config: &mut Config) {
+        let settings = config.global.tls.ocsp.clone();
+        api::ocsp::amend(config, |it| is_wanted(&settings, it).then(|| self.news(it))?.map(Some));
+    }
+
+    /// `update ssl ocsp-response`: its authority is asked now.
+    ///
+    /// # Errors
+    /// It cannot be.
+    pub(crate) fn order(&self, config: &Config, certificate: &Certificate) -> Result<(), Lack> {
+        let mut known = lock(&self.known);
+        match known.get_mut(&certificate.pem) {
+            Some(Ok(tended)) if tended.repeats => tended.due = Some(Instant::now()),
+            _ => {
+                let once = Tended { repeats: false, ..self.begin(config, certificate)? };
+                known.insert(Arc::clone(&certificate.pem), Ok(once));
+            }
+        }
+        self.changed.notify_one();
+        Ok(())
+    }
+
+    /// Keeps the certificate of an authority, for those that come without it.
+    pub(crate) fn add_issuer(&self, pem: Pem) {
+        lock(&self.issuers).insert(pem);
+    }
+
+    /// The certificates whose responses are renewed, the next one first.
+    pub(crate) fn updates(&self) -> Vec<Update> {
+        let update = |it: &Tended| {
+            let (own, issuer) = it.question.parsed()?;
+            let left = it.due.map(|due| due.saturating_duration_since(Instant::now()));
+            let next = now().saturating_add_unsigned(left.unwrap_or_default().as_secs());
+            let path = it.question.path.clone();
+            Some(Update { id: ocsp::id(&own, &issuer), path, next, record: it.record })
+        };
+        let known = lock(&self.known);
+        let repeated = known.values().flatten().filter(|it| it.repeats);
+        let mut all: Vec<_> = repeated.filter_map(update).collect();
+        all.sort_by_key(|it| it.next);
+        all
+    }
+
+    /// Goes over to the certificates of a configuration.
+    fn arrange(&self, config: &Config) {
+        let mut known = lock(&self.known);
+        let mut before = std::mem::take(&mut *known);
+        let all = api::ocsp::certificates(config);
+        for it in all.filter(|it| is_wanted(&config.global.tls.ocsp, it)) {
+            known.entry(Arc::clone(&it.pem)).or_insert_with(|| match before.remove(&it.pem) {
+                Some(Ok(tended)) if tended.repeats => Ok(tended),
+                Some(Err(Lack::Responder)) => Err(Lack::Responder),
+                // The issuer may have come meanwhile.
+                old => self.begin(config, it).inspect_err(|lack| {
+                    if *lack == Lack::Issuer && old.is_none() {
+                        log::warn!("ocsp-update: {}: {lack}", it.path.display());
+                    }
+                }),
+            });
+        }
+        known.extend(before.into_iter().filter(|(_, it)| it.as_ref().is_ok_and(|it| !it.repeats)));
+    }
+
+    /// A certificate that is due at once.
+    fn begin(&self, config: &Config, certificate: &Certificate) -> Result<Tended, Lack> {
+        let chain = tls::certificates(&certificate.pem).unwrap_or_default();
+        let (own, others) = chain.split_first().ok_or(Lack::Responder)?;
+        let parsed = x509::Certificate::parse(own).ok_or(Lack::Responder)?;
+        let url = ocsp::responder(&parsed).ok_or(Lack::Responder)?.to_owned();
+        let named = |der| x509::Certificate::parse(der).filter(|it| parsed.names_issuer(it));
+        let in_chain = others.iter().find(|der| named(der).is_some()).map(|der| der.to_vec());
+        let elsewhere = || {
+            let brought = lock(&self.issuers);
+            let files = config.global.tls.ocsp.issuers.iter().chain(&*brought);
+            let all = files.filter_map(|pem| tls::certificates(pem).ok()).flatten();
+            // These came with any certificate, and authorities may have the same name.
+            all.map(|der| der.to_vec()).find(|der| {
+                x509::Certificate::parse(der)
+                    .is_some_and(|it| parsed.names_issuer(&it) && tls::has_signed(&it, own))
+            })
+        };
+        let pair = [own.to_vec(), in_chain.or_else(elsewhere).ok_or(Lack::Issuer)?];
+        Ok(Tended {
+            question: Arc::new(Question { path: certificate.path.clone(), url, pair }),
+            repeats: true,
+            due: Some(Instant::now()),
+            misses: 0,
+            response: None,
+            record: Record::default(),
+        })
+    }
+
+    /// Begins the questions that are due, as far as there is room. Returns when the next one can begin.
+    fn ask(
+        &self,
+        config: &Arc<Config>,
+        questions: &mut JoinSet<(Pem, io::Result<Vec<u8>>)>,
+    ) -> Option<Instant> {
+        let (mut known, now) = (lock(&self.known), Instant::now());
+        for (pem, it) in known.iter_mut().filter_map(|(pem, it)| Some((pem, it.as_mut().ok()?))) {
+            if questions.len() >= MOST {
+                return None;
+            }
+            if it.due.take_if(|due| *due <= now).is_some() {
+                let (pem, question, config) =
+                    (Arc::clone(pem), Arc::clone(&it.question), Arc::clone(config));
+                questions.spawn_local(async move { (pem, question.ask(&config).await) });
+            }
+        }
+        known.values().flatten().filter_map(|it| it.due).min()
+    }
+
+    /// A question has ended.
+    fn note(&self, world: &World, pem: &[u8], answer: io::Result<Vec<u8>>) {
+        let (mut known, global) = (lock(&self.known), &world.config.global);
+        let Some(Ok(tended)) = known.get_mut(pem) else { return };
+        let Err(why) = tended.note(answer, &global.tls.ocsp) else { return };
         let Question { path, url, .. } = &*tended.question;
         let text = format!("ocsp-update: {}: no response from {url}: {why}", path.display());
+        drop(known);
         log::warn!("{text}");
         world.logger().process_event(global, level::WARNING, &text);
+    }
+
+    /// Gives the certificates in force the answers that they do not have.
+    fn staple(&self, running: &dyn Running) {
+        let world = running.world();
+        let has_news = api::ocsp::certificates(&world.config).any(|it| self.news(it).is_some());
+        let mut change =
+            |config: &mut Config| api::ocsp::amend(config, |it| self.news(it).map(Some));
+        if has_news
+            && let Err(error) = running.amend(&mut change)
+            && !world.process.stopping.load(Ordering::Relaxed)
+        {
+            log::warn!("ocsp-update: new responses cannot be used: {error}");
+        }
+        let is_done = |it: &Tended| !it.repeats && it.record.last != Outcome::Open;
+        lock(&self.known).retain(|_, it| !it.as_ref().is_ok_and(is_done));
+    }
+
+    /// The answer that a certificate does not have, unless an operator has brought a later one.
+    fn news(&self, certificate: &Certificate) -> Option<Arc<[u8]>> {
+        let new = lock(&self.known).get(&certificate.pem)?.as_ref().ok()?.response.clone()?;
+        let since = |der: &[u8]| x509::seconds(ocsp::Response::parse(der)?.since);
+        let is_behind = |old: &Arc<[u8]>| {
+            *old != new && (since(old) <= since(&new) || !api::ocsp::is_for(old, certificate))
+        };
+        certificate.response.as_ref().is_none_or(is_behind).then_some(new)
     }
 }
 
 impl Tended {
-    /// `None`: the certificate names no responder, or its file lacks the issuer.
-    fn new(certificate: &Certificate) -> Option<Self> {
-        let chain = tls::certificates(&certificate.pem).ok()?;
-        let (own, others) = chain.split_first()?;
-        let parsed = x509::Certificate::parse(own)?;
-        let (path, url) = (certificate.path.clone(), ocsp::responder(&parsed)?.to_owned());
-        let is_issuer =
-            |der: &[u8]| x509::Certificate::parse(der).is_some_and(|it| parsed.names_issuer(&it));
-        let Some(issuer) = others.iter().find(|der| is_issuer(der)) else {
-            log::warn!("ocsp-update: {}: the file lacks the issuer's certificate", path.display());
-            return None;
-        };
-        let question = Rc::new(Question { path, url, pair: [own.to_vec(), issuer.to_vec()] });
-        Some(Self { question, due: Instant::now(), failures: 0, response: None })
-    }
-
     /// Keeps a good answer, and decides when to ask again.
     fn note(&mut self, answer: io::Result<Vec<u8>>, settings: &OcspUpdate) -> io::Result<()> {
+        let failure = if answer.is_ok() { Outcome::Unfit } else { Outcome::Unanswered };
         let judged = answer.and_then(|der| {
             let left = self.question.judge(&der).map_err(io::Error::other)?;
             self.response = Some(der.into());
             Ok(left)
         });
-        self.failures = if judged.is_ok() { 0 } else { self.failures.saturating_add(1) };
+        let record = &mut self.record;
         let pause = match &judged {
-            // The other half is for failures.
-            Ok(left) => (*left / 2).max(settings.least_delay.unwrap_or(DELAYS.0)),
-            Err(_) => AGAIN.saturating_mul(2_u32.saturating_pow(self.failures - 1)),
+            Ok(left) => {
+                (record.last, record.time, self.misses) = (Outcome::Good, Some(now()), 0);
+                record.successes += 1;
+                // The other half is for failures.
+                (*left / 2).max(settings.least_delay.unwrap_or(DELAYS.0))
+            }
+            Err(_) => {
+                (record.last, self.misses) = (failure, self.misses.saturating_add(1));
+                record.failures += 1;
+                AGAIN.saturating_mul(2_u32.saturating_pow(self.misses - 1))
+            }
         };
-        self.due = Instant::now() + pause.min(settings.most_delay.unwrap_or(DELAYS.1));
+        let pause = pause.min(settings.most_delay.unwrap_or(DELAYS.1));
+        self.due = self.repeats.then(|| Instant::now() + pause);
         judged.map(drop)
     }
 }

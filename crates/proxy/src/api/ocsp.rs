@@ -13,6 +13,7 @@ use sample::x509;
 
 use super::command::{Answer, Call};
 use super::pem_texts::{date, digits};
+use crate::acme::stapling::{self, Outcome, Record, Update};
 
 /// Those of all `bind` lines of proxies.
 pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
@@ -110,23 +111,69 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     Ok("OCSP Response updated!\n".to_owned())
 }
 
-/// `show ssl ocsp-response [<id>]`
-pub(super) fn show(call: &mut Call<'_>) -> Answer {
-    let mut all: Vec<_> =
-        certificates(&call.world.config).filter_map(|it| it.response.clone()).collect();
-    all.sort_by_key(|der| key(der));
-    all.dedup();
-    let wanted = call.word(0);
-    if !wanted.is_empty() {
-        let found = all.iter().find(|der| key(der) == wanted).map(|der| text(der));
-        return found.ok_or_else(|| "Certificate ID does not match any certificate.\n".to_owned());
+/// `update ssl ocsp-response <file>`. It does not wait for the answer.
+pub(super) fn update(call: &mut Call<'_>) -> Answer {
+    let (name, config) = (call.word(0), &call.world.config);
+    if name.is_empty() {
+        return Err("'update ssl ocsp-response' expects a filename\n".to_owned());
     }
+    let fails = |why: &str| format!("{why}\nCan't send ocsp request for {name}!\n");
+    let mut lines = certificates(config).filter(|it| it.path == Path::new(name)).peekable();
+    lines.peek().ok_or_else(|| fails("Unknown certificate! No 'bind' line has it."))?;
+    let found = lines.find(|it| stapling::may_be_ordered(config, it));
+    let found = found.ok_or_else(|| fails("It has no OCSP response, and no 'ocsp-update'."))?;
+    call.world.process.stapling.order(config, found).map_err(|lack| fails(&lack.to_string()))?;
+    Ok(String::new())
+}
+
+/// `show ssl ocsp-updates`
+pub(super) fn show_updates(call: &mut Call<'_>) -> Answer {
+    let mut out = "OCSP Certid | Path | Next Update | Last Update | Successes | Failures | Last Update Status | \
+                   Last Update Status (str)\n"
+        .to_owned();
+    for Update { id, path, next, record } in call.world.process.stapling.updates() {
+        let Record { last, time, successes, failures } = record;
+        let status = match last {
+            Outcome::Open => "0 | Unknown",
+            Outcome::Good => "1 | Update successful",
+            Outcome::Unanswered => "2 | HTTP error",
+            Outcome::Unfit => "4 | OCSP response check failure",
+        };
+        let (id, path, next) = (digits(&id).to_lowercase(), path.display(), sample::log_date(next));
+        let time = time.map_or_else(|| "-".to_owned(), sample::log_date);
+        let _ =
+            writeln!(out, "{id} | {path} | {next} | {time} | {successes} | {failures} | {status}");
+    }
+    Ok(out)
+}
+
+/// `show ssl ocsp-response [[text|base64] <id>|<file>]`
+pub(super) fn show(call: &mut Call<'_>) -> Answer {
+    let config = &call.world.config;
+    let mut all: Vec<_> =
+        certificates(config).filter_map(|it| Some((it.response.as_ref()?, &it.path))).collect();
+    let form = call.word(0);
+    if !form.is_empty() {
+        let wanted = call.word(usize::from(matches!(form, "text" | "base64")));
+        let found = all.iter().find(|(der, path)| *path == Path::new(wanted) || key(der) == wanted);
+        let (der, _) = found.ok_or("Certificate ID does not match any certificate.\n")?;
+        return Ok(match form {
+            "base64" => String::from_utf8_lossy(&sample::in_base64(der)).into_owned() + "\n",
+            _ => text(der),
+        });
+    }
+    all.sort_by_cached_key(|(der, _)| key(der));
+    all.dedup_by_key(|(der, _)| *der);
     let mut out = "# Certificate IDs\n".to_owned();
-    for der in &all {
+    for (der, path) in all {
         let Some(it) = Response::parse(der) else { continue };
+        let path = match config.global.written_for.is_at_least("2.8") {
+            true => format!("Certificate path : {}\n", path.display()),
+            false => String::new(),
+        };
         let _ = write!(
             out,
-            "Certificate ID key : {}\n Certificate ID:\n   Issuer Name Hash: {}\n   Issuer Key Hash: {}\n   \
+            "Certificate ID key : {}\n{path} Certificate ID:\n   Issuer Name Hash: {}\n   Issuer Key Hash: {}\n   \
              Serial Number: {}\n",
             key(der),
             digits(it.name_hash),

@@ -334,7 +334,8 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
         }
         before.to_vec()
     } else if part == "issuer" {
-        // A response is matched to its certificate without it.
+        // It counts only for what it has signed, so it need not wait for `commit`.
+        call.world.process.stapling.add_issuer(pem.into());
         before.to_vec()
     } else if part == "key" {
         if PrivateKeyDer::from_pem_slice(pem).is_err() {
@@ -351,7 +352,9 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
             _ => "Invalid payload".to_owned(),
         });
     } else if kind == Kind::Certificate {
-        call.world.config.global.tls.extras.complete(pem.to_vec())
+        let extras = &call.world.config.global.tls.extras;
+        extras.skipped(pem).into_iter().for_each(|it| call.world.process.stapling.add_issuer(it));
+        extras.complete(pem.to_vec())
     } else {
         pem.to_vec()
     };

@@ -446,8 +446,9 @@ fn is_signed(signed: &Signed<'_>, by: &Certificate<'_>) -> bool {
     })
 }
 
-/// Whether the owner of that certificate has signed this revocation list or OCSP response. Some still do so with SHA-1.
-fn has_signed(by: &Certificate<'_>, list: &[u8]) -> bool {
+/// Whether the owner of that certificate has signed this revocation list, OCSP response or certificate. Some still do
+/// so with SHA-1.
+pub(crate) fn has_signed(by: &Certificate<'_>, list: &[u8]) -> bool {
     const RSA_SHA1: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 5];
     let Some(signed) = Signed::parse(list) else { return false };
     let is_old = signed.algorithm.starts_with(RSA_SHA1);
