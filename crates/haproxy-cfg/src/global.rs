@@ -321,8 +321,10 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     .also(&["tune.ssl.capture-cipherlist-size"]),
     field("tune.ssl.keylog", ON_OFF, |it| &mut it.tls.key_log),
     field("tune.ssl.lifetime", SECONDS.or_none(), |it| &mut it.tls.lifetime),
-    field("ocsp-update.mode", ON_OFF, |it| &mut it.tls.ocsp.usual),
-    field("ocsp-update.disable", ON_OFF, |it| &mut it.tls.ocsp.disabled),
+    key("ocsp-update.mode", "on|off", ANY, |_, it, args| lenient(&mut it.tls.ocsp.usual, args)),
+    key("ocsp-update.disable", "on|off", ANY, |_, it, args| {
+        lenient(&mut it.tls.ocsp.disabled, args)
+    }),
     field("ocsp-update.httpproxy", ADDRESS, |it| &mut it.tls.ocsp.proxy),
     field("ocsp-update.mindelay", SECONDS.or_none(), |it: &mut Global| {
         &mut it.tls.ocsp.least_delay
@@ -497,6 +499,19 @@ pub(crate) fn socket(
     let word = args.need("<address>:<port>")?;
     address::socket(&word.text, default, context.environment)
         .map_err(|message| bad(word, format!("'{}' : {message}", args.keyword)))
+}
+
+/// `on` or `off`, where HAProxy starts with anything else too.
+fn lenient(field: &mut bool, args: &mut Args<'_>) -> Result<(), Fault> {
+    match args.rest().first().map(|word| word.text.as_str()) {
+        Some("on") => put(field, true),
+        Some("off") => put(field, false),
+        _ => {
+            let message = format!("'{}' has no effect without 'on' or 'off'", args.keyword);
+            args.warnings.push(Finding::warning(Usage::Arguments, message).at(args.place, ""));
+            Ok(())
+        }
+    }
 }
 
 /// Settings of parts that are not here, and whose work is done without them: Diffie-Hellman over numbers, pipes,
