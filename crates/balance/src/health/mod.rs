@@ -412,9 +412,12 @@ impl Health {
         if self.is_maintained() {
             self.state = State::Stopped;
             self.check.settle(false);
+        } else if admin & admin::ANY_MAINTENANCE != 0 && state == 0 {
+            // Its maintenance is over, and nobody has checked it meanwhile.
+            self.state = self.begin();
         } else {
             self.state = match state {
-                0 if admin & admin::ANY_MAINTENANCE == 0 => State::Stopped,
+                0 => State::Stopped,
                 3 => State::Stopping,
                 _ => State::Running,
             };

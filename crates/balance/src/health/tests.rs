@@ -321,6 +321,21 @@ fn another_process_can_hand_over_what_it_knew() {
 }
 
 #[test]
+fn a_maintenance_that_ends_with_its_process_ends_as_init_state_says() {
+    for (initial, status) in [(Initial::Down, "DOWN 1/2"), (Initial::Up, "UP 1/3")] {
+        let settings = Settings { initial, ..checked() };
+        let disabled = Health::new(Settings { disabled: true, ..settings.clone() }, START);
+        let mut unresolved = Health::new(settings.clone(), START);
+        unresolved.handle(Event::Resolved(false), START);
+        for before in [disabled, unresolved] {
+            let mut after = Health::new(settings.clone(), START);
+            after.restore(before.state() as u8, before.admin(), before.check().number(), START);
+            assert_eq!(after.status(), status);
+        }
+    }
+}
+
+#[test]
 fn a_reload_keeps_what_is_known() {
     let mut health = Health::new(checked(), START);
     health.handle(Event::Check(Outcome::Failed), START);
