@@ -25,7 +25,8 @@ impl Balancer {
                     let outcome = self.take_over(generation, configuration);
                     self.frame.reloaded(generation, outcome);
                 }
-                Order::ReloadRefused | Order::Replaced => {}
+                Order::ReloadRefused => {}
+                Order::Replaced => self.checks.checkers.interrupt_scripts(),
                 Order::Dump(what) => self.dump(what),
                 Order::Session { name, up } => self.checks.checkers.bfd_state(&name, up),
                 Order::Orphaned => {

@@ -42,6 +42,9 @@ const SLACK: Duration = Duration::from_millis(4);
 
 const SHARE: u32 = 500;
 
+/// How long no script starts after an interruption.
+const INTERRUPTION: Duration = Duration::from_secs(2);
+
 /// All checks of a process. Dropping it ends them.
 pub struct Checkers {
     inner: Rc<RefCell<Inner>>,
@@ -146,6 +149,13 @@ impl Checkers {
     /// Resumes probing; the first probe is within the warm-up, and within `delay_loop`.
     pub fn resume(&self, id: CheckId) {
         self.inner.borrow_mut().resume(id);
+    }
+
+    /// Terminates the scripts that run, without a result, and starts none for a moment: this process is about to be
+    /// replaced. Its end would terminate only the scripts themselves. What they have started would go on, and keep the
+    /// lock of a script from its next run.
+    pub fn interrupt_scripts(&self) {
+        self.inner.borrow_mut().interrupt_scripts();
     }
 
     /// Reports the value of a tracked file. The last value is kept for checks that start later.
@@ -303,6 +313,21 @@ impl Inner {
                 self.enqueue(at, id);
             }
         }
+    }
+
+    fn interrupt_scripts(&mut self) {
+        let until = Instant::now() + INTERRUPTION;
+        for (&id, running) in &mut self.checks {
+            if matches!(running.check.kind, CheckerKind::Misc(_)) {
+                if let Some(at) = running.poll_timeout() {
+                    self.due.remove(&(at, id));
+                }
+                running.end_probe();
+                running.schedule.put_off(until);
+                self.due.extend(running.poll_timeout().map(|at| (at, id)));
+            }
+        }
+        self.wake.notify_one();
     }
 
     /// Queues a check and wakes the driver if needed.

@@ -141,6 +141,15 @@ impl Schedule {
         }
     }
 
+    /// No probe starts before `until`. The result of a running one is ignored.
+    pub fn put_off(&mut self, until: Instant) {
+        self.phase = match self.phase {
+            Phase::Waiting(at) => Phase::Waiting(at.max(until)),
+            Phase::Probing(_) => Phase::Waiting(until),
+            Phase::Suspended => Phase::Suspended,
+        };
+    }
+
     /// Stops probing. The result of a running probe is ignored.
     pub fn suspend(&mut self) {
         self.phase = Phase::Suspended;

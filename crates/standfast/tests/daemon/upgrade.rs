@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("another_program_takes_over_without_a_failover", takes_over),
     ("the_directory_of_the_start_need_not_be_there", without_directory),
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
+    ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
@@ -65,12 +66,13 @@ fn without_directory(stage: &mut Stage) {
     assert!(told.status.success(), "{}", text(&told.stderr));
 }
 
+/// A check that takes long once, when there is a file /run/slow.
+const SLOW_CHECK: &str =
+    "#!/bin/sh\nrm /run/slow || exit 0\nsleep 60 &\necho $! > /run/child\nwait\n";
+
 /// Its child could hold a lock that the next run needs.
 fn running_check(stage: &mut Stage) {
-    stage.write(
-        "/run/check.sh",
-        "#!/bin/sh\nrm /run/slow || exit 0\nsleep 60 &\necho $! > /run/child\nwait\n",
-    );
+    stage.write("/run/check.sh", SLOW_CHECK);
     let script = "vrrp_script c {\n script /run/check.sh\n user root\n timeout 60\n}\n";
     stage.start(
         &(script.to_owned() + &CONFIG.replace("priority", "track_script {\n c\n }\n priority")),
@@ -82,6 +84,19 @@ fn running_check(stage: &mut Stage) {
     wait_gone(child);
     stage.wait_advert();
     assert_eq!(stage.removals(), 0);
+}
+
+fn running_misc_check(stage: &mut Stage) {
+    stage.write("/run/check.sh", SLOW_CHECK);
+    stage.write("/run/slow", "");
+    let check = "MISC_CHECK {\n misc_path /run/check.sh\n user root\n misc_timeout 60\n}";
+    let server = format!("real_server 198.51.100.10 80 {{\n {check}\n}}");
+    stage.start(&format!(
+        "{CONFIG}virtual_server {VIP} 80 {{\n protocol TCP\n delay_loop 0.1\n {server}\n}}\n"
+    ));
+    let child = stage.wait_pid("/run/child");
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    wait_gone(child);
 }
 
 fn refused(stage: &mut Stage) {
