@@ -184,7 +184,9 @@ impl Role {
         let mut plan = plan::plan(&model, &mut ids, &kernel, &resolver);
         let now = now(&events);
         let engine_config = std::mem::take(&mut plan.engine);
-        let engine = if found.routers.is_empty() {
+        // A resumed engine would start its routers at once.
+        let begin = store.kept().begins.filter(|at| now.mono < *at);
+        let engine = if found.routers.is_empty() || begin.is_some() {
             Engine::new(engine_config, now)
         } else {
             Engine::resume(engine_config, &found.routers, now)
@@ -213,7 +215,7 @@ impl Role {
             trackers: Trackers::default(),
             store,
             events,
-            timers: Timers::default(),
+            timers: Timers { begin, ..Timers::default() },
             booted: None,
             begun: Vec::new(),
             stopped: false,

@@ -96,12 +96,14 @@ impl Role {
         self.open_sockets();
         self.feed_interfaces();
         let mono = self.now().mono;
-        let delay = self.startup_delay();
+        let delay =
+            self.timers.begin.take().map_or_else(|| self.startup_delay(), |at| at.since(mono));
         if delay.is_zero() {
             self.start_engine();
         } else {
             log::info!("Delaying startup for {:.6} seconds", delay.as_secs_f64());
             self.timers.begin = Some(mono + delay);
+            self.store.update(|kept| kept.begins = Some(mono + delay));
         }
         self.keep();
         if self.frame.logs_configuration() {

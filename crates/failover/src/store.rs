@@ -60,6 +60,9 @@ pub(crate) struct GeneralData {
     /// The interfaces of routes that name none.
     #[serde(default)]
     pub(crate) ways: Ways,
+    /// When the delay of the start ends, or has ended.
+    #[serde(default)]
+    pub(crate) begins: Option<Time>,
 }
 
 /// The data of the previous process.

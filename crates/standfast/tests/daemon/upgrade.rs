@@ -15,6 +15,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_directory_of_the_start_need_not_be_there", without_directory),
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
+    ("the_delay_of_the_start_goes_on", delayed),
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
@@ -97,6 +98,23 @@ fn running_misc_check(stage: &mut Stage) {
     let child = stage.wait_pid("/run/child");
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     wait_gone(child);
+}
+
+/// Until the switch forwards, a node that took part would be a second master.
+fn delayed(stage: &mut Stage) {
+    stage.launch(&format!("global_defs {{\n vrrp_startup_delay 600\n}}\n{CONFIG}"), &[]);
+    stage.wait_line("Startup complete");
+    let since = stage.lab.now();
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    stage.wait_line_since("Startup complete", since);
+    assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "INIT");
+    assert_eq!(stage.stop(), 0);
+
+    // One that is over does not begin again.
+    stage.start(&format!("global_defs {{\n vrrp_startup_delay 0.1\n}}\n{CONFIG}"));
+    let since = stage.lab.now();
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    stage.wait_line_since("resumed as MASTER", since);
 }
 
 fn refused(stage: &mut Stage) {
