@@ -64,13 +64,17 @@ impl Supervisor {
     /// Delays a role's first start while the role of a killed supervisor is still removing objects
     /// that might be the same.
     fn postponed(&mut self, kind: Kind, now: u64) -> bool {
-        if !kind.waits_for_predecessor
-            || self.role(kind).respawn.total() > 0
-            || self.paths.pid_of(kind).and_then(sys::pidfile::running).is_none()
-        {
+        let role = &mut self.roles[kind.place()];
+        // After a crash or an upgrade the predecessor was our own process, and has ended.
+        if !kind.waits_for_predecessor || role.respawn.total() > 0 || role.continues {
             return false;
         }
-        let role = self.role_mut(kind);
+        let Some(file) = self.paths.pid_of(kind) else { return false };
+        let Some(pid) = sys::pidfile::running(file) else { return false };
+        if role.waits_until.is_none() {
+            let (role, file) = (kind.word, file.display());
+            log::info!("the {role} role waits for the end of process {pid}, which {file} names");
+        }
         let until = *role.waits_until.get_or_insert(now + PREDECESSOR.as_nanos() as u64);
         if now >= until {
             return false;

@@ -16,6 +16,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
     ("the_delay_of_the_start_goes_on", delayed),
+    ("no_process_of_another_daemon_is_waited_for", foreign_pid),
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
@@ -115,6 +116,17 @@ fn delayed(stage: &mut Stage) {
     let since = stage.lab.now();
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("resumed as MASTER", since);
+}
+
+/// Pid files that outlive a boot may name any process. A MASTER that waited for its end would be silent meanwhile.
+fn foreign_pid(stage: &mut Stage) {
+    stage.start(CONFIG);
+    stage.start_second(&CONFIG.replace("priority 200", "priority 100"));
+    stage.write("/run/vrrp.pid", &stage.lab.daemon(2).pid().to_string());
+    let since = stage.lab.now();
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    stage.wait_line_since("Startup complete", since);
+    assert_eq!(stage.lines("waits for the end of process"), 0);
 }
 
 fn refused(stage: &mut Stage) {
