@@ -8,7 +8,7 @@ use status::control::fd;
 use status::journal;
 use sys::process::Command;
 
-use super::settings::Settings;
+use super::settings::{Settings, moved_for};
 use super::{ROLE_WORD, Supervisor};
 use crate::cli::keepalived::Options;
 use crate::historian::HISTORIAN_WORD;
@@ -27,7 +27,9 @@ pub(super) fn path(options: &Options, settings: &Settings, role: &str) -> PathBu
     let is_lost_at_boot = ["/run", "/var/run", "/tmp"].iter().any(|place| pid.starts_with(place));
     let beside = pid.parent().filter(|_| !is_lost_at_boot).map(Path::to_owned);
     let directory = beside.unwrap_or_else(journal::directory);
-    journal::path(&directory, &format!("{name}."), role)
+    let namespace =
+        settings.namespace_with(options).filter(|it| moved_for(Some(it), pid).is_some());
+    journal::path(&directory, &format!("{name}{}.", part(namespace)), role)
 }
 
 impl Supervisor {
@@ -66,6 +68,8 @@ mod tests {
         options.pid_file = Some("/run/other.pid".into());
         assert_eq!(name(&options, &settings), "other.failover.journal");
         assert!(path(&options, &settings, "failover").starts_with(journal::directory()));
+        options.pid_file = Some("/run/keepalived/k.pid".into());
+        assert_eq!(name(&options, &settings), "k_net.failover.journal");
         options.pid_file = Some("/srv/lb/k.pid".into());
         let beside = Path::new("/srv/lb/k.balancer.journal");
         assert_eq!(path(&options, &settings, "balancer"), beside);

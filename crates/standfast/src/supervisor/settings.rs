@@ -181,22 +181,31 @@ impl Paths {
             None => "/run".into(),
         };
         let pid = |given: Option<&Path>, name: &str| match given {
-            Some(path) => path.to_owned(),
+            Some(path) => moved_for(namespace, path).unwrap_or_else(|| path.to_owned()),
             None => directory.join(format!("{name}{suffix}.pid")),
         };
         let spaced = namespace.map(|n| format!("_{n}")).unwrap_or_default();
+        let own = pid(given.supervisor, "keepalived");
         let api = match given.supervisor {
-            Some(path) => path.with_extension("sock"),
+            Some(_) => own.with_extension("sock"),
             None => format!("/run/standfast/api{suffix}{spaced}.sock").into(),
         };
         let of_role = |kind: Kind| Some(pid(given.roles[kind.place()], kind.pid_name?));
-        Self { pid: pid(given.supervisor, "keepalived"), api, roles: Kind::all().map(of_role) }
+        Self { pid: own, api, roles: Kind::all().map(of_role) }
     }
 
     /// A role's pid file.
     pub(crate) fn pid_of(&self, kind: Kind) -> Option<&Path> {
         self.roles[kind.place()].as_deref()
     }
+}
+
+/// Where a pid file of the command line is, if the network namespace moves it: Keepalived mounts the directory of the
+/// namespace over /run/keepalived for itself, so that daemons with the same command line run side by side.
+pub(super) fn moved_for(namespace: Option<&str>, file: &Path) -> Option<PathBuf> {
+    let directory = file.parent()?;
+    ["/run/keepalived", "/var/run/keepalived"].into_iter().find(|it| directory == Path::new(it))?;
+    Some(Path::new("/run/keepalived").join(namespace?).join(file.file_name()?))
 }
 
 #[cfg(test)]
@@ -223,6 +232,21 @@ mod tests {
         let spaced = Paths::new(&Settings::default(), PidFiles::default(), Some("red"));
         assert_eq!(spaced.pid, Path::new("/run/keepalived/red/keepalived.pid"));
         assert_eq!(pid(&spaced, "failover"), "/run/keepalived/red/vrrp.pid");
+        // Also those of the command line, if they are in that directory.
+        for (given, namespace, path) in [
+            ("/run/keepalived/k.pid", Some("red"), "/run/keepalived/red/k.pid"),
+            ("/var/run/keepalived/k.pid", Some("red"), "/run/keepalived/red/k.pid"),
+            ("/run/keepalived/red/k.pid", Some("red"), "/run/keepalived/red/k.pid"),
+            ("/run/keepalived.pid", Some("red"), "/run/keepalived.pid"),
+            ("/run/keepalived/k.pid", None, "/run/keepalived/k.pid"),
+        ] {
+            let given = Some(Path::new(given));
+            let given = PidFiles { supervisor: given, roles: Kind::all().map(|_| given) };
+            let paths = Paths::new(&settings, given, namespace);
+            assert_eq!(paths.pid, Path::new(path));
+            assert_eq!(pid(&paths, "failover"), path);
+            assert_eq!(paths.api, paths.pid.with_extension("sock"));
+        }
     }
 
     #[test]
