@@ -648,3 +648,13 @@ fn a_word_for_seconds_may_follow_a_time() {
     let lowered = read("vrrp_script s {\n script /bin/true\n timeout 5sec\n}\n");
     assert_eq!(lowered.model.scripts[0].timeout, Duration::from_secs(5));
 }
+
+#[test]
+fn a_script_has_a_second_unless_its_timeout_is_written() {
+    for (lines, millis) in
+        [("interval 0.2", 1000), ("interval 1.5", 1500), ("interval 0.2\n timeout 0.1", 100)]
+    {
+        let lowered = read(&format!("vrrp_script s {{\n script /bin/true\n {lines}\n}}\n"));
+        assert_eq!(lowered.model.scripts[0].timeout, Duration::from_millis(millis), "{lines}");
+    }
+}

@@ -39,7 +39,7 @@ pub(super) const BLOCKS: &[Block] = &[
             kw(
                 "timeout",
                 SCRIPT_TIME,
-                "interval", "After which it is terminated and counts as failed.",
+                "interval", "After which it is terminated and counts as failed; by default at least 1 s.",
             ).zero(Zero::One).fills(&Place(|s: &mut TrackScript| &mut s.timeout)),
             kw(
                 "weight",

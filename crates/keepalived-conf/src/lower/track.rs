@@ -193,7 +193,8 @@ impl Context<'_> {
         script.script.user.clone_from(&self.script_user);
         script.origins = self.block(BlockId::VrrpScript, block, &mut script, Self::nothing_else);
         if script.origins.of("timeout").is_default() {
-            script.timeout = script.interval;
+            // Keepalived up to 2.2 reads `interval 0.2` as a second: scripts that were written for it may need that long.
+            script.timeout = script.interval.max(std::time::Duration::from_secs(1));
         }
         self.needs(block, &script.name, &script.origins, "script").then_some(script)
     }

@@ -29,7 +29,7 @@ pub struct TrackScript {
     pub script: Command,
     /// From start to start; default 1 s.
     pub interval: Duration,
-    /// After which it is terminated; default: the interval.
+    /// After which it is terminated; default: the interval, at least a second.
     pub timeout: Duration,
     /// Default 0.
     pub weight: Weight,
