@@ -41,6 +41,15 @@ impl Interfaces {
         self.delays = delays;
     }
 
+    /// Takes over what an earlier process has reported last: a change since then still has to last for its delay.
+    pub(crate) fn recall(&mut self, told: impl Fn(&str) -> Option<bool>) {
+        for (name, watched) in &mut self.watched {
+            if self.delays.contains_key(name) {
+                watched.told = told(name);
+            }
+        }
+    }
+
     /// Updates the kernel's state. Returns the state if a change is to be reported at once.
     pub(crate) fn set(&mut self, name: &str, up: bool, now: Time) -> Option<bool> {
         let watched = self.watched.get_mut(name)?;

@@ -323,6 +323,9 @@ impl Role {
     /// Tracked objects keep their state from an earlier process until there is a new result.
     pub(crate) fn recall_trackers(&mut self, kept: SavedTrackers) {
         self.trackers = Trackers::recall(kept);
+        self.interfaces.recall(|name| {
+            Some(self.trackers.get(TrackKind::Interface, name)?.state == TrackerState::Up)
+        });
         self.feed_trackers();
     }
 

@@ -16,6 +16,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
     ("the_delay_of_the_start_goes_on", delayed),
+    ("the_delay_of_a_link_goes_on", delayed_link),
     ("no_process_of_another_daemon_is_waited_for", foreign_pid),
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
@@ -116,6 +117,19 @@ fn delayed(stage: &mut Stage) {
     let since = stage.lab.now();
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("resumed as MASTER", since);
+}
+
+fn delayed_link(stage: &mut Stage) {
+    stage.start(&format!("interface_up_down_delays {{\n eth0 0 250\n}}\n{CONFIG}"));
+    stage.lab.node(1).command("ip link set eth0 down").expect("ip");
+    stage.wait_line("Entering FAULT STATE");
+    stage.lab.node(1).command("ip link set eth0 up").expect("ip");
+    let link = || stage.lab.node(1).command("ip link show eth0").expect("ip");
+    assert!(wait_until(LIMIT, || link().contains("state UP").then_some(())).is_some());
+    let since = stage.lab.now();
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    stage.wait_line_since("Startup complete", since);
+    assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "FAULT");
 }
 
 /// Pid files that outlive a boot may name any process. A MASTER that waited for its end would be silent meanwhile.
