@@ -97,7 +97,12 @@ pub(super) const BLOCKS: &[Block] = &[
             kw("as", special("[to] IP[/PREFIX]", "192.0.2.0/24", "nowhere"), "", "Destination."),
             kw("via", GATEWAY, "", "Gateway.").formerly(&["gw"]),
             kw("or", GATEWAY, "", "A second gateway.").deprecated("nexthop via"),
-            kw("from", NET, "", "For packets from here only (IPv6)."),
+            kw(
+                "from",
+                special("IP[/PREFIX]", "2001:db8::/64", "192.0.2.0/33"),
+                "",
+                "For packets from here only (IPv6).",
+            ),
             kw("tos", TOS, "0", "For packets with this type of service only.").also(&["dsfield"]),
             kw("table", TABLE, "main", "Table."),
             kw("protocol", PROTOCOL, "18", "Who installed it."),

@@ -1,10 +1,12 @@
 //! Lines of routes.
 
+use std::net::IpAddr;
+
 use findings::source::Span;
 use routing::{Encap, Metric, Metrics, NextHop, RouteKind, RouteMode, RouterPreference};
 
 use super::context::{Context, NetworkError, Words, parse_network, unsigned};
-use super::literal::micros;
+use super::literal::{self, micros};
 use super::names::NameKind;
 use super::slot::Slot;
 use crate::diagnostic::{IntoDiagnostic, Language};
@@ -101,6 +103,9 @@ impl Context<'_> {
                 .report_to(self);
             return None;
         }
+        if family == Family::V4 && !self.is_taken_for_ipv4(&route) {
+            return None;
+        }
         // With several ways, each has its own interface.
         for hop in &mut route.hops {
             hop.interface = hop.interface.take().or_else(|| way.interface.clone());
@@ -110,6 +115,36 @@ impl Context<'_> {
             route.hops.push(way);
         }
         Some(route)
+    }
+
+    /// Whether Keepalived gets this IPv4 route into the kernel. A line that has never had an effect must not get one
+    /// here: `192.0.2.9/24 via 192.0.2.1` would send all that is for the neighbours to the router.
+    fn is_taken_for_ipv4(&mut self, route: &Route) -> bool {
+        let (written, network) = (route.destination, route.destination.masked());
+        let diagnostic = if route.source.is_some() {
+            Language::BadSyntax
+                .error("only an IPv6 route can have `from`")
+                .help("for IPv4 a rule chooses a table by the source")
+        } else if written != network {
+            let host = written.address;
+            Language::BadAddress
+                .warning(format!("{written} is no network: the kernel takes no route to it"))
+                .help(format!("write {network} for the network, or {host} for the host"))
+                .unnoticed()
+        } else {
+            return true;
+        };
+        diagnostic.at(route.span, "ignored, as by Keepalived").report_to(self);
+        false
+    }
+
+    /// A gateway or a source. With a mask Keepalived leaves the route out, though it reads over one elsewhere.
+    fn route_address(&mut self, token: &Token, what: &str) -> Option<IpAddr> {
+        let address = literal::address(token);
+        if address.is_none() {
+            self.bad_address(token, what);
+        }
+        address
     }
 
     /// `None`: the route cannot be used.
@@ -191,7 +226,7 @@ impl Context<'_> {
         let value = self.option_value(words, keyword, word)?;
         let byte = |number: u32| number as u8;
         match name {
-            "src" => route.prefsrc = Some(self.ip_token(value, name, &[4, 6])?.0),
+            "src" => route.prefsrc = Some(self.route_address(value, name)?),
             "to" | "as" => {
                 let token = if &**value == "to" { words.next().unwrap_or(value) } else { value };
                 return self.route_destination(draft, token);
@@ -364,7 +399,7 @@ impl Context<'_> {
                 // The address says it too.
                 let _ = words.take("inet6").or_else(|| words.take("inet"));
                 let value = self.option_value(words, keyword, word)?;
-                hop.gateway = Some(self.ip_token(value, keyword.name, &[4, 6])?.0);
+                hop.gateway = Some(self.route_address(value, keyword.name)?);
             }
             "dev" | "oif" => {
                 let value = self.option_value(words, keyword, word)?;

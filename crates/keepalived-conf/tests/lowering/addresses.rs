@@ -178,6 +178,25 @@ fn a_default_route_may_name_its_network_too() {
 }
 
 #[test]
+fn a_route_that_keepalived_never_sets_is_left_out() {
+    for (line, is_set, complaints) in [
+        ("192.0.2.9/24 via 192.0.2.1 dev eth0", false, 0),
+        ("default via 192.0.2.1/24", false, 1),
+        ("default via 192.0.2.1 src 192.0.2.9/24", false, 1),
+        ("default nexthop via 192.0.2.1/24 nexthop via 192.0.2.2", false, 1),
+        ("default from 192.0.2.9 via 192.0.2.1", false, 1),
+        ("192.0.2.9 via 192.0.2.1", true, 0),
+        // The kernel clears these bits itself.
+        ("2001:db8::9/64 from 2001:db8:1::/64 dev eth0", true, 0),
+    ] {
+        let lowered = read(&format!("static_routes {{\n {line}\n}}\n"));
+        assert_eq!(lowered.model.static_routes.len(), usize::from(is_set), "{line}");
+        assert_eq!(lowered.diagnostics.len(), usize::from(!is_set), "{line}");
+        assert_eq!(codes(&lowered).len(), complaints, "{line}");
+    }
+}
+
+#[test]
 fn routes() {
     let lowered = read(
         "static_routes {\n 10.1.0.0/16 via 192.0.2.1 dev eth0 table 77 metric 5 src 192.0.2.9\n \
