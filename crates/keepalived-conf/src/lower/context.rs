@@ -33,8 +33,8 @@ pub(crate) struct Context<'a> {
     pub(crate) names: Names,
     /// Who runs commands that do not say so themselves.
     pub(crate) script_user: Option<ScriptUser>,
-    /// Of the next policy rule that says none.
-    pub(super) rule_priority: u32,
+    /// Of the next policy rule that says none: for IPv4, and for IPv6.
+    pub(super) rule_priorities: [u32; 2],
     tables: &'a dyn NameTables,
 }
 
@@ -51,7 +51,7 @@ impl<'a> Context<'a> {
             diagnostics: Vec::new(),
             names: Names::scan(items),
             script_user: None,
-            rule_priority: 16_384,
+            rule_priorities: [16_384; 2],
             tables,
         }
     }

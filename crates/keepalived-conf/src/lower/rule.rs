@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use findings::source::Span;
 use routing::RuleAction;
 
-use super::context::{Context, Words, parse_network, unsigned};
+use super::context::{Context, NetworkError, Words, parse_network, unsigned};
 use super::literal::unsigned_or_octal;
 use super::names::NameKind;
 use super::slot::Slot;
@@ -83,8 +83,8 @@ impl Context<'_> {
         }
         rule.action = action.unwrap_or(RuleAction::Lookup(0));
         if rule.priority.is_none() {
-            let priority = self.rule_priority;
-            self.rule_priority = priority.saturating_sub(1);
+            let next = &mut self.rule_priorities[usize::from(rule.family == Family::V6)];
+            let priority = std::mem::replace(next, next.saturating_sub(1));
             rule.priority = Some(priority);
             Language::AssignedPriority
                 .warning("the rule has no priority")
@@ -188,7 +188,11 @@ impl Context<'_> {
         }
         match parse_network(token) {
             Ok((network, _)) => Some(Some(network)),
-            Err(_) => {
+            // As for addresses and routes: Keepalived sets the rule.
+            Err(NetworkError::Prefix { .. }) => {
+                self.network(token, "the rule").map(|(network, _)| Some(network))
+            }
+            Err(NetworkError::Address) => {
                 Language::BadAddress
                     .error(format!("`{}` is no network", &**token))
                     .at(token.span, "not IP[/PREFIX]")

@@ -262,6 +262,17 @@ fn rules() {
 }
 
 #[test]
+fn rules_get_the_prefixes_and_priorities_that_keepalived_gives_them() {
+    let lowered = read(
+        "static_rules {\n from 192.0.2.0/24; table 5\n from 2001:db8::/64 table 5\n \
+         from 192.0.2.9/33 table 5\n}\n",
+    );
+    let rules = lowered.model.static_rules.iter();
+    let rules: Vec<_> = rules.map(|r| (r.from.unwrap().prefix, r.priority.unwrap())).collect();
+    assert_eq!(rules, [(24, 16384), (64, 16384), (32, 16383)]);
+}
+
+#[test]
 fn names_of_the_machine() {
     struct Machine;
     impl NameTables for Machine {
