@@ -105,7 +105,8 @@ impl FileSystem for RealFiles {
             Ok(paths) => paths.flatten().collect(),
             Err(_) => Vec::new(),
         };
-        found.sort();
+        // By bytes, as the C library does: `a-b/x` comes before `a/x`.
+        found.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
         found
     }
 

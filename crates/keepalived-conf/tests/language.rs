@@ -331,6 +331,19 @@ fn the_real_file_system() {
 }
 
 #[test]
+fn included_files_are_in_the_order_of_their_whole_paths() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    for name in ["web", "web-checks"] {
+        std::fs::create_dir(path(name)).unwrap();
+        std::fs::write(path(name).join("a.conf"), name).unwrap();
+    }
+    std::fs::write(path("main"), "include */a.conf").unwrap();
+    let loaded = load(&keepalived_conf::files::PlainFiles, &path("main"), &options());
+    assert_eq!(flat(&loaded.tree.items), "web-checks; web");
+}
+
+#[test]
 fn damaged_files() {
     assert_eq!(said("\u{feff}a"), ["byte-order-mark "]);
     assert_eq!(shape("\u{feff}a"), "a");
