@@ -26,7 +26,7 @@ use super::record::Record;
 use super::relief::{self, Relief};
 use super::reload::{Upgrading, tell_of_failure};
 use super::serve::{HANGING, REFUSED, SERVING};
-use super::start;
+use super::start::{self, Paused};
 use super::upgrade::Predecessor;
 use super::watched::WatchSocket;
 use crate::cli::haproxy::Options;
@@ -105,7 +105,7 @@ pub(super) fn run(
     signals: Signals,
     starting: Option<Starting>,
     config: Config,
-    (directory, predecessor): (PathBuf, Option<Predecessor>),
+    (directory, predecessor, paused): (PathBuf, Option<Predecessor>, &mut Paused),
 ) -> u8 {
     let overview = orders::overview();
     let mut api = Listeners::default();
@@ -178,14 +178,21 @@ pub(super) fn run(
     // Its maps and lists may take hundreds of megabytes.
     drop(config);
     sys::memory::give_back();
-    master.run().unwrap_or_else(|error| {
+    let status = master.run().unwrap_or_else(|error| {
         log::error!("[haproxy.main()] {error}");
         1
-    })
+    });
+    if master.has_served {
+        paused.forget();
+    } else if let Some(worker) = &mut master.worker {
+        // Its sockets have to be closed before paused processes can listen again.
+        let _ = worker.child.signal(SIGKILL).and_then(|()| worker.child.wait());
+    }
+    status
 }
 
 impl Master {
-    fn run(mut self) -> Result<u8, String> {
+    fn run(&mut self) -> Result<u8, String> {
         let failed = |error: io::Error| error.to_string();
         let mut ready = Vec::new();
         loop {
@@ -449,12 +456,12 @@ impl Master {
         let undone = self.undone.take().filter(|_| !is_reloaded);
         self.history.serves(is_reloaded);
         if !self.has_served {
-            self.has_served = true;
             match start::write_pid(&self.options) {
                 // The file of the program before has the same number.
                 Err(error) if !self.former.is_empty() => log::warn!("{error}"),
                 written => drop(written?),
             }
+            self.has_served = true;
             start::relieve(&self.options, None);
             for former in &self.former {
                 let _ = former.child.signal(Signal::DumpData.number());

@@ -2,11 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
 use haproxy_cfg::model::Config;
+use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::{Environment, HaproxyLevel, Verdict, outages};
 use proxy::listen::{self, Listeners};
 use sys::caps::Capability;
@@ -57,6 +59,39 @@ impl PidFile {
                 "[haproxy.main()] the pidfile does not name process {pid} any more : {error}"
             );
         }
+    }
+}
+
+/// Processes of `-sf` and `-st` that have let go of their addresses for us. They take them again when this is dropped.
+#[derive(Default)]
+pub(super) struct Paused {
+    pids: Vec<u32>,
+    /// Our sockets on their ports.
+    sockets: Vec<TcpStream>,
+}
+
+impl Paused {
+    /// Notes the sockets that we have bound ourselves.
+    fn note(&mut self, bound: &Listeners, inherited: &Listeners) {
+        let new = bound.iter().zip(bound.not_in(inherited));
+        let new = new.filter(|(it, is_new)| *is_new && matches!(it.endpoint, Endpoint::Ip(_)));
+        self.sockets.extend(new.flat_map(|(it, _)| it.socket.try_clone()).map(TcpStream::from));
+    }
+
+    /// We serve or have served, and they were told to stop: their numbers may belong to others by now.
+    pub(super) fn forget(&mut self) {
+        self.pids.clear();
+        self.sockets.clear();
+    }
+}
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        // To close them is not enough: a child that has just been started may still have copies.
+        for socket in &self.sockets {
+            let _ = socket.shutdown(Shutdown::Read);
+        }
+        tell(self.pids.iter(), Signal::Resume);
     }
 }
 
@@ -212,15 +247,21 @@ pub(super) fn run(mut options: Options) -> u8 {
         }
     };
     let inherited = || options.sockets_from.as_deref().map(inherit::sockets).unwrap_or_default();
+    // Dropped after our sockets, beside which they could not listen again.
+    let mut paused = Paused::default();
     // It closes those that are not needed: clients would wait there in vain.
-    let Some(listeners) = bound.or_else(|| bind(&options, &config, inherited())) else { return 1 };
+    let bound = bound.or_else(|| bind(&options, &config, inherited(), &mut paused));
+    let Some(listeners) = bound else { return 1 };
     if options.master {
-        let origin = (directory, predecessor);
+        let origin = (directory, predecessor, &mut paused);
         return master::run(options, record, listeners, signals, starting, config, origin);
     }
     let watched = WatchSocket::listen();
     match alone(&options, config, listeners, signals, starting, watched.as_ref()) {
-        Ok(server) => server.run(watched),
+        Ok(server) => {
+            paused.forget();
+            server.run(watched)
+        }
         Err(error) => {
             log::error!("{error}");
             1
@@ -280,7 +321,12 @@ fn alone(
 }
 
 /// Binds all listeners that are not among the inherited ones; `None` on failure, which is logged.
-fn bind(options: &Options, config: &Config, mut inherited: Listeners) -> Option<Listeners> {
+fn bind(
+    options: &Options,
+    config: &Config,
+    mut inherited: Listeners,
+    paused: &mut Paused,
+) -> Option<Listeners> {
     let old = || options.finish.iter().chain(&options.terminate);
     let coming = VirtualIps::new(options);
     let bind = |known: &Listeners| listen::bind_again(config, known, &|ip| coming.expect(ip));
@@ -294,16 +340,18 @@ fn bind(options: &Options, config: &Config, mut inherited: Listeners) -> Option<
     }
     if result.is_err() && old().next().is_some() {
         // They may have bound an address without sharing it.
+        paused.pids.extend(old());
         tell(old(), Signal::Pause);
         for _ in 0..BIND_ATTEMPTS {
             result = bind(&inherited);
-            if result.is_ok() {
+            if let Ok(bound) = &result {
+                // A master waits for its worker instead, and must be able to close each socket later.
+                if !options.master {
+                    paused.note(bound, &inherited);
+                }
                 break;
             }
             std::thread::sleep(BIND_PAUSE);
-        }
-        if result.is_err() {
-            tell(old(), Signal::Resume);
         }
     }
     for error in result.as_ref().err().into_iter().flatten() {
