@@ -325,7 +325,8 @@ impl Table {
                 values.push(Shown { data, index, period, value: value.read(period, now), name });
             }
         }
-        let expires = self.settings.expire.map(|_| entry.expires.since(now));
+        let left = if entry.is_overdue { Duration::ZERO } else { entry.expires.since(now) };
+        let expires = self.settings.expire.map(|_| left);
         Row { key: entry.key.clone(), uses: entry.uses, expires, values }
     }
 
@@ -463,15 +464,15 @@ impl Table {
     }
 
     fn is_over(&self, entry: &Entry, now: Time) -> bool {
-        self.settings.expire.is_some() && entry.uses == 0 && entry.expires <= now
+        self.settings.expire.is_some()
+            && entry.uses == 0
+            && (entry.is_overdue || entry.expires <= now)
     }
 
     /// Removes at most `most` entries whose time is over.
     fn purge(&self, shard: &mut Shard, most: usize, now: Time) {
-        if self.settings.expire.is_none() {
-            return;
-        }
-        // Entries in use go to the end of the line, so that none is looked at twice.
+        let Some(expire) = self.settings.expire else { return };
+        // Entries in use go to the end of the line, so that no call has to walk along all idle connections again.
         for _ in 0..most.min(shard.len()) {
             let Some(place) = shard.oldest() else { return };
             let entry = shard.entry(place);
@@ -479,8 +480,7 @@ impl Table {
                 return;
             }
             if entry.uses > 0 {
-                let expires = entry.expires;
-                shard.use_again(place, expires);
+                shard.put_off(place, now + expire);
             } else {
                 shard.remove(place);
                 self.used.fetch_sub(1, Relaxed);

@@ -15,6 +15,8 @@ pub(super) struct Entry {
     pub(super) uses: u32,
     /// When it goes, if nobody uses it and the table lets entries expire.
     pub(super) expires: Time,
+    /// Its time is over, and only connections keep it: `expires` says when it is looked at next.
+    pub(super) is_overdue: bool,
     pub(super) values: Box<[Value]>,
     /// The number of its last change, where somebody wants to know; 0: none.
     pub(super) change: u64,
@@ -77,8 +79,9 @@ impl Shard {
             (self.entries.len() - 1) as u32
         });
         self.places.insert(key.clone(), place);
-        let expires = Time::default();
-        let entry = Entry { key, uses: 0, expires, values, change: 0, older: NONE, newer: NONE };
+        let (expires, older, newer) = (Time::default(), NONE, NONE);
+        let entry =
+            Entry { key, uses: 0, expires, is_overdue: false, values, change: 0, older, newer };
         self.entries[place as usize] = Some(entry);
         self.append(place);
         place
@@ -86,6 +89,17 @@ impl Shard {
 
     /// The entry is used now, and is the last one to go.
     pub(super) fn use_again(&mut self, place: u32, expires: Time) {
+        self.put_last(place, expires);
+        self.entry(place).is_overdue = false;
+    }
+
+    /// The time of an entry that connections follow is over: it is out of the way until then.
+    pub(super) fn put_off(&mut self, place: u32, until: Time) {
+        self.put_last(place, until);
+        self.entry(place).is_overdue = true;
+    }
+
+    fn put_last(&mut self, place: u32, expires: Time) {
         if self.newest != place {
             self.unlink(place);
             self.append(place);
@@ -98,7 +112,7 @@ impl Shard {
         let mut line: Vec<_> = self.from(0).map(|(place, entry)| (entry.expires, place)).collect();
         line.sort_unstable();
         for (expires, place) in line {
-            self.use_again(place, expires);
+            self.put_last(place, expires);
         }
     }
 
@@ -143,7 +157,7 @@ impl Shard {
                 return true;
             }
             let expires = self.entry(place).expires;
-            self.use_again(place, expires);
+            self.put_last(place, expires);
         }
         false
     }

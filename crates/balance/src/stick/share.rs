@@ -235,7 +235,7 @@ impl Table {
             Value::Rate(rate) => Datum::Rate(rate.parts(now)),
             Value::Name(name) => Datum::Name(name.clone()),
         });
-        // The time of an entry that connections follow begins when the last one ends.
+        // An entry that connections follow stays here, so it must not end there at once.
         let left = |expire| if entry.uses > 0 { expire } else { entry.expires.since(now) };
         Changed {
             number: entry.change,

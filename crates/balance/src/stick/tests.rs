@@ -98,6 +98,18 @@ fn the_end_of_a_connection_is_no_use_without_conn_cur() {
 }
 
 #[test]
+fn entries_that_only_connections_keep_are_not_looked_at_again_and_again() {
+    let table = table(10, Some(10 * SECOND), "gpc0");
+    assert!(table.track(&key(1), at(0)) && table.track(&key(2), at(0)));
+    assert_eq!(table.len(at(20_000)), 2);
+    assert!(table.shard(&key(1)).iter().all(|entry| entry.expires > at(20_000)));
+    assert_eq!(table.row_of(&key(1), at(20_000)).unwrap().expires, Some(Duration::ZERO));
+    table.touch(&key(2), at(21_000));
+    [1, 2].into_iter().for_each(|number| table.untrack(&key(number), at(22_000)));
+    assert_eq!([1, 2].map(|number| table.contains(&key(number), at(22_000))), [false, true]);
+}
+
+#[test]
 fn rows_are_not_held_all_at_once() {
     let table = table(3, None, "gpc0");
     for number in [3, 2, 1] {
