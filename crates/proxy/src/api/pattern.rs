@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use haproxy_cfg::model::Config;
 use sample::pattern::{Method, Reference, Which};
+use sample::raw;
 
 use super::command::{Answer, Call};
 use crate::state::lock;
@@ -140,7 +141,7 @@ fn show(call: &Call<'_>, map: bool) -> Answer {
         None => {
             for entry in named.list.entries() {
                 let value = entry.value();
-                let value = value.as_deref().map(String::from_utf8_lossy);
+                let value = value.as_deref().map(raw::hide);
                 line(entry.id, &entry.key, value.as_deref());
             }
         }
@@ -176,11 +177,11 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
     let pairs: Pairs = match (call.payload, named.words) {
         (Some(payload), []) => payload
             .lines()
-            .map(str::trim)
+            .map(str::trim_ascii)
             .filter(|line| !line.is_empty())
-            .map_while(|line| match line.split_once(char::is_whitespace) {
+            .map_while(|line| match line.split_once([' ', '\t']) {
                 _ if !map => Some((line.to_owned(), None)),
-                Some((key, value)) => Some((key.to_owned(), Some(value.trim().to_owned()))),
+                Some((key, value)) => Some((key.to_owned(), Some(value.trim_ascii().to_owned()))),
                 None => {
                     incomplete = Some(format!("Missing value for key '{line}'.\n"));
                     None
@@ -310,7 +311,7 @@ fn get(call: &Call<'_>, map: bool) -> Answer {
             None => write!(out, "no"),
             Some(entry) if map => {
                 let value = entry.value().unwrap_or_default();
-                let value = String::from_utf8_lossy(&value);
+                let value = raw::hide(&value);
                 write!(
                     out,
                     "yes, idx={index}, key=\"{}\", value=\"{value}\", type=\"str\"",

@@ -101,7 +101,7 @@ impl Filter {
     }
 
     fn key(table: &Table, text: &str) -> Result<Key, String> {
-        Key::from_bytes(table.settings().kind, text.as_bytes())
+        Key::from_bytes(table.settings().kind, &sample::raw::show(text.as_bytes()))
             .ok_or_else(|| "Invalid key\n".to_owned())
     }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Level};
+use sample::raw;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
@@ -145,8 +146,9 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         };
         let mut commands = split(&commands, [';']).peekable();
         while let Some(one) = commands.next() {
-            let words: Vec<_> =
-                split(one.trim(), [' ', '\t']).filter(|word| !word.is_empty()).collect();
+            // A blank at its end may be escaped.
+            let one = one.trim_matches('\r');
+            let words: Vec<_> = split(one, [' ', '\t']).filter(|word| !word.is_empty()).collect();
             let words: Vec<_> = words.iter().map(|word| unescape(word)).collect();
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
             let verb = words.first().map_or("", String::as_str);
@@ -183,7 +185,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             if session.prompt {
                 answer.push_str("> ");
             }
-            match write(stream, answer.as_bytes(), session.timeout).await {
+            match write(stream, &raw::show(answer.as_bytes()), session.timeout).await {
                 // Scripts send orders and close. But who leaves while it looks or waits wants nothing more.
                 Err(error) if has_left(&error) && !matches!(verb, "show" | "wait") => {}
                 written => written?,
@@ -311,7 +313,7 @@ impl Input {
                 return if is_long { Err(io::ErrorKind::InvalidData.into()) } else { Ok(None) };
             };
             let whole: Vec<u8> = self.bytes.drain(..=end).collect();
-            return Ok(Some(String::from_utf8_lossy(&whole[..end]).into_owned()));
+            return Ok(Some(raw::hide(&whole[..end])));
         }
         self.line(stream, timeout).await
     }
@@ -325,7 +327,7 @@ impl Input {
         loop {
             if let Some(end) = self.bytes.iter().position(|&byte| byte == b'\n') {
                 let line: Vec<u8> = self.bytes.drain(..=end).collect();
-                let line = String::from_utf8_lossy(&line);
+                let line = raw::hide(&line);
                 return Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()));
             }
             // Half a line is no command: `…/s1` may be the begin of `…/s10`.

@@ -190,9 +190,10 @@ impl Reference {
     /// What a text finds (`get acl`, `get map`), for each method that uses the list: the method, whether
     /// it ignores case, and the entry.
     pub fn look(&self, text: &str) -> Vec<(Method, bool, Option<Arc<Entry>>)> {
+        let text = crate::raw::show(text.as_bytes());
         let State { entries, views, .. } = &mut *self.state();
         let views = views.iter().map(|view| {
-            let value = Value::text(text.as_bytes());
+            let value = Value::text(&text);
             let found = value.view_as(view.method.wants());
             let id = found.and_then(|value| view.find(&value, |entry| entry.id));
             (view.method, view.fold, id.and_then(|id| entries.find(Which::Id(id)).pop()))

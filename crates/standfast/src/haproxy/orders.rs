@@ -282,7 +282,7 @@ fn line(reader: &mut impl io::BufRead, most: u64) -> io::Result<Option<String>> 
     if line.pop() != Some(b'\n') {
         return Ok(None);
     }
-    let line = String::from_utf8_lossy(&line);
+    let line = sample::raw::hide(&line);
     Ok(Some(line.trim_end_matches('\r').to_owned()))
 }
 
