@@ -77,6 +77,14 @@ fn an_engine_is_its_scope_of_the_file() {
 }
 
 #[test]
+fn the_name_of_an_argument_may_have_any_sign() {
+    let engine = ENGINE.replace("from=src path", "tcp:src/ip=src str(a=b)");
+    let config = read(" filter spoe engine one config engine", "", &engine).config.unwrap();
+    let arguments = &config.proxies[1].engines[0].messages[0].arguments;
+    assert_eq!([&*arguments[0].0, &*arguments[1].0], ["tcp:src/ip", ""]);
+}
+
+#[test]
 fn the_file_of_an_engine_has_conditional_blocks() {
     let filter = " filter spoe engine one config engine";
     let block =
