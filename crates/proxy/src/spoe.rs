@@ -37,6 +37,9 @@ use line::Line;
 pub(crate) use line::end_former;
 use way::{SPARES, Search, Way};
 
+/// Bytes of a frame that head and body leave to other arguments, however small `tune.maxrewrite` is.
+const LEAST_RESERVE: usize = 1024;
+
 /// An engine of a proxy at work.
 #[derive(Debug)]
 pub struct EngineState {
@@ -300,7 +303,8 @@ impl Session {
         // body would not fit into a frame.
         let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
         let tune = &self.txn.world.config.global.tune;
-        let room = tune.buffer.saturating_sub(tune.rewrite + head.size());
+        let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
+        let room = tune.buffer.saturating_sub(reserve + head.size());
         let complete = data.len() <= room && headers::is_complete(input, framing);
         let received = Received {
             // Nobody waits for more of it: a condition must hold or not.
