@@ -278,7 +278,8 @@ fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
 fn hello<'a>(inputs: &Inputs<'a>, read: fn(&'a [u8]) -> Option<Value<'a>>) -> Found<'a> {
     let data = inputs.payload.data;
     match data {
-        [22, 3, _, high, low, rest @ ..] => {
+        // Some servers take records of any later version, which must not hide a name from rules.
+        [22, 3..=255, _, high, low, rest @ ..] => {
             let length = usize::from(u16::from_be_bytes([*high, *low]));
             match rest.get(..length) {
                 Some(hello) if hello.first() == Some(&1) => read(hello).into(),
@@ -286,7 +287,7 @@ fn hello<'a>(inputs: &Inputs<'a>, read: fn(&'a [u8]) -> Option<Value<'a>>) -> Fo
                 None => open(inputs.payload),
             }
         }
-        [22, 3, ..] | [22] | [] => open(inputs.payload),
+        [22, 3..=255, ..] | [22] | [] => open(inputs.payload),
         _ => Found::Nothing,
     }
 }
