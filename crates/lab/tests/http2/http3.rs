@@ -169,9 +169,11 @@ enum Said {
     Asks(Vec<u8>, bool),
     /// Something about the connection.
     Tells(Vec<u8>),
+    /// It wants no more of the proxy's control stream.
+    Stops,
 }
 
-use Said::{Asks, Tells};
+use Said::{Asks, Stops, Tells};
 
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     let length = 0x4000 | payload.len() as u16;
@@ -288,6 +290,7 @@ fn rows() -> Vec<(&'static str, Vec<Said>, &'static str)> {
             "STREAM_CREATION_ERROR",
         ),
         ("6.2.1 no settings", tell(&say![[0], frame(7, b"\0")]), "MISSING_SETTINGS"),
+        ("6.2.1 the other one is stopped", vec![Stops], "CLOSED_CRITICAL_STREAM"),
         ("6.2.2 a pushed stream", tell(&[1, 0]), "STREAM_CREATION_ERROR"),
         ("6.2.3 a stream that nobody knows", tell(&[0x21, 1, 2, 3]), "alive"),
         ("7.1 a frame that is cut off", ask(say![fields(&POST), [0, 9, 1]]), "FRAME_ERROR"),
@@ -352,6 +355,12 @@ async fn play(endpoint: &Endpoint, port: u16, said: &[Said]) -> String {
                 if let Ok(mut sending) = connection.open_uni().await {
                     let _ = sending.write_all(bytes).await;
                     kept.push(sending);
+                }
+            }
+            Stops => {
+                if let Ok(mut control) = connection.accept_uni().await {
+                    let _ = control.stop(VarInt::from_u32(0x100));
+                    connection.closed().await;
                 }
             }
         }

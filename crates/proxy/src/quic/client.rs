@@ -337,6 +337,10 @@ impl Client {
                     self.writable.push((self.exchanges[at].turn, self.exchanges[at].id));
                 }
             }
+            // Our control stream must stay (RFC 9114, section 6.2.1). It has the same number as the first request.
+            StreamEvent::Stopped { id, .. } if id.dir() == Dir::Uni => {
+                self.fail(Code::ClosedCriticalStream);
+            }
             // Nobody waits for the response.
             StreamEvent::Stopped { id, .. } => {
                 if let Some(at) = self.place_of(id) {
