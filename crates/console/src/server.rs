@@ -185,6 +185,7 @@ impl From<Malformed> for Missing {
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     async fn serve(&mut self, seat: &Seat) -> io::Result<()> {
         let console = &seat.console;
+        let mut is_first = true;
         loop {
             if self.input.is_empty() && !matches!(timeout(WAITING, self.more()).await, Ok(Ok(()))) {
                 return Ok(());
@@ -198,11 +199,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Err(Missing::Gone) => return Ok(()),
                 Err(Missing::Refused(problem)) => return self.refuse(problem).await,
             };
-            seat.set_asks(true);
-            match routes::react(console, seat.client, &request).await {
+            // Anybody may ask for health: who sends requests ahead is never between two of them. A wrong token is
+            // refused without a wait.
+            let is_known =
+                matches!(seat.client, Client::Local { .. }) || request.head.has(b"authorization");
+            seat.set_asks(std::mem::take(&mut is_first) || is_known);
+            let reaction = routes::react(console, seat.client, &request).await;
+            // One that takes no answer gives way too. Those who follow something have a limit of their own.
+            seat.set_asks(!matches!(reaction, Reaction::Answer(_)));
+            match reaction {
                 Reaction::Answer(answer) => {
-                    // From here on it is up to the client: one that takes no answer gives way too.
-                    seat.set_asks(false);
                     let is_head = request.head.method() == b"HEAD";
                     self.write(&answer, keep_alive, is_head).await?;
                 }

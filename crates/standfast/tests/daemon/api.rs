@@ -23,6 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_master_says_so_while_the_balancer_hangs", hung),
     ("who_stalls_or_floods_harms_nobody", hostile),
     ("who_takes_no_answers_gives_way", deaf),
+    ("who_sends_requests_ahead_gives_way", ahead),
     ("the_latest_of_many_proxies_is_known", many_proxies),
     ("a_plan_compares_a_file_with_its_own_proxy", two_proxies),
     ("its_process_comes_with_clients_and_may_die", on_demand),
@@ -382,6 +383,24 @@ fn deaf(stage: &mut Stage) {
     };
     // All places of an address.
     let _deaf: Vec<_> = (0..32).map(ask).collect();
+    let health = request("GET", "/v1/health?instance=A", "");
+    let (status, told) = exchange(remote().expect("a connection"), &health);
+    assert_eq!(status, 200, "{told}");
+}
+
+fn ahead(stage: &mut Stage) {
+    stage.start(&format!("global_defs {{\n api_listen 9112\n}}\n{CONFIG}"));
+    let remote = || stage.lab.node(1).run(|| TcpStream::connect(("127.0.0.1", 9112)));
+    // They wait for each other at the state of the node, and so one of each client is always under way.
+    let many = "GET /v1/health HTTP/1.1\r\nHost: x\r\n\r\n".repeat(400);
+    // All places of an address.
+    let mut greedy: Vec<_> = (0..32).map(|_| remote().expect("a connection")).collect();
+    for stream in &mut greedy {
+        stream.write_all(many.as_bytes()).expect("requests");
+    }
+    for stream in &mut greedy {
+        stream.read_exact(&mut [0]).expect("the beginning of an answer");
+    }
     let health = request("GET", "/v1/health?instance=A", "");
     let (status, told) = exchange(remote().expect("a connection"), &health);
     assert_eq!(status, 200, "{told}");
