@@ -106,7 +106,7 @@ impl fmt::Display for Key {
                 b'\r' => f.write_str("\\r"),
                 b'\t' => f.write_str("\\t"),
                 0x1b => f.write_str("\\e"),
-                _ => write!(f, "\\x{byte:02x}"),
+                _ => write!(f, "\\x{byte:02X}"),
             }),
             Self::Binary(bytes) => bytes.iter().try_for_each(|byte| write!(f, "{byte:02X}")),
         }

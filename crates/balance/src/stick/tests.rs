@@ -189,6 +189,7 @@ fn rows_read_as_in_show_table() {
 fn values_become_keys_of_the_tables_type() {
     use KeyType::{Binary, Integer, Ip, Ipv6, Text};
     let show = |key: Option<Key>| key.map_or_else(|| "-".to_owned(), |key| key.to_string());
+    assert_eq!(Key::Text(b"\xc3\xa4"[..].into()).to_string(), "\\xC3\\xA4");
     let address = |kind, text: &str| show(Key::from_address(kind, text.parse().unwrap()));
     assert_eq!(address(Ip, "198.51.100.7"), "198.51.100.7");
     assert_eq!(address(Ipv6, "198.51.100.7"), "::ffff:198.51.100.7");
