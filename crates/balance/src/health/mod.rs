@@ -133,9 +133,10 @@ impl Health {
     }
 
     /// A reload may have corrected the check that took the server down: if the next one passes, it is up without
-    /// `rise` further ones.
+    /// `rise` further ones. Not with `init-state fully-down`, which asks for all of them.
     pub fn give_chance(&mut self) {
-        self.has_chance = !self.check.allows() && !self.is_maintained();
+        let is_strict = self.settings.initial == Initial::FullyDown;
+        self.has_chance = !is_strict && !self.check.allows() && !self.is_maintained();
     }
 
     /// A reload may have corrected the agent, or been meant to end what it once said: `down`, `drain` and `maint` last

@@ -363,6 +363,16 @@ fn only_the_first_check_after_a_reload_brings_a_server_up_alone() {
     }
 }
 
+#[test]
+fn with_fully_down_a_reload_spares_no_check() {
+    let mut health = Health::new(Settings { initial: Initial::FullyDown, ..checked() }, START);
+    health.give_chance();
+    for expected in [State::Stopped, State::Running] {
+        health.handle(Event::Check(Outcome::Passed), START);
+        assert_eq!(health.state(), expected);
+    }
+}
+
 /// Who takes a wrong check out of the file wants the server back.
 #[test]
 fn a_server_is_not_down_for_those_who_are_not_asked_any_more() {
