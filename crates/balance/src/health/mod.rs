@@ -118,6 +118,13 @@ impl Health {
         let before = std::mem::replace(&mut self.settings, settings);
         let (agent, track) = (before.agent.is_some(), before.track.is_some());
         self.forget_who_is_gone(Sources { check: before.check, agent, track }, now);
+        // Without checks nobody would end what the old `init-state` has said.
+        let waits = !self.settings.check && self.state == State::Stopped && !self.check.is_up();
+        let is_free = self.settings.track.is_none() && self.agent.allows() && !self.is_maintained();
+        if before.initial != self.settings.initial && waits && is_free {
+            let state = self.begin();
+            self.enter(state, now);
+        }
         let disabled = before.disabled;
         if self.settings.disabled && !disabled {
             self.admin |= admin::MAINTAINED | admin::DISABLED;

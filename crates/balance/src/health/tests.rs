@@ -373,6 +373,25 @@ fn with_fully_down_a_reload_spares_no_check() {
     }
 }
 
+#[test]
+fn a_server_without_checks_is_up_when_its_init_state_goes() {
+    let waiting = |settings| Settings { initial: Initial::Down, ..settings };
+    let asked = || Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
+    let down = Event::Agent(Report { up: Some(false), ..Report::default() });
+    for (settings, event, expected) in [
+        (Settings::default(), Event::Tick, State::Running),
+        (Settings::default(), Event::Order(Order::Maintain), State::Stopped),
+        (asked(), Event::Tick, State::Running),
+        (asked(), down, State::Stopped),
+        (checked(), Event::Check(Outcome::Failed), State::Stopped),
+    ] {
+        let mut health = Health::new(waiting(settings.clone()), START);
+        health.handle(event, START);
+        health.reconfigure(settings, START);
+        assert_eq!(health.state(), expected);
+    }
+}
+
 /// Who takes a wrong check out of the file wants the server back.
 #[test]
 fn a_server_is_not_down_for_those_who_are_not_asked_any_more() {
