@@ -49,6 +49,8 @@ pub struct Health {
     has_chance: bool,
     /// See [`Self::hear_agent_afresh`].
     is_agent_new: bool,
+    /// The last weight that the agent has told.
+    agent_weight: Option<u32>,
     tracked: Option<View>,
     /// Errors in traffic, one after the other.
     errors: u32,
@@ -75,6 +77,7 @@ impl Health {
             agent: Counter::new(settings.agent.is_some() && !settings.added, 1, 1),
             has_chance: false,
             is_agent_new: false,
+            agent_weight: None,
             tracked: None,
             errors: 0,
             changed: now,
@@ -146,8 +149,8 @@ impl Health {
         self.has_chance = !is_strict && !self.check.allows() && !self.is_maintained();
     }
 
-    /// A reload may have corrected the agent, or been meant to end what it once said: `down`, `drain` and `maint` last
-    /// only if its next answer repeats them. Many agents never say `up` or `ready`.
+    /// A reload may have corrected the agent, or been meant to end what it once said: `down`, `drain`, `maint` and `0%`
+    /// last only if its next answer repeats them. Many agents never say `up` or `ready`.
     pub fn hear_agent_afresh(&mut self) {
         self.is_agent_new = true;
     }
@@ -169,6 +172,7 @@ impl Health {
         }
         if unasked {
             self.agent.doubt();
+            self.agent_weight = None;
             if std::mem::take(&mut self.by_agent) {
                 self.admin &= !(admin::MAINTAINED | admin::DRAINED);
             }
@@ -244,9 +248,12 @@ impl Health {
     }
 
     fn told_by_agent(&mut self, report: &Report, now: Time, changes: &mut Vec<Change>) {
-        changes.extend(report.weight.map(Change::Weight));
-        changes.extend(report.maxconn.map(Change::MaxConnections));
         let is_new = !report.says_nothing() && std::mem::take(&mut self.is_agent_new);
+        let was_emptied = is_new && self.agent_weight == Some(0);
+        let weight = report.weight.or(was_emptied.then_some(self.settings.weight));
+        self.agent_weight = weight.or(self.agent_weight);
+        changes.extend(weight.map(Change::Weight));
+        changes.extend(report.maxconn.map(Change::MaxConnections));
         let takes_back = is_new && self.by_agent && !self.settings.disabled;
         if let Some(order) = report.order.or(takes_back.then_some(Order::Ready)) {
             self.obey(order, &Cause::Agent, now, changes);
@@ -438,13 +445,14 @@ impl Health {
     }
 
     /// What HAProxy's columns do not tell: 1 it tracks another server, 2 the last order came from its agent, 16 that has
-    /// said `down`; and what is left of a reload: 4 [`Self::give_chance`], 8 [`Self::hear_agent_afresh`].
+    /// said `down`, 32 `0%`; and what is left of a reload: 4 [`Self::give_chance`], 8 [`Self::hear_agent_afresh`].
     pub fn own_bits(&self) -> u32 {
         u32::from(self.settings.track.is_some())
             | u32::from(self.by_agent) << 1
             | u32::from(self.has_chance) << 2
             | u32::from(self.is_agent_new) << 3
             | u32::from(self.settings.agent.is_some() && !self.agent.is_up()) << 4
+            | u32::from(self.agent_weight == Some(0)) << 5
     }
 
     /// After [`Self::restore`]: `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and [`Self::own_bits`]. What
@@ -455,6 +463,7 @@ impl Health {
         self.agent.enabled &= !is_off(agent);
         self.by_agent = own & 2 != 0;
         (self.has_chance, self.is_agent_new) = (own & 4 != 0, own & 8 != 0);
+        self.agent_weight = (own & 32 != 0).then_some(0);
         if own & 16 != 0 {
             self.agent.settle(false);
         }

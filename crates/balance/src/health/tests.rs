@@ -180,6 +180,29 @@ fn an_agent_that_says_nothing_after_a_reload_takes_nothing_back() {
 }
 
 #[test]
+fn a_weight_of_0_ends_if_the_agent_does_not_repeat_it_after_a_reload() {
+    let agent = Some(Duration::from_secs(2));
+    let settings = Settings { agent, weight: 10, ..Settings::default() };
+    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 10).unwrap());
+    let weight = |changes: Vec<Change>| {
+        changes.iter().find_map(|it| if let Change::Weight(it) = it { Some(*it) } else { None })
+    };
+    for (before, after, expected) in
+        [("0%\n", "up\n", Some(10)), ("0%\n", "0%\n", Some(0)), ("50%\n", "up\n", None)]
+    {
+        let mut old = Health::new(settings.clone(), START);
+        old.handle(said(before), START);
+        assert_eq!(weight(old.handle(said("up\n"), START)), None);
+        old.hear_agent_afresh();
+        let (mut new, (check, agent)) = (Health::new(settings.clone(), START), old.check_bits());
+        new.restore_sources(check.into(), agent.into(), old.own_bits(), START);
+        for mut health in [old, new] {
+            assert_eq!(weight(health.handle(said(after), START)), expected, "{before}{after}");
+        }
+    }
+}
+
+#[test]
 fn an_agent_moves_state_weight_and_limits() {
     let settings =
         Settings { agent: Some(Duration::from_secs(2)), weight: 10, ..Settings::default() };
