@@ -128,6 +128,10 @@ impl SocketCounters {
 /// Clients that have sent their first bytes with their first packet, and are not accepted yet.
 const FAST: i32 = 1024;
 
+/// Held while sockets begin or cease to listen: a thread gets to a configuration in its own time, and must not undo an
+/// order that comes meanwhile.
+static SWITCHING: Mutex<()> = Mutex::new(());
+
 /// A listener at work, and what it deals connections out by. A reload changes that while it waits.
 #[derive(Debug)]
 pub(crate) struct ListenerContext {
@@ -164,6 +168,7 @@ impl ListenerContext {
     /// Sets the options of the socket that `before` did not set, and listens.
     pub(crate) fn prepare(&self, before: Option<&Self>) {
         let socket = SockRef::from(&self.bound.socket);
+        let alone = lock(&SWITCHING);
         // A socket that somebody else bound, or `shutdown frontend` closed, may not listen yet.
         if !self.bound.front.paused.load(Ordering::Relaxed) {
             listen(&socket, &self.bound.bind_state.bind, &self.bound.front);
@@ -171,6 +176,7 @@ impl ListenerContext {
             // The master has made it listen for the reload: clients would wait there, and not try elsewhere.
             let _ = socket.shutdown(Shutdown::Read);
         }
+        drop(alone);
         let wanted = self.wanted();
         if before.is_some_and(|before| before.wanted() == wanted) {
             return;
@@ -337,6 +343,7 @@ fn listen(socket: &SockRef<'_>, bind: &Bind, front: &ProxyState) {
 
 /// Makes the system refuse connections to a frontend, or take them again. `false`: it did so before.
 pub(crate) fn pause(front: &ProxyState, listeners: &Listeners, pause: bool) -> bool {
+    let _alone = lock(&SWITCHING);
     if front.paused.load(Ordering::Relaxed) == pause {
         return false;
     }
@@ -357,6 +364,12 @@ pub(crate) fn pause(front: &ProxyState, listeners: &Listeners, pause: bool) -> b
     }
     front.paused.store(pause, Ordering::Relaxed);
     true
+}
+
+/// Keeps threads that have yet to get to an earlier configuration from listening for a frontend that is shut down.
+pub(crate) fn give_up(front: &ProxyState) {
+    let _alone = lock(&SWITCHING);
+    front.paused.store(true, Ordering::Relaxed);
 }
 
 /// Tells the journal if clients wait because of a `maxconn`.

@@ -295,7 +295,10 @@ fn state(
             None => Arc::new(AtomicU32::new(proxy.maxconn.unwrap_or(0))),
         },
         arriving: Arc::default(),
-        paused: front.map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
+        // One that is shut down leaves its former self paused, and listens after the next reload.
+        paused: front
+            .filter(|_| !proxy.is_shut_down)
+            .map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
         waiters,
         pool,
         engines: proxy

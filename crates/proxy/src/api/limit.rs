@@ -65,6 +65,7 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
                 }
             });
             closed.map_err(|error| error + "\n")?;
+            accept::give_up(&frontend);
             // Others have these sockets too (the master): nobody listens on them any more. A reload does.
             let binds = &frontend.config.binds;
             for listener in call.proxy.listeners().iter() {
