@@ -25,7 +25,7 @@ use super::programs::{self, Programs};
 use super::record::Record;
 use super::relief::{self, Relief};
 use super::reload::{Upgrading, tell_of_failure};
-use super::serve::{HANGING, REFUSED, SERVING};
+use super::serve::{self, HANGING, REFUSED, SERVING};
 use super::start::{self, Paused};
 use super::upgrade::Predecessor;
 use super::watched::WatchSocket;
@@ -216,8 +216,8 @@ impl Master {
             let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
             let deadline = deadline.into_iter().chain(upgrade).chain(self.silence_timeout()).min();
             let woken = self.events.wait(deadline, &mut ready).map_err(failed)?;
-            while let Ok(Some(received)) = self.signals.read() {
-                self.obey(received.signal);
+            for signal in serve::waiting(&mut self.signals) {
+                self.obey(signal);
             }
             self.hear_worker()?;
             if ready.contains(&FILES) {

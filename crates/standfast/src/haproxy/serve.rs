@@ -203,8 +203,8 @@ impl Server {
                 log::error!("waiting for signals: {error}");
                 return Ended::With(1);
             }
-            while let Ok(Some(received)) = self.signals.read() {
-                if let Some(ended) = self.obey_signal(received.signal) {
+            for signal in waiting(&mut self.signals) {
+                if let Some(ended) = self.obey_signal(signal) {
                     return ended;
                 }
             }
@@ -385,6 +385,14 @@ impl Server {
         self.listeners = listeners;
         Ok(())
     }
+}
+
+/// The signals that have come. The system hands them out by their numbers, so SIGTTIN before the SIGTTOU that it was to
+/// end: nobody would be accepted any more.
+pub(super) fn waiting(signals: &mut Signals) -> Vec<Signal> {
+    let mut all: Vec<_> = std::iter::from_fn(|| Some(signals.read().ok()??.signal)).collect();
+    all.sort_by_key(|signal| *signal == Signal::Resume);
+    all
 }
 
 /// Has so many more threads for a moment.
