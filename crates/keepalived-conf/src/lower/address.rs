@@ -24,8 +24,8 @@ const FLAGS: [(&str, AddressFlags); 4] = [
 ];
 
 impl Context<'_> {
-    /// One line. What is wrong with an option drops the option, or the line where half of it
-    /// would be another address.
+    /// One line. What is wrong with an option drops the option or the line, whichever Keepalived drops: nodes whose
+    /// lists of addresses differ reject each other's adverts.
     pub(super) fn address(&mut self, item: &Item, is_static: bool) -> Option<Address> {
         let mut words = Words::of(item);
         let first = words.next()?;
@@ -55,6 +55,9 @@ impl Context<'_> {
             wrong |= self.address_option(&mut address, word, &mut words, is_static).is_none();
         }
         if wrong {
+            if let Some(told) = self.diagnostics.last_mut() {
+                told.help.push(format!("until then {} is not set", network.address));
+            }
             return None;
         }
         if network.family() == Family::V6 && address.kernel.label.take().is_some() {
@@ -119,13 +122,19 @@ impl Context<'_> {
             }
             _ => {
                 let Some(value) = self.option_value(words, keyword, word) else {
-                    return Some(());
+                    return (keyword.name == "track_group").then_some(());
                 };
                 match keyword.name {
-                    "brd" | "broadcast" => {
-                        address.kernel.broadcast = self.broadcast(value, address.network);
-                    }
+                    "brd" | "broadcast" => self.broadcast(address, value)?,
                     "dev" => {
+                        if let Some(first) = &address.dev {
+                            Language::DuplicateEntry
+                                .error("an address has one `dev`")
+                                .at(value.span, "the line is ignored")
+                                .also(first.span, "the first one")
+                                .report_to(self);
+                            return None;
+                        }
                         address.dev = self.interface(value, "dev");
                         address.interface = address.dev.as_ref().map(|n| n.text.clone());
                     }
@@ -140,11 +149,7 @@ impl Context<'_> {
                         }
                         address.kernel.label = Some(value.to_string());
                     }
-                    "peer" => {
-                        let (peer, _) = self.network(value, "peer")?;
-                        address.kernel.peer = Some(peer.address);
-                        address.kernel.prefix_len = peer.prefix;
-                    }
+                    "peer" => self.other_end(address, value),
                     "preferred_lft" => {
                         address.kernel.preferred_lft = self.lifetime(value).unwrap_or(FOREVER);
                     }
@@ -164,24 +169,50 @@ impl Context<'_> {
         Some(())
     }
 
-    fn broadcast(&mut self, token: &Token, network: Network) -> Option<Ipv4Addr> {
-        let written = match &**token {
+    /// `brd`. `None`: the address cannot be used.
+    fn broadcast(&mut self, address: &mut Address, token: &Token) -> Option<()> {
+        let network = address.network;
+        let IpAddr::V4(own) = network.address else {
+            Language::FamilyMismatch
+                .error("an IPv6 address has no broadcast address")
+                .at(token.span, "the line is ignored")
+                .report_to(self);
+            return None;
+        };
+        let host = u32::MAX.checked_shr(network.prefix.into()).unwrap_or(0);
+        address.kernel.broadcast = match &**token {
             "+" | "-" if network.prefix > 30 => {
                 Language::NoEffect
                     .warning(format!("a /{} has no broadcast address", network.prefix))
                     .at(token.span, "ignored")
                     .report_to(self);
-                return None;
+                None
             }
-            "+" | "-" => None,
-            _ => Some(self.ip_token(token, "brd", &[4])?.0),
+            "+" => Some(Ipv4Addr::from_bits(own.to_bits() | host)),
+            "-" => Some(Ipv4Addr::from_bits(own.to_bits() & !host)),
+            written => {
+                let Ok(ip) = written.parse() else {
+                    self.bad_address(token, "brd");
+                    return None;
+                };
+                Some(ip)
+            }
         };
-        let IpAddr::V4(own) = network.address else { return None };
-        let host = u32::MAX.checked_shr(network.prefix.into()).unwrap_or(0);
-        match written {
-            Some(IpAddr::V4(ip)) => Some(ip),
-            _ if &**token == "+" => Some(Ipv4Addr::from_bits(own.to_bits() | host)),
-            _ => Some(Ipv4Addr::from_bits(own.to_bits() & !host)),
+        Some(())
+    }
+
+    /// `peer`. The address is set without one that cannot be used.
+    fn other_end(&mut self, address: &mut Address, token: &Token) {
+        let family = address.network.family();
+        match parse_network(token) {
+            Ok((peer, _)) if peer.family() == family => {
+                address.kernel.peer = Some(peer.address);
+                address.kernel.prefix_len = peer.prefix;
+            }
+            _ => Language::BadAddress
+                .error(format!("`{}` is not an {family} address for `peer`", &**token))
+                .at(token.span, "the address is set without a peer")
+                .report_to(self),
         }
     }
 

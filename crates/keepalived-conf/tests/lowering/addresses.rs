@@ -70,6 +70,29 @@ fn a_broadcast_address_needs_host_bits() {
     assert_eq!(codes(&lowered), [Language::NoEffect, Language::NoEffect]);
 }
 
+/// As in Keepalived, whose adverts must list the same addresses.
+#[test]
+fn a_wrong_option_costs_the_address_or_only_itself() {
+    for (line, is_set) in [
+        ("192.0.2.1/24 dev", false),
+        ("192.0.2.1/24 dev eth0 label", false),
+        ("192.0.2.1/24 dev eth0 dev eth1", false),
+        ("192.0.2.1/24 brd 192.0.2.256", false),
+        ("192.0.2.1/24 brd 192.0.2.255/24", false),
+        ("2001:db8::1/64 brd +", false),
+        ("192.0.2.1/24 peer gateway", true),
+        ("192.0.2.1/24 peer 2001:db8::1", true),
+        ("192.0.2.1/24 scope globl", true),
+        ("192.0.2.1/24 track_group", true),
+    ] {
+        let lowered = read(&format!("static_ipaddress {{\n {line}\n}}\n"));
+        let set =
+            lowered.model.static_addresses.iter().map(|a| (a.kernel.prefix_len, a.kernel.peer));
+        assert_eq!(set.collect::<Vec<_>>(), Vec::from_iter(is_set.then_some((24, None))), "{line}");
+        assert_eq!(codes(&lowered).len(), 1, "{line}");
+    }
+}
+
 #[test]
 fn vmac_names_and_macs() {
     let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 5\n use_vmac\n virtual_ipaddress {\n 192.0.2.1\n }\n}\n\
