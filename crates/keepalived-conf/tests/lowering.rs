@@ -411,6 +411,24 @@ fn weights_of_references() {
 }
 
 #[test]
+fn a_reference_that_keepalived_passes_over_is_not_tracked() {
+    let defined = "vrrp_script a {\n script /bin/true\n}\ntrack_file f {\n file /run/f\n}\n";
+    for (list, line, is_tracked) in [
+        ("track_interface", "eth1 reverse", false),
+        ("track_script", "a noreverse", false),
+        ("track_script", "a reverse weight 5", false),
+        ("track_file", "f weight 5 revers", false),
+        ("track_file", "f weight 5 reverse please", true),
+        ("track_script", "a weight 5 revers", true),
+    ] {
+        let lowered = read(&(defined.to_owned() + &router(&format!("{list} {{\n {line}\n }}"))));
+        let tracks = &lowered.model.vrrp[0].tracks;
+        let tracked = tracks.interfaces.len() + tracks.scripts.len() + tracks.files.len();
+        assert_eq!((tracked, codes(&lowered).len()), (usize::from(is_tracked), 1), "{line}");
+    }
+}
+
+#[test]
 fn a_reference_keeps_the_greatest_weight_of_old_versions() {
     let script = "vrrp_script a {\n script /bin/true\n}\n".to_owned();
     let tracks = "track_script {\n a weight -254\n }\ntrack_interface {\n eth1 weight 254\n }";

@@ -20,7 +20,7 @@ const fn references(id: B, title: &'static str, doc: &'static str, good: &'stati
         title,
         doc,
         content: Content::Lines {
-            grammar: "NAME [weight NUMBER] [reverse | noreverse]",
+            grammar: "NAME [weight NUMBER [reverse | noreverse]]",
             options: Some(B::TrackOptions),
             good,
             bad: "nothing_of_this_name weight 500",

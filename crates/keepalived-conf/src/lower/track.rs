@@ -288,7 +288,10 @@ impl Context<'_> {
                 }
             };
             let words = &mut Words::after(item);
-            let Some((weight, weight_at)) = self.reference_weight(words, kind, inherited) else {
+            let read = self
+                .begins_with_weight(words)
+                .then(|| self.reference_weight(words, kind, inherited));
+            let Some((weight, weight_at)) = read.flatten() else {
                 // Keepalived passes over such a line. To track it would be something new on this node.
                 if let Some(told) = self.diagnostics.last_mut() {
                     told.help.push(format!(
@@ -300,6 +303,18 @@ impl Context<'_> {
             };
             self.track(list, Name::new(&**token, token.span), weight, weight_at, title);
         }
+    }
+
+    /// Whether `weight` stands before `reverse` and its opposite, as Keepalived demands.
+    fn begins_with_weight(&mut self, words: &Words<'_>) -> bool {
+        let is_direction =
+            |word: &&Token| matches!(&***word, "reverse" | "noreverse" | "no_reverse");
+        let Some(word) = words.peek().filter(is_direction) else { return true };
+        Language::BadSyntax
+            .error(format!("`{}` needs `weight NUMBER` before it", &**word))
+            .at(word.span, "the line is ignored")
+            .report_to(self);
+        false
     }
 
     /// `track_proxy [frontend NAME | backend NAME] …`: a line, because Keepalived would take the rest of
@@ -340,7 +355,8 @@ impl Context<'_> {
         list.push(Tracked { name, weight, weight_at: NotCompared(weight_at) });
     }
 
-    /// The weight in force, and where this line changes it. `None` if the first option is wrong.
+    /// The weight in force, and where this line changes it. `None` if the first option is wrong, or the
+    /// word behind the weight of a file.
     fn reference_weight(
         &mut self,
         words: &mut Words<'_>,
@@ -360,7 +376,7 @@ impl Context<'_> {
             let first = std::mem::take(&mut leads);
             let Some(keyword) = self.option(BlockId::TrackOptions, word) else {
                 self.unknown_option(word, BlockId::TrackOptions, "a tracked thing");
-                if first {
+                if first || (kind == Some(Kind::File) && reverse.is_none()) {
                     return None;
                 }
                 continue;
