@@ -429,6 +429,18 @@ fn a_reference_that_keepalived_passes_over_is_not_tracked() {
 }
 
 #[test]
+fn slips_in_a_tracked_file_count_as_in_keepalived() {
+    for (defined, line) in [("weight \u{2212}20", "f"), ("weight 9", "f weight high")] {
+        let file =
+            format!("track_file f {{\n file /run/f\n {defined}\n init_file 1 overwite\n}}\n");
+        let lowered = read(&(file + &router(&format!("track_file {{\n {line}\n }}"))));
+        assert_eq!(lowered.model.vrrp[0].tracks.files[0].weight.value, 0, "{defined}");
+        assert_eq!(lowered.model.track_files[0].init.as_ref().map(|init| init.value), Some(1));
+        assert_eq!(codes(&lowered), [Language::BadNumber; 2]);
+    }
+}
+
+#[test]
 fn a_reference_keeps_the_greatest_weight_of_old_versions() {
     let script = "vrrp_script a {\n script /bin/true\n}\n".to_owned();
     let tracks = "track_script {\n a weight -254\n }\ntrack_interface {\n eth1 weight 254\n }";

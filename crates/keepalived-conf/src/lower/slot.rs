@@ -303,7 +303,7 @@ impl Read for Weight {
         let (value, span) = match whole(token) {
             // Keepalived adds such a weight.
             Ok(value) if keyword.nearest => cx.weight_within((value, token.span), most),
-            _ => cx.integer_token(token, keyword.name, -most, most)?,
+            _ => cx.weight_token(token, most)?,
         };
         let mut weight = Self { value: i16::try_from(value).ok()?, reverse: false };
         for word in &item.args[1..] {

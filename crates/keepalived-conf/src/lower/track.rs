@@ -385,8 +385,7 @@ impl Context<'_> {
                 ("weight", Value::Int { .. }) => match self.option_value(words, keyword, word) {
                     Some(number) => {
                         let number = self.without_tail(number, keyword);
-                        let read =
-                            self.integer_token(&number, "weight", -most_written, most_written);
+                        let read = self.weight_token(&number, most_written);
                         value = read.map(|read| self.weight_within(read, most)).or(value);
                     }
                     None if first => return None,
@@ -402,6 +401,20 @@ impl Context<'_> {
             reverse: reverse.map_or(inherited.reverse, |(reverse, _)| reverse),
         };
         Some((weight, span))
+    }
+
+    /// A weight. A word that does not begin like a number (`- 20`) is 0, as in Keepalived: with the weight that
+    /// held before, a failure that has always been FAULT might move nothing.
+    pub(super) fn weight_token(&mut self, token: &Token, most: i64) -> Written<i64> {
+        let digits = token.strip_prefix(['+', '-']).unwrap_or(token);
+        if digits.starts_with(|c: char| c.is_ascii_digit()) {
+            return self.integer_token(token, "weight", -most, most);
+        }
+        Language::BadNumber
+            .error(format!("`weight` needs a number, not `{}`", &**token))
+            .at(token.span, "0 is used: a failure is FAULT")
+            .report_to(self);
+        Some((0, token.span))
     }
 
     /// The nearest weight in the range: without any, a failure would be FAULT.
@@ -549,10 +562,10 @@ impl Read for InitFile {
             match (&**word, whole(word)) {
                 ("overwrite", _) => init.overwrite = true,
                 (_, Ok(value)) => init.value = value,
-                _ => {
-                    cx.bad_number(word, "init_file");
-                    return None;
-                }
+                _ => Language::BadNumber
+                    .error(format!("`init_file` takes a number and `overwrite`, not `{}`", &**word))
+                    .at(word.span, "ignored")
+                    .report_to(cx),
             }
         }
         Some((init, item.keyword.span))
