@@ -1,7 +1,7 @@
 //! The role's data in the [state store](role::store), from which it resumes after a crash. JSON,
 //! because it contains the causes of transitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use role::store::{Earlier, Section};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use status::Record;
-use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, Time, Transmit};
+use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
 
 use crate::anycast::Standing;
 use crate::kernel::Ways;
@@ -95,10 +95,13 @@ impl Store {
     pub(crate) fn open(file: File) -> io::Result<(Self, PreviousData)> {
         let (store, earlier) = role::Store::open(file)?;
         let kept = all(&earlier, KEPT).next();
+        let trackers: SavedTrackers = all(&earlier, TRACKERS).next().unwrap_or_default();
+        let mut routers = routers_of(&earlier);
+        bring_up_to_date(&mut routers, &trackers);
         let found = PreviousData {
             earlier: kept.is_some(),
-            routers: routers_of(&earlier),
-            trackers: all(&earlier, TRACKERS).next().unwrap_or_default(),
+            routers,
+            trackers,
             sessions: all(&earlier, SESSIONS).next().unwrap_or_default(),
             backlog: Backlog::of(&earlier),
         };
@@ -241,6 +244,22 @@ fn routers_of(earlier: &Earlier) -> Vec<SavedRouter> {
     routers
 }
 
+/// A router is saved at its events, and one that stays in FAULT has none when its reasons change. The engine would
+/// act on what it knew then, also for other routers that track the same.
+fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
+    let latest: HashMap<_, _> =
+        trackers.iter().map(|(kind, name, it)| ((*kind, name.as_str()), it.state)).collect();
+    for router in routers {
+        for (kind, name, state) in &mut router.trackers {
+            *state = latest.get(&(*kind, name.as_str())).copied().unwrap_or(*state);
+        }
+        if router.state == State::Fault {
+            // It may have gone since. One that exists is in the engine's configuration.
+            router.source = None;
+        }
+    }
+}
+
 /// All readable entries of a section.
 fn all<T: DeserializeOwned>(earlier: &Earlier, section: Section) -> impl Iterator<Item = T> {
     earlier.section(section).filter_map(|bytes| serde_json::from_slice(bytes).ok())
@@ -251,7 +270,7 @@ mod tests {
     use std::time::Duration;
 
     use status::{Severity, Timestamp};
-    use vrrp::{Family, Peer, RouterKey, State, Statistics};
+    use vrrp::{Family, Peer, RouterKey, Statistics};
 
     use super::*;
 

@@ -17,6 +17,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
     ("the_delay_of_the_start_goes_on", delayed),
     ("the_delay_of_a_link_goes_on", delayed_link),
+    ("a_fault_goes_on_whose_reason_has_changed", other_fault),
+    ("a_master_stays_beside_a_fault_that_has_tracked_the_same", shared_tracker),
     ("no_process_of_another_daemon_is_waited_for", foreign_pid),
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
@@ -130,6 +132,48 @@ fn delayed_link(stage: &mut Stage) {
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("Startup complete", since);
     assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "FAULT");
+}
+
+/// `notify_backup` may start the service that somebody is repairing.
+fn other_fault(stage: &mut Stage) {
+    stage.start(&CONFIG.replace("priority 200", "priority 200\n track_interface {\n lo\n }"));
+    let ip = |words: &str| stage.lab.node(1).command(&format!("ip {words}")).expect("ip");
+    let upgrade = || {
+        let since = stage.lab.now();
+        assert!(stage.run("standfast", &["upgrade"]).status.success());
+        stage.wait_line_since("Startup complete", since);
+        assert_eq!((stage.lines("Entering BACKUP"), stage.lines("Entering FAULT")), (1, 1));
+    };
+    ip("link set lo down");
+    stage.wait_line("Entering FAULT STATE");
+    ip("link set eth0 down");
+    stage.wait_line("interface eth0: it is switched off");
+    ip("link set lo up");
+    stage.wait_line("interface lo works again");
+    upgrade();
+
+    ip("-4 address flush dev eth0");
+    ip("link set eth0 up");
+    stage.wait_line("interface eth0 works again");
+    upgrade();
+}
+
+/// An instance that stays in FAULT has no event, and is not saved, when one of its reasons ends.
+fn shared_tracker(stage: &mut Stage) {
+    let master = CONFIG.replace("priority 200", "priority 200\n track_interface {\n lo\n }");
+    let cut_off = "vrrp_instance B {\n interface cable\n virtual_router_id 52\n \
+                   track_interface {\n lo\n }\n virtual_ipaddress {\n 203.0.113.100\n }\n}\n";
+    stage.lab.node(1).command("ip link add cable type veth peer name plug").expect("ip");
+    stage.lab.node(1).command("ip link set lo down").expect("ip");
+    stage.launch(&format!("{cut_off}{master}"), &[]);
+    stage.wait_line("Startup complete");
+    stage.lab.node(1).command("ip link set lo up").expect("ip");
+    stage.wait_vip();
+    let since = stage.lab.now();
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    stage.wait_line_since("Startup complete", since);
+    assert_eq!(stage.lines("(A) Entering FAULT"), 1);
+    assert_eq!(stage.removals(), 0, "the address went");
 }
 
 /// Pid files that outlive a boot may name any process. A MASTER that waited for its end would be silent meanwhile.
