@@ -301,6 +301,7 @@ mod tests {
             is_starting: false,
             last_advert: None,
             best: None,
+            preempt_at: None,
         }
     }
 

@@ -78,6 +78,9 @@ pub struct SavedRouter {
     /// The highest priorities since it was handed over.
     #[serde(default)]
     pub best: Option<BestPriorities>,
+    /// When `preempt_delay` ends, or has ended.
+    #[serde(default)]
+    pub preempt_at: Option<Time>,
 }
 
 impl Engine {
@@ -168,6 +171,7 @@ impl Engine {
         router.state = saved.state;
         router.handed_over = saved.handed_over;
         router.best = saved.best;
+        router.preempt_at = saved.preempt_at.map(|at| at.min(now + router.config.preempt_delay));
         router.source = router.source.or(saved.source);
         router.master = saved.master.filter(|_| router.state == State::Backup);
         if router.config.version == Version::V3 && router.master.is_some() {
@@ -227,6 +231,7 @@ impl Engine {
             is_starting: router.pending == Some(Cause::Owner),
             last_advert: router.last_advert,
             best: router.best,
+            preempt_at: router.preempt_at,
         })
     }
 }

@@ -112,6 +112,21 @@ fn preempt_delay_starts_with_the_first_lower_advert() {
     assert!(lines(&mut lan, 0).contains(&"(V) start preempt delay (20.000000)".to_owned()));
 }
 
+/// The master may have its low priority because its service has failed.
+#[test]
+fn preempt_delay_neither_ends_nor_begins_again_at_a_crash() {
+    let mut high = router(V, 0, Version::V2, Family::V4, 150);
+    high.preempt_delay = Duration::from_secs(20);
+    let mut lan = lan(vec![high, router(V, 1, Version::V2, Family::V4, 100)]);
+    lan.boot(1);
+    lan.run(ms(5000));
+    lan.boot(0);
+    lan.run(ms(10_000));
+    lan.crash_and_resume(0);
+    let waited = until(&mut lan, |lan| lan.state(0, V) == Master);
+    assert!((10_000.0..14_500.0).contains(&waited), "{waited}");
+}
+
 #[test]
 fn preempt_delay_does_not_count_without_a_master() {
     let mut only = router(V, 0, Version::V2, Family::V4, 150);
