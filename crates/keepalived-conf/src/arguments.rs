@@ -14,6 +14,8 @@ const OPTIONS: &[(&str, &str)] = &[
     ("ldap", "-w"),
     ("ipmitool", "-P"),
     ("mosquitto_", "-P"),
+    ("snmpget", "-c"),
+    ("snmpwalk", "-c"),
 ];
 
 /// The command line with its passwords blotted out, byte for byte as long as before.
@@ -31,6 +33,7 @@ pub(crate) fn secrets(line: &str) -> Vec<Range<usize>> {
     let words: Vec<&str> = words.collect();
     let mut found = Vec::new();
     let mut program = "";
+    let mut has_curl = false;
     for (at, &word) in words.iter().enumerate() {
         let next = |ahead: usize| words.get(at + ahead).copied();
         let name = word.rsplit('/').next().unwrap_or(word);
@@ -41,6 +44,8 @@ pub(crate) fn secrets(line: &str) -> Vec<Range<usize>> {
         if !is_value && (is_mysql(name) || option(name).is_some()) {
             program = name;
         }
+        has_curl |= name == "curl";
+        let user = user_of_curl(word).filter(|_| has_curl);
         let option = if is_mysql(program) { Some("-p") } else { option(program) };
         let secret = match option.and_then(|option| word.strip_prefix(option)) {
             // Behind a bare `-p` of MySQL stands the database, unless a quote has parted them.
@@ -49,9 +54,10 @@ pub(crate) fn secrets(line: &str) -> Vec<Range<usize>> {
             }
             Some("") => next(1),
             Some(attached) => Some(attached),
-            None if matches!(word, "-u" | "--user") => {
-                next(1).and_then(|it| it.split_once(':')).map(|(_, password)| password)
+            None if matches!(word, "-u" | "--user") || user == Some("") => {
+                next(1).and_then(behind_user)
             }
+            None if user.is_some() => user.and_then(behind_user),
             None if announces_secret(word) => match next(1) {
                 Some("Bearer" | "Basic") => next(2),
                 value => value.filter(|it| !it.starts_with(['-', '/'])),
@@ -86,6 +92,16 @@ fn assigned(text: &str) -> Option<&str> {
     (names_secret(name) && !value.starts_with('/')).then_some(value)
 }
 
+/// What stands behind the `u` of `-sku` or `-ume:password`. Only switches without a value may come before it.
+fn user_of_curl(word: &str) -> Option<&str> {
+    word.strip_prefix('-')?.trim_start_matches(|c| "46GILNSfgiklnqsv".contains(c)).strip_prefix('u')
+}
+
+/// The password of `user:password`.
+fn behind_user(word: &str) -> Option<&str> {
+    word.split_once(':').map(|(_, password)| password)
+}
+
 /// The password of `user:password@host`.
 fn before_host(word: &str) -> Option<&str> {
     let (user, _) = word.split_once("://").map_or(word, |(_, rest)| rest).rsplit_once('@')?;
@@ -109,6 +125,9 @@ mod tests {
             "redis-cli -p 6379 -a XX ping",
             "sshpass -p XX ssh root@host",
             "curl -u me:XX https://me:XX@host:8443/a?b=c&token=XX http://host:80/@me",
+            "/usr/bin/curl -sku me:XX https://host -ume:XX -fsSume:XX -o/out:1 -Huser:me",
+            "nc -zu 2001:db8::1 53",
+            "snmpget -v2c -c XX host sysUpTime.0",
             "curl -H 'Authorization: Bearer XX' -H \"X-Api-Key: XX\" -H 'Host: a'",
             "/bin/mkdir -p /run/mysql",
         ] {
