@@ -218,10 +218,10 @@ fn root_follows_a_moved_link_only_to_what_is_its_own() {
 fn scripts_without_a_first_line_are_run_by_the_shell() {
     let dir = tempfile::tempdir().unwrap();
     let (path, out) = (dir.path().join("plain"), dir.path().join("out"));
-    std::fs::write(&path, "echo \"$1\" > \"$2\"\n").unwrap();
-    let mut mode = std::fs::metadata(&path).unwrap().permissions();
-    std::os::unix::fs::PermissionsExt::set_mode(&mut mode, 0o755);
-    std::fs::set_permissions(&path, mode).unwrap();
+    // Another process writes it: one that a test beside this starts would have our descriptor, and keep the file busy.
+    let write = r#"echo 'echo "$1" > "$2"' > "$0" && chmod 755 "$0""#;
+    let written = std::process::Command::new("sh").args(["-c", write]).arg(&path).status();
+    assert!(written.unwrap().success());
     let harness = with_limits(ScriptLimits::default());
     let command = ScriptCommand::new(path).with_args(["hello", out.to_str().unwrap()]);
     harness.worker.notify(entered(&instance("a"), NotifyKind::Master, vec![script(command)]));
