@@ -98,14 +98,20 @@ fn nopreempt_leaves_the_lower_master() {
     assert_eq!(states(&lan), [Backup, Master]);
 }
 
-#[test]
-fn preempt_delay_starts_with_the_first_lower_advert() {
+/// Node 0, with the higher priority and a `preempt_delay` of 20 s, has just joined a master.
+fn joined_with_preempt_delay() -> Lan {
     let mut high = router(V, 0, Version::V2, Family::V4, 150);
     high.preempt_delay = Duration::from_secs(20);
     let mut lan = lan(vec![high, router(V, 1, Version::V2, Family::V4, 100)]);
     lan.boot(1);
     lan.run(ms(5000));
     lan.boot(0);
+    lan
+}
+
+#[test]
+fn preempt_delay_starts_with_the_first_lower_advert() {
+    let mut lan = joined_with_preempt_delay();
     let waited = until(&mut lan, |lan| lan.state(0, V) == Master);
     // The delay, and what was left of the timer after it.
     assert!((20_000.0..24_500.0).contains(&waited), "{waited}");
@@ -115,12 +121,7 @@ fn preempt_delay_starts_with_the_first_lower_advert() {
 /// The master may have its low priority because its service has failed.
 #[test]
 fn preempt_delay_neither_ends_nor_begins_again_at_a_crash() {
-    let mut high = router(V, 0, Version::V2, Family::V4, 150);
-    high.preempt_delay = Duration::from_secs(20);
-    let mut lan = lan(vec![high, router(V, 1, Version::V2, Family::V4, 100)]);
-    lan.boot(1);
-    lan.run(ms(5000));
-    lan.boot(0);
+    let mut lan = joined_with_preempt_delay();
     lan.run(ms(10_000));
     lan.crash_and_resume(0);
     let waited = until(&mut lan, |lan| lan.state(0, V) == Master);
