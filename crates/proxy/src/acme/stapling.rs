@@ -29,7 +29,9 @@ use crate::stream::{Socket, Stream};
 use crate::{ask, tls};
 
 /// Questions at a time.
-const MOST: usize = 32;
+const MOST: usize = 256;
+/// The same for one responder: a silent one leaves room for the others.
+const MOST_OF_ONE: usize = 32;
 /// How long a question may take with its answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long one of a responder's addresses may take to accept a connection.
@@ -266,17 +268,27 @@ impl Stapling {
         questions: &mut JoinSet<(Pem, io::Result<Vec<u8>>)>,
     ) -> Option<Instant> {
         let (mut known, now) = (lock(&self.known), Instant::now());
+        let mut open = BTreeMap::<String, usize>::new();
+        for it in known.values().flatten().filter(|it| it.due.is_none()) {
+            *open.entry(it.question.responder().to_owned()).or_default() += 1;
+        }
         for (pem, it) in known.iter_mut().filter_map(|(pem, it)| Some((pem, it.as_mut().ok()?))) {
             if questions.len() >= MOST {
                 return None;
             }
-            if it.due.take_if(|due| *due <= now).is_some() {
+            if it.due.is_none_or(|due| due > now) {
+                continue;
+            }
+            let open = open.entry(it.question.responder().to_owned()).or_default();
+            if *open < MOST_OF_ONE {
+                (it.due, *open) = (None, *open + 1);
                 let (pem, question, config) =
                     (Arc::clone(pem), Arc::clone(&it.question), Arc::clone(config));
                 questions.spawn_local(async move { (pem, question.ask(&config).await) });
             }
         }
-        known.values().flatten().filter_map(|it| it.due).min()
+        // Those that are overdue wait for the end of a question.
+        known.values().flatten().filter_map(|it| it.due).filter(|due| *due > now).min()
     }
 
     /// A question has ended.
@@ -348,6 +360,11 @@ impl Tended {
 }
 
 impl Question {
+    /// The host in its URL.
+    fn responder(&self) -> &str {
+        self.url.split('/').nth(2).unwrap_or_default()
+    }
+
     fn parsed(&self) -> Option<(x509::Certificate<'_>, x509::Certificate<'_>)> {
         x509::Certificate::parse(&self.pair[0]).zip(x509::Certificate::parse(&self.pair[1]))
     }
