@@ -147,8 +147,9 @@ impl Session {
             _ if upgraded => {}
             _ if status == 204 => headers::frame(&mut self.txn.response, Framing::None),
             Framing::None if mute => {}
-            // Chunks are ours, not the server's.
-            Framing::Chunked if mute && matches!(link.side.stream, Stream::Http2(_)) => {}
+            // That only stands for a stream that has not ended yet: the server has not said so.
+            Framing::Chunked | Framing::UntilClose
+                if mute && matches!(link.side.stream, Stream::Http2(_)) => {}
             // Its stream has ended; trailers that stand alone (gRPC) get no field that their server did not send.
             Framing::None if is_http2 && !self.txn.response.has(b"content-length") => {}
             Framing::None => headers::frame(&mut self.txn.response, Framing::Length(0)),
