@@ -25,11 +25,20 @@ use crate::transaction::{Rewriting, Transaction, size};
 /// A client that answers this authenticates its connection, not its requests.
 fn is_for_the_connection(response: &Head) -> bool {
     let name = if response.status() == 401 { "www-authenticate" } else { "proxy-authenticate" };
-    response.all(name.as_bytes()).flat_map(http::list::values).any(|value| {
-        // `Negotiate` or `Nego2`
-        let begin = value.get(..4).unwrap_or_default();
-        begin.eq_ignore_ascii_case(b"NTLM") || begin.eq_ignore_ascii_case(b"Nego")
+    response.all(name.as_bytes()).flat_map(http::list::values).any(is_scheme_of_connections)
+}
+
+/// It may authenticate its connection. With Kerberos one request is enough for that, and no server needs to have asked.
+fn logs_in(request: &Head) -> bool {
+    request.fields().any(|(name, value)| {
+        matches!(name, b"authorization" | b"proxy-authorization") && is_scheme_of_connections(value)
     })
+}
+
+fn is_scheme_of_connections(value: &[u8]) -> bool {
+    // `Negotiate` or `Nego2`
+    let begin = value.get(..4).unwrap_or_default();
+    begin.eq_ignore_ascii_case(b"NTLM") || begin.eq_ignore_ascii_case(b"Nego")
 }
 
 fn is_grpc(response: &Head) -> bool {
@@ -79,8 +88,10 @@ impl Session {
         self.txn.record.server_status = self.txn.response.status();
         self.judge_answer();
         crate::script::service::learn(&mut self.txn);
-        if matches!(self.txn.response.status(), 401 | 407)
-            && is_for_the_connection(&self.txn.response)
+        // Nobody logs in with a connection that carries streams: no client can take one from the others by saying so.
+        if !matches!(link.side.stream, Stream::Http2(_)) && logs_in(&self.txn.request)
+            || matches!(self.txn.response.status(), 401 | 407)
+                && is_for_the_connection(&self.txn.response)
         {
             link.keep_private();
         }
