@@ -1,7 +1,7 @@
 //! Asks drivers for the link of interfaces each second (`linkbeat_interfaces`, `linkbeat_use_polling`): some never
 //! tell the kernel that a cable was pulled. A driver may take its time, so a thread asks.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
@@ -59,12 +59,12 @@ fn asked(model: &Model) -> Asked {
 /// The thread: tells of interfaces that have lost their link, and that have it again.
 fn ask(
     lists: &Receiver<Asked>,
+    mut without_link: HashSet<String>,
     period: Duration,
     has_link: impl Fn(&str, Option<Method>) -> io::Result<bool>,
     tell: impl Fn(&str, bool),
 ) {
     let mut asked = Asked::new();
-    let mut without_link: BTreeSet<String> = BTreeSet::new();
     loop {
         match lists.recv_timeout(period) {
             Ok(list) => {
@@ -90,6 +90,13 @@ fn ask(
 }
 
 impl Linkbeat {
+    /// An interface that was down for an earlier process has no link until its driver says so: the kernel may
+    /// have taken it for running all the time.
+    pub(crate) fn recall(model: &Model, was_down: impl Fn(&str) -> bool) -> Self {
+        let without_link = asked(model).into_keys().filter(|name| was_down(name)).collect();
+        Self { without_link, ..Self::default() }
+    }
+
     /// Whether the driver says that there is no link.
     pub(crate) fn is_lost(&self, name: &str) -> bool {
         self.without_link.contains(name)
@@ -120,13 +127,17 @@ impl Role {
             let _ = news.send((name.to_owned(), is_linked));
             waker.wake();
         };
-        let work = move || ask(&list, PERIOD, has_link, tell);
+        let without_link = self.linkbeat.without_link.clone();
+        let work = move || ask(&list, without_link, PERIOD, has_link, tell);
         match std::thread::Builder::new().name("linkbeat".into()).spawn(work) {
             Ok(_) => {
                 let _ = lists.send(asked);
                 self.linkbeat.thread = Some(Thread { lists, told });
             }
-            Err(error) => log::error!("no driver is asked for its link: {error}"),
+            Err(error) => {
+                log::error!("no driver is asked for its link: {error}");
+                self.linkbeat.without_link.clear();
+            }
         }
     }
 
@@ -155,13 +166,17 @@ mod tests {
 
     use super::*;
 
-    fn asked_by(global: &str, instance: &str) -> Vec<(String, Option<Method>)> {
+    fn model(global: &str, instance: &str) -> Model {
         let text = format!(
             "{global}\nvrrp_instance A {{\n interface eth0\n virtual_router_id 51\n{instance}
  virtual_ipaddress {{\n 198.51.100.100\n 203.0.113.100 dev eth1\n }}\n}}\n"
         );
         let loaded = keepalived_conf::load_text(&text, &keepalived_conf::Options::default());
-        asked(&lower(&loaded.tree, &BuiltinNames).model).into_iter().collect()
+        lower(&loaded.tree, &BuiltinNames).model
+    }
+
+    fn asked_by(global: &str, instance: &str) -> Vec<(String, Option<Method>)> {
+        asked(&model(global, instance)).into_iter().collect()
     }
 
     #[test]
@@ -177,6 +192,21 @@ mod tests {
         let expected: Vec<_> =
             ["eth1", "eth2", "eth3"].map(str::to_owned).into_iter().zip(methods).collect();
         assert_eq!(asked_by(list, ""), expected);
+    }
+
+    #[test]
+    fn a_link_that_was_down_before_an_upgrade_is_lost_until_its_driver_has_it() {
+        let model = model("", " linkbeat_use_polling");
+        let recalled = Linkbeat::recall(&model, |_| true);
+        assert!(recalled.is_lost("eth0"));
+        assert!(!recalled.is_lost("eth1"), "nobody asks its driver");
+        let (lists, list) = channel();
+        lists.send(asked(&model)).unwrap();
+        drop(lists);
+        let told = Mutex::new(Vec::new());
+        let tell = |name: &str, is_linked| told.lock().unwrap().push((name.to_owned(), is_linked));
+        ask(&list, recalled.without_link, PERIOD, |_, _| Ok(true), tell);
+        assert_eq!(*told.lock().unwrap(), [("eth0".to_owned(), true)]);
     }
 
     #[test]
@@ -199,7 +229,7 @@ mod tests {
             Ok(answer.unwrap_or(true))
         };
         let tell = |name: &str, is_linked| told.lock().unwrap().push((name.to_owned(), is_linked));
-        ask(&list, Duration::from_millis(1), has_link, tell);
+        ask(&list, HashSet::new(), Duration::from_millis(1), has_link, tell);
         let expected = [("eth0".to_owned(), false), ("eth0".to_owned(), true)];
         assert_eq!(*told.lock().unwrap(), expected);
     }

@@ -10,6 +10,7 @@ use status::Severity;
 use vrrp::{Input, Output, State, TrackKind, TrackerState};
 
 use crate::kernel::{Goal, KernelState, Owner};
+use crate::linkbeat::Linkbeat;
 use crate::plan::{self, Machine};
 use crate::role::Role;
 use crate::sockets;
@@ -323,9 +324,11 @@ impl Role {
     /// Tracked objects keep their state from an earlier process until there is a new result.
     pub(crate) fn recall_trackers(&mut self, kept: SavedTrackers) {
         self.trackers = Trackers::recall(kept);
-        self.interfaces.recall(|name| {
+        let was_up = |name: &str| {
             Some(self.trackers.get(TrackKind::Interface, name)?.state == TrackerState::Up)
-        });
+        };
+        self.interfaces.recall(was_up);
+        self.linkbeat = Linkbeat::recall(&self.model, |name| was_up(name) == Some(false));
         self.feed_trackers();
     }
 
