@@ -29,7 +29,15 @@ pub(super) fn path(options: &Options, settings: &Settings, role: &str) -> PathBu
     let directory = beside.unwrap_or_else(journal::directory);
     let namespace =
         settings.namespace_with(options).filter(|it| moved_for(Some(it), pid).is_some());
-    journal::path(&directory, &format!("{name}{}.", part(namespace)), role)
+    journal::path(&directory, &format!("{}{name}{}.", folders(pid), part(namespace)), role)
+}
+
+/// The folders that tell a pid file in /run from others of the same name, each with `_` behind it. Those in /tmp may be
+/// new at each start, and would leave journals without end.
+fn folders(pid: &Path) -> String {
+    let places = ["/run/keepalived", "/var/run/keepalived", "/run", "/var/run"];
+    let below = places.iter().find_map(|place| pid.parent()?.strip_prefix(place).ok());
+    below.into_iter().flatten().map(|folder| folder.to_string_lossy().into_owned() + "_").collect()
 }
 
 impl Supervisor {
@@ -70,6 +78,10 @@ mod tests {
         assert!(path(&options, &settings, "failover").starts_with(journal::directory()));
         options.pid_file = Some("/run/keepalived/k.pid".into());
         assert_eq!(name(&options, &settings), "k_net.failover.journal");
+        for pid in ["/run/a/k.pid", "/var/run/keepalived/a/k.pid"] {
+            options.pid_file = Some(pid.into());
+            assert_eq!(name(&options, &settings), "a_k.failover.journal");
+        }
         options.pid_file = Some("/srv/lb/k.pid".into());
         let beside = Path::new("/srv/lb/k.balancer.journal");
         assert_eq!(path(&options, &settings, "balancer"), beside);
