@@ -268,7 +268,6 @@ impl<'a> Reader<'a> {
     fn value(&mut self) -> Option<Option<Value<'a>>> {
         let head = self.byte()?;
         Some(Some(match head & 0x0f {
-            0 => return Some(None),
             1 => Value::Bool(head & 0x10 != 0),
             // Whatever width and sign they are said to have.
             2..=5 => Value::Int(self.number()? as i64),
@@ -276,7 +275,8 @@ impl<'a> Reader<'a> {
             7 => Value::Address(Ipv6Addr::from(*self.take(16)?.first_chunk()?).into()),
             8 => Value::Text(self.text()?.into()),
             9 => Value::Binary(self.text()?.into()),
-            _ => return None,
+            // 0, and as in HAProxy the types that are reserved.
+            _ => return Some(None),
         }))
     }
 
