@@ -158,10 +158,14 @@ pub(crate) fn engine(
         context.findings.push(Finding::error(Consistency::Undefined, message).at(place, ""));
     };
     let (mut agent, mut messages, mut groups) = (None, Vec::new(), Vec::new());
-    for section in sections {
+    // An expression that names no table or proxy means the one with the filter.
+    let proxy = context.name.clone();
+    for mut section in sections {
+        // All lines of an ACL count, also those below the event.
+        section.lines.sort_by_key(|(_, line)| line.words[0].text != "acl");
         let (kind, name) = (&section.head.1.words[0].text, section.head.1.words.get(1));
         let name = name.map_or("", |name| &name.text);
-        context.begin(kind, name);
+        context.begin(kind, &proxy);
         match kind.as_str() {
             "spoe-agent" if agent.is_some() => {
                 wrong(context, "only one 'spoe-agent' section may stand in a scope".to_owned());
