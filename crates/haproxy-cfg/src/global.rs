@@ -174,7 +174,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     key("set-var-fmt", "<name> <format>", ANY, |context, it, args| {
         let (name, when) = variable(context, args)?;
-        let value = context.value_format(args.need("a format")?)?;
+        let value = context.next_value_format(args)?;
         it.variables.push((name, Set::Format(value), when));
         Ok(())
     }),
