@@ -300,7 +300,7 @@ impl Compiler<'_> {
                     .ok_or_else(|| wrong("a sequence of hexadecimal digits"))?
                     .into(),
             ),
-            Kind::Bool => match text {
+            Kind::Bool => match &*text.to_ascii_lowercase() {
                 "true" | "yes" | "1" => Arg::Int(1),
                 "false" | "no" | "0" => Arg::Int(0),
                 _ => return Err(wrong("a truth value (true or false)")),
