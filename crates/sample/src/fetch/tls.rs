@@ -71,11 +71,10 @@ macro_rules! certificate {
 
 /// Rows of a session: the client's (`fc`), the server's (`bc`).
 macro_rules! session {
-    ($of:ident, $side:ident, $needs:expr, $tls:literal, $protocol:literal, $cipher:literal, $alpn:literal,
+    ($is:expr, $of:ident, $side:ident, $needs:expr, $tls:literal, $protocol:literal, $cipher:literal, $alpn:literal,
      $resumed:literal, $bits:literal, $used:literal, $error:literal, $text:literal) => {
         [
-            Row::new(&[$tls], Bool, |inputs, _| Value::Bool($of(inputs).is_some()).into())
-                .needs($needs),
+            Row::new(&[$tls], Bool, |inputs, _| Value::Bool($is(inputs)).into()).needs($needs),
             Row::new(&[$protocol], Text, |inputs, _| {
                 $of(inputs).map(|it| Value::text(it.version.as_bytes())).into()
             })
@@ -149,6 +148,7 @@ static OTHER: [Row; 10] = certificate!(
     "ssl_s_sig_alg"
 );
 static FRONT: [Row; 9] = session!(
+    client_has_tls,
     client,
     to_client,
     TLS,
@@ -163,6 +163,7 @@ static FRONT: [Row; 9] = session!(
     "ssl_fc_err_str"
 );
 static BACK: [Row; 9] = session!(
+    server_has_tls,
     server,
     to_server,
     SERVER,
@@ -238,6 +239,15 @@ static REST: [Row; 17] = [
 
 /// All rows of this file.
 pub(super) static TABLES: [&[Row]; 6] = [&FRONT, &REST, &CLIENT, &OWN, &BACK, &OTHER];
+
+/// Also before the handshake, when `tcp-request connection` asks.
+fn client_has_tls(inputs: &Inputs<'_>) -> bool {
+    inputs.record.tls || client(inputs).is_some()
+}
+
+fn server_has_tls(inputs: &Inputs<'_>) -> bool {
+    server(inputs).is_some()
+}
 
 pub(super) fn client<'a>(inputs: &Inputs<'a>) -> Option<&'a Tls> {
     inputs.client.tls.as_deref()
