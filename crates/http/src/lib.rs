@@ -2,6 +2,7 @@
 //! No I/O.
 #![forbid(unsafe_code)]
 
+pub mod cache_control;
 pub mod cookie;
 pub mod date;
 pub mod fcgi;

@@ -1,29 +1,39 @@
 //! `option checkcache`: a cookie for one client must not come out of a cache for others.
 
 use http::Head;
+use http::cache_control::{Directive, directives};
 
 /// The response sets a cookie, and a cache on its way may keep it. What says nothing of caches passes, as in
 /// HAProxy.
 pub(crate) fn leaks_cookie(request: &Head, response: &Head) -> bool {
     let sets = response.has(b"set-cookie") || response.has(b"set-cookie2");
-    if !sets || response.all(b"pragma").any(|value| value.eq_ignore_ascii_case(b"no-cache")) {
+    if !sets || has_plain_pragma(response) {
         return false;
     }
-    let mut may_keep = is_usually_kept(request, response);
-    let mut lasts = [&b"etag"[..], b"last-modified", b"expires"].iter().any(|it| response.has(it));
-    let directives = response.all(b"cache-control").flat_map(http::list::values);
-    for directive in directives.map(<[u8]>::to_ascii_lowercase) {
-        let mut parts = directive.splitn(2, |&byte| byte == b'=');
-        match (parts.next().unwrap_or_default(), parts.next()) {
-            (b"private" | b"no-cache", Some(fields)) if !names_cookie(fields) => {}
-            (b"private" | b"no-cache" | b"no-store", _) => return false,
-            (b"max-age" | b"s-maxage", Some(b"0")) => return false,
-            (b"max-age" | b"s-maxage", Some(_)) => lasts = true,
-            (b"public", None) => may_keep = true,
+    let (mut may_keep, mut lasts) = (is_usually_kept(request, response), has_hint(response));
+    for directive in directives(response) {
+        use Directive::{MaxAge, NoCache, NoStore, Private, Public, SharedMaxAge};
+        match directive {
+            Private(Some(fields)) | NoCache(Some(fields)) if !names_cookie(fields) => {}
+            Private(_) | NoCache(_) | NoStore | MaxAge(Some(0)) | SharedMaxAge(Some(0)) => {
+                return false;
+            }
+            MaxAge(_) | SharedMaxAge(_) => lasts = true,
+            Public => may_keep = true,
             _ => {}
         }
     }
     may_keep && lasts
+}
+
+/// `Pragma: no-cache`, and no list: other caches may not find it there.
+pub(crate) fn has_plain_pragma(response: &Head) -> bool {
+    response.all(b"pragma").any(|value| value.eq_ignore_ascii_case(b"no-cache"))
+}
+
+/// It has something by which a cache can guess how long it lasts.
+pub(crate) fn has_hint(response: &Head) -> bool {
+    [&b"etag"[..], b"last-modified", b"expires"].iter().any(|name| response.has(name))
 }
 
 /// By method and status a cache may keep this response. With `public` it may keep any: a redirection too.
@@ -38,7 +48,7 @@ pub(crate) fn is_usually_kept(request: &Head, response: &Head) -> bool {
 /// `private="…"` and `no-cache="…"` keep only the fields that they name out of caches.
 fn names_cookie(fields: &[u8]) -> bool {
     let mut names = fields.split(|byte| b"\", \t".contains(byte));
-    names.any(|name| name.starts_with(b"set-cookie"))
+    names.any(|name| name.to_ascii_lowercase().starts_with(b"set-cookie"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 
 use haproxy_cfg::model::server::{Cookie, CookieMode};
 use http::Head;
+use http::cache_control::{Directive, directives};
 
+use crate::checkcache::{has_hint, has_plain_pragma, is_usually_kept};
 use crate::choose::{Affinity, AffinityReason, PersistRule, is_up};
 use crate::clock;
 use crate::state::ProxyState;
@@ -235,21 +237,21 @@ pub(crate) fn write(
 
 /// A cache may keep this response, and would give our cookie to others.
 fn is_cacheable(request: &Head, response: &Head) -> bool {
-    let directives = || response.all(b"cache-control").flat_map(http::list::values);
-    // `private="a"` and `no-cache="a"` are about single fields: the response may be kept.
-    let told = |word: &[u8]| directives().any(|it| it.eq_ignore_ascii_case(word));
-    let lasts = |name: &[u8]| {
-        let mut pairs = directives().filter_map(|it| it.split_at_checked(name.len()));
-        pairs.find(|(it, _)| it.eq_ignore_ascii_case(name)).map(|(_, seconds)| seconds != b"0")
-    };
-    let may_guess = || {
-        let hints = [&b"last-modified"[..], b"etag", b"expires"];
-        (told(b"public") || hints.iter().any(|name| response.has(name)))
-            && !response.all(b"pragma").any(|it| it.eq_ignore_ascii_case(b"no-cache"))
-    };
-    (crate::checkcache::is_usually_kept(request, response) || told(b"public"))
-        && !(told(b"private") || told(b"no-cache") || told(b"no-store"))
-        && lasts(b"s-maxage=").or_else(|| lasts(b"max-age=")).unwrap_or_else(may_guess)
+    let (mut is_public, mut shared, mut any) = (false, None, None);
+    for directive in directives(response) {
+        match directive {
+            // `private="a"` and `no-cache="a"` are about single fields: the response may be kept.
+            Directive::Private(None) | Directive::NoCache(None) | Directive::NoStore => {
+                return false;
+            }
+            Directive::Public => is_public = true,
+            Directive::SharedMaxAge(seconds) => shared = shared.or(Some(seconds != Some(0))),
+            Directive::MaxAge(seconds) => any = any.or(Some(seconds != Some(0))),
+            _ => {}
+        }
+    }
+    let may_guess = || (is_public || has_hint(response)) && !has_plain_pragma(response);
+    (is_public || is_usually_kept(request, response)) && shared.or(any).unwrap_or_else(may_guess)
 }
 
 /// Dates count in steps of 4 seconds, as five digits of 6 bits.

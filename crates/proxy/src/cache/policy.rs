@@ -1,6 +1,7 @@
 //! Which requests a cache may answer, which responses it keeps, and how long: HAProxy's rules, which
 //! are stricter than those of RFC 9111. No clock, no I/O.
 
+use http::cache_control::{Directive, directives, seconds};
 use http::{Head, Version, list};
 use sha2::{Digest as _, Sha256};
 
@@ -48,7 +49,7 @@ pub(super) fn purpose(request: &Head) -> Purpose {
         }
         b"GET" | b"HEAD" if request.has(b"authorization") => Purpose::None,
         method @ (b"GET" | b"HEAD") => {
-            let secret = directives(request).any(|(it, _)| it.eq_ignore_ascii_case(b"no-store"));
+            let secret = directives(request).any(|it| it == Directive::NoStore);
             Purpose::Read { answer: !wants_news(request), keep: method == b"GET" && !secret }
         }
         b"OPTIONS" | b"TRACE" | b"CONNECT" => Purpose::None,
@@ -58,30 +59,16 @@ pub(super) fn purpose(request: &Head) -> Purpose {
 
 /// The client wants an answer from the server, or says how old one may be.
 fn wants_news(request: &Head) -> bool {
+    use Directive::{MaxAge, MaxStale, MinFresh, NoCache};
     if !request.has(b"cache-control") {
-        return request.all(b"pragma").any(|value| list::has(value, b"no-cache"));
+        return has_pragma(request);
     }
-    let refused: [&[u8]; 4] = [b"no-cache", b"max-age", b"max-stale", b"min-fresh"];
-    directives(request).any(|(name, _)| refused.iter().any(|it| name.eq_ignore_ascii_case(it)))
+    directives(request).any(|it| matches!(it, NoCache(_) | MaxAge(_) | MaxStale | MinFresh))
 }
 
-/// `Cache-Control`: names with their arguments.
-fn directives(head: &Head) -> impl Iterator<Item = (&[u8], &[u8])> {
-    head.all(b"cache-control").flat_map(list::words).map(|word| {
-        let at = word.iter().position(|&byte| byte == b'=').unwrap_or(word.len());
-        let value = word.get(at + 1..).unwrap_or_default();
-        let quoted = value.strip_prefix(b"\"").and_then(|value| value.strip_suffix(b"\""));
-        (&word[..at], quoted.unwrap_or(value))
-    })
-}
-
-/// A number of seconds; a very large one is as good as any.
-fn seconds(text: &[u8]) -> Option<u64> {
-    let digit = |sum: u64, byte: &u8| {
-        let digit = byte.is_ascii_digit().then(|| u64::from(byte - b'0'))?;
-        Some(sum.saturating_mul(10).saturating_add(digit))
-    };
-    if text.is_empty() { None } else { text.iter().try_fold(0, digit) }
+/// `Pragma` has `no-cache`.
+fn has_pragma(head: &Head) -> bool {
+    head.all(b"pragma").any(|value| list::has(value, b"no-cache"))
 }
 
 /// How old a response is, and how long it can be kept.
@@ -96,19 +83,17 @@ pub(super) struct Life {
 /// Whether a response may be kept, and how long, but no longer than `longest` seconds. `now`: seconds since
 /// 1970.
 pub(super) fn life(response: &Head, longest: u64, now: u64) -> Option<Life> {
-    if response.status() != 200
-        || response.all(b"pragma").any(|value| list::has(value, b"no-cache"))
-    {
+    if response.status() != 200 || has_pragma(response) {
         return None;
     }
     let (mut shared, mut private) = (None, None);
-    for (name, value) in directives(response) {
-        match &name.to_ascii_lowercase()[..] {
+    for directive in directives(response) {
+        match directive {
             // Also where only some fields are meant: the others are not worth a second look.
-            b"no-store" | b"no-cache" | b"private" => return None,
+            Directive::NoStore | Directive::NoCache(_) | Directive::Private(_) => return None,
             // 0 forbids it, whatever the other one says.
-            b"s-maxage" => shared = Some(seconds(value).filter(|seconds| *seconds > 0)?),
-            b"max-age" => private = Some(seconds(value).filter(|seconds| *seconds > 0)?),
+            Directive::SharedMaxAge(told) => shared = Some(told.filter(|seconds| *seconds > 0)?),
+            Directive::MaxAge(told) => private = Some(told.filter(|seconds| *seconds > 0)?),
             _ => {}
         }
     }

@@ -1,0 +1,58 @@
+//! What a message says to caches in `Cache-Control` (RFC 9111, section 5.2).
+
+use crate::{Head, list};
+
+/// A part of `Cache-Control`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Directive<'a> {
+    /// `public`
+    Public,
+    /// `private`, with the names of fields if it is about these alone.
+    Private(Option<&'a [u8]>),
+    /// `no-cache`; likewise.
+    NoCache(Option<&'a [u8]>),
+    /// `no-store`
+    NoStore,
+    /// `max-age` in seconds. `None`: it is no number.
+    MaxAge(Option<u64>),
+    /// `s-maxage`; likewise.
+    SharedMaxAge(Option<u64>),
+    /// `max-stale`
+    MaxStale,
+    /// `min-fresh`
+    MinFresh,
+}
+
+/// The directives of all fields of a message, without those that nobody here asks for.
+pub fn directives(head: &Head) -> impl Iterator<Item = Directive<'_>> {
+    head.all(b"cache-control").flat_map(list::values).filter_map(|word| {
+        let mut parts = word.splitn(2, |&byte| byte == b'=').map(list::trim);
+        let (name, value) = (parts.next()?, parts.next().map(unquoted));
+        let known: [(&[u8], _); 8] = [
+            (b"public", Directive::Public),
+            (b"private", Directive::Private(value)),
+            (b"no-cache", Directive::NoCache(value)),
+            (b"no-store", Directive::NoStore),
+            (b"max-age", Directive::MaxAge(value.and_then(seconds))),
+            (b"s-maxage", Directive::SharedMaxAge(value.and_then(seconds))),
+            (b"max-stale", Directive::MaxStale),
+            (b"min-fresh", Directive::MinFresh),
+        ];
+        known
+            .into_iter()
+            .find_map(|(it, directive)| name.eq_ignore_ascii_case(it).then_some(directive))
+    })
+}
+
+/// A number of seconds; a very large one is as good as any.
+pub fn seconds(text: &[u8]) -> Option<u64> {
+    let digit = |sum: u64, byte: &u8| {
+        let digit = byte.is_ascii_digit().then(|| u64::from(byte - b'0'))?;
+        Some(sum.saturating_mul(10).saturating_add(digit))
+    };
+    if text.is_empty() { None } else { text.iter().try_fold(0, digit) }
+}
+
+fn unquoted(value: &[u8]) -> &[u8] {
+    value.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\"")).unwrap_or(value)
+}
