@@ -72,6 +72,10 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
                 ("name", (&*server.name).into()),
                 ("puid", server.id.to_string().into()),
                 ("proxy", (&*proxy.name).into()),
+                ("backup", server.backup.into()),
+                ("added", server.added.into()),
+                ("tracked_proxy", server.track.as_ref().map(|(proxy, _)| &**proxy).into()),
+                ("tracked", server.track.as_ref().map(|(_, server)| &**server).into()),
             ]);
             (Datum::from(&*server.name), about)
         });

@@ -29,7 +29,10 @@ local function register(kind, name, func, about)
     }
 end
 
-local PLACES = { ["tcp-req"] = true, ["tcp-res"] = true, ["http-req"] = true, ["http-res"] = true }
+-- No rule of `http-after-response` runs scripts, but a library may offer its actions there too.
+local PLACES = {
+    ["tcp-req"] = true, ["tcp-res"] = true, ["http-req"] = true, ["http-res"] = true, ["http-after-res"] = true,
+}
 
 -- One name may mean something else at each place.
 function core.register_action(name, places, func, arguments)
@@ -62,8 +65,10 @@ end
 
 function core.register_init(func) table.insert(inner.inits, func) end
 
-function core.register_task(func)
-    table.insert(inner.tasks, func)
+function core.register_task(func, ...)
+    if type(func) ~= "function" then error("a function is needed", 2) end
+    local arguments = table.pack(...)
+    table.insert(inner.tasks, function() return func(table.unpack(arguments, 1, arguments.n)) end)
     call("task")
 end
 

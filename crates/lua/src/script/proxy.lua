@@ -45,10 +45,37 @@ function Proxy:get_cap()
     if self.is_frontend then return self.is_backend and "proxy" or "frontend" end
     return "backend"
 end
+function Proxy:get_name() return self.name end
+function Proxy:get_uuid() return self.uuid end
 function Proxy:get_mode() return self.mode end
 function Proxy:get_stats() return call("statistics", self.name, self.is_backend and 1 or 0) end
 function Listener:get_stats() return call("statistics", self.proxy, 3, self.name) or {} end
 function Server:get_stats() return call("statistics", self.proxy, 2, self.name) end
+function Proxy:get_srv_act() return (self:get_stats() or {}).act or 0 end
+function Proxy:get_srv_bck() return (self:get_stats() or {}).bck or 0 end
+
+function Server:get_name() return self.name end
+function Server:get_puid() return self.puid end
+function Server:get_proxy() return proxies().backends[self.proxy] end
+function Server:is_backup() return self.backup end
+function Server:is_dynamic() return self.added end
+function Server:get_cur_sess() return self:get_stats().scur or 0 end
+function Server:get_pend_conn() return self:get_stats().qcur or 0 end
+
+function Server:tracking()
+    local backend = proxies().backends[self.tracked_proxy]
+    return backend and backend.servers[self.tracked]
+end
+
+function Server:get_trackers()
+    local all = {}
+    for _, backend in pairs(proxies().backends) do
+        for _, one in pairs(backend.servers) do
+            if one.tracked_proxy == self.proxy and one.tracked == self.name then all[#all + 1] = one end
+        end
+    end
+    return all
+end
 
 -- What the runtime API does, scripts may do too. Each returns what was wrong, or nothing.
 

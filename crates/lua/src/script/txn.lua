@@ -185,6 +185,7 @@ function TXN:Alert(text) return call("log", core.alert, text, true) end
 function TXN:set_loglevel(level) return call("set log level", level) end
 function TXN:set_tos(tos) return call("set tos", tos) end
 function TXN:set_mark(mark) return call("set mark", mark) end
+TXN.set_fc_tos, TXN.set_fc_mark = TXN.set_tos, TXN.set_mark
 function TXN:set_priority_class(class) return call("set priority class", class) end
 function TXN:set_priority_offset(offset) return call("set priority offset", offset) end
 
