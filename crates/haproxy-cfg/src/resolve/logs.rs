@@ -72,6 +72,9 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
         LogFormat::Text(word) => word,
     };
     proxy.logs.format = log_format_of(context, &format, Makes::Line);
+    // Connections may last for days: as in HAProxy, a line that need not wait for that is written at once.
+    let mut formats = proxy.logs.format.iter().chain(&proxy.logs.structured);
+    proxy.options.log_early |= proxy.mode == Mode::Tcp && !formats.any(Format::waits_for_end);
     if proxy.logs.targets.is_empty() && !proxy.disabled {
         let message = format!("log format ignored for {what} '{name}' since it has no log address");
         warn(context, Consistency::NoLog, place, message);

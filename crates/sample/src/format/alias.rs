@@ -215,6 +215,17 @@ impl Alias {
         )
     }
 
+    /// HAProxy waits for the end of a session before it writes a line that has it.
+    pub(super) fn waits_for_end(self) -> bool {
+        use Alias as A;
+        let times = [A::RequestTime, A::QueueTime, A::ConnectTime, A::ResponseTime, A::DataTime];
+        let sums = [A::ActiveTime, A::TotalTime, A::UserTime, A::UntilRequest];
+        let counts = [A::Active, A::FrontendActive, A::BackendActive, A::ServerActive, A::Retries];
+        let amounts = [A::BytesRead, A::BytesUploaded, A::ServerQueue, A::BackendQueue];
+        let others = [A::HandshakeTime, A::IdleTime, A::State, A::StateWithCookie, A::UniqueId];
+        [&times[..], &sums, &counts, &amounts, &others].iter().any(|all| all.contains(&self))
+    }
+
     /// The flag `X` changes it.
     pub(super) fn has_hex(self) -> bool {
         let addresses = [Self::ClientIp, Self::FrontendIp, Self::BackendIp, Self::ServerIp];

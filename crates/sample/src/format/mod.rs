@@ -135,6 +135,14 @@ impl Format {
         self.expressions().fold(Needs::empty(), |needs, it| needs | it.needs())
     }
 
+    /// It tells times, amounts or how a session has ended: a log line has to wait for that.
+    pub fn waits_for_end(&self) -> bool {
+        self.0
+            .parts
+            .iter()
+            .any(|part| matches!(part, Part::Alias(alias, _) if alias.waits_for_end()))
+    }
+
     /// Its expressions.
     pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
         self.0.parts.iter().filter_map(|part| match part {
