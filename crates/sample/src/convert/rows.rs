@@ -318,7 +318,7 @@ pub(super) static ROWS: &[Row] = &[
         mqtt::is_valid(&value.bytes()).map(Value::Bool)
     })
     .decides(),
-    Row::new(&["mqtt_field_value"], Some(Binary), Some(Binary), |value, args, _| {
+    Row::new(&["mqtt_field_value"], Some(Binary), Some(Text), |value, args, _| {
         let message = value.bytes();
         let found = mqtt::value(&message, args.text(0), args.text(1))?;
         Some(Value::Binary(Cow::Owned(found.into_owned())))
