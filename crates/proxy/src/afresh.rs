@@ -6,6 +6,7 @@ pub(crate) mod demoted;
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use balance::Time;
 use balance::health::{Event, Order};
 use haproxy_cfg::States;
 use haproxy_cfg::model::action::Rule;
@@ -13,6 +14,7 @@ use haproxy_cfg::model::server::Host;
 use haproxy_cfg::model::{Config, Proxy};
 
 use crate::build::is_service;
+use crate::clock;
 use crate::health::tell;
 use crate::state::{ProxyState, ServerState, World, lock};
 
@@ -39,11 +41,14 @@ pub(crate) struct Before<'a> {
     world: &'a World,
     /// Of each proxy.
     services: Vec<Service>,
+    /// When the reload began.
+    ended: Time,
 }
 
 impl<'a> Before<'a> {
     pub(crate) fn of(world: &'a World) -> Self {
-        Self { world, services: world.proxies.iter().map(|it| Service::of(it)).collect() }
+        let services = world.proxies.iter().map(|it| Service::of(it)).collect();
+        Self { world, services, ended: Time::from_millis(clock::tick()) }
     }
 
     /// Ends what does not fit the configuration that follows.
@@ -62,6 +67,7 @@ impl<'a> Before<'a> {
                 if has_lost {
                     call_back(world, proxy, server);
                 }
+                skip_slow_start(proxy, server, self.ended);
             }
         }
     }
@@ -94,6 +100,19 @@ fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
     if is_set_aside {
         tell(world, proxy, server, Event::Order(Order::Ready), None);
     }
+}
+
+/// A server that has come into service `since` then has all of its weight and `maxconn`.
+fn skip_slow_start(proxy: &ProxyState, server: &ServerState, since: Time) {
+    if !lock(&server.health).skip_slow_start(since) {
+        return;
+    }
+    let mut pool = lock(&proxy.pool);
+    if let Some(place) = proxy.place(&pool, server) {
+        pool.set_throttle(place, 100);
+    }
+    drop(pool);
+    proxy.serve_queue();
 }
 
 /// What `peers` share outlives a reload of HAProxy too, unless their section is disabled or does not name this node.

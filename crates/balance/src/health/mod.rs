@@ -155,6 +155,16 @@ impl Health {
         self.is_agent_new = true;
     }
 
+    /// Ends a slow start that has begun `since` then; whether there was one. Whom a reload puts into service may have to
+    /// take all clients at once, as at the start of the process.
+    pub fn skip_slow_start(&mut self, since: Time) -> bool {
+        let is_new = self.state == State::Starting && self.changed >= since;
+        if is_new {
+            self.state = State::Running;
+        }
+        is_new
+    }
+
     /// It was given a chance, and has not been checked since.
     pub fn has_chance(&self) -> bool {
         self.has_chance
@@ -226,7 +236,8 @@ impl Health {
 
     fn checked(&mut self, outcome: Outcome, now: Time, changes: &mut Vec<Change>) {
         let passed = outcome != Outcome::Failed;
-        if std::mem::take(&mut self.has_chance) && passed {
+        let is_corrected = std::mem::take(&mut self.has_chance) && passed;
+        if is_corrected {
             self.check.doubt();
         }
         if passed {
@@ -244,6 +255,9 @@ impl Health {
             _ if !self.check.allows() || !self.agent.allows() => {}
             Outcome::Passed => self.set_state(State::Running, Cause::Check, now, changes),
             Outcome::Stopping => self.set_state(State::Stopping, Cause::Check, now, changes),
+        }
+        if is_corrected {
+            self.skip_slow_start(now);
         }
     }
 
