@@ -10,6 +10,7 @@ use balance::Time;
 use balance::health::{Event, Order};
 use haproxy_cfg::States;
 use haproxy_cfg::model::action::Rule;
+use haproxy_cfg::model::proxy::BackendChoice;
 use haproxy_cfg::model::server::Host;
 use haproxy_cfg::model::{Config, Proxy};
 
@@ -54,23 +55,52 @@ impl<'a> Before<'a> {
     /// Ends what does not fit the configuration that follows.
     pub(crate) fn give_way_to(self, world: &World) {
         let states = States::of(&world.config);
+        let (known, routes) = (routes(&self.world.config), routes(&world.config));
+        let wanted: HashSet<_> = routes.difference(&known).map(|route| route.to).collect();
         for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
             let name = &proxy.config.name;
             // Checks go on meanwhile: a server that they take down is not taken by the file.
             let has_lost = self.world.backends.get(name).is_some_and(|&at| {
                 Service::of(proxy) < self.services[at] && !offers_as(&self.world.proxies[at], proxy)
             });
+            let is_missed = wanted.contains(&**name) && Service::of(proxy) < Service::Active;
             // Who has a state file wants states to last.
             let lasts = |it: &ServerState| states.line(name, &it.config.name).is_some();
             for server in proxy.servers.iter().filter(|it| !lasts(it)) {
                 lock(&server.health).hear_agent_afresh();
-                if has_lost {
+                if has_lost || is_missed {
                     call_back(world, proxy, server);
                 }
                 skip_slow_start(proxy, server, self.ended);
             }
         }
     }
+}
+
+/// A `use_backend` or `default_backend` line.
+#[derive(PartialEq, Eq, Hash)]
+struct Route<'a> {
+    from: &'a str,
+    to: &'a str,
+    condition: Option<&'a str>,
+}
+
+/// Those whose backend the file names.
+fn routes(config: &Config) -> HashSet<Route<'_>> {
+    let fronts = config.proxies.iter().filter(|proxy| !proxy.disabled);
+    let routes = fronts.flat_map(|front| {
+        let switches = front.switching.iter().filter_map(|switch| match switch.to {
+            BackendChoice::Known(to) => Some((to, switch.when.condition.as_ref())),
+            BackendChoice::Named(_) => None,
+        });
+        let all = switches.chain(front.default_backend.map(|to| (to, None)));
+        all.map(move |(to, condition)| Route {
+            from: &front.name,
+            to: &config.proxies[to].name,
+            condition: condition.map(sample::Condition::text),
+        })
+    });
+    routes.collect()
 }
 
 /// Whether the file has the same servers as `before`, at the same places and in the same roles.
@@ -83,7 +113,8 @@ fn offers_as(before: &ProxyState, now: &ProxyState) -> bool {
         })
 }
 
-/// The file has taken away the last server that served, and so counts on those that an operator has set aside.
+/// The file has taken away the last server that served, or sends clients where none does: it counts on those that an
+/// operator has set aside.
 fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
     let config = &server.config;
     let has_records = matches!(&config.address.host, Host::Name(name, _) if is_service(name));
