@@ -634,6 +634,7 @@ fn health_settings(server: &Server) -> health::Settings {
         disabled: server.disabled,
         added: server.added,
         weight: server.weight,
+        maxconn: server.maxconn.max(server.minconn),
         track: server.track.as_ref().map(|(backend, server)| format!("{backend}/{server}").into()),
     }
 }

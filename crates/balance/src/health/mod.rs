@@ -51,6 +51,8 @@ pub struct Health {
     is_agent_new: bool,
     /// The last weight that the agent has told.
     agent_weight: Option<u32>,
+    /// The agent has told a `maxconn`, which is still in force.
+    is_limited_by_agent: bool,
     tracked: Option<View>,
     /// Errors in traffic, one after the other.
     errors: u32,
@@ -78,6 +80,7 @@ impl Health {
             has_chance: false,
             is_agent_new: false,
             agent_weight: None,
+            is_limited_by_agent: false,
             tracked: None,
             errors: 0,
             changed: now,
@@ -149,8 +152,8 @@ impl Health {
         self.has_chance = !is_strict && !self.check.allows() && !self.is_maintained();
     }
 
-    /// A reload may have corrected the agent, or been meant to end what it once said: `down`, `drain`, `maint` and `0%`
-    /// last only if its next answer repeats them. Many agents never say `up` or `ready`.
+    /// A reload may have corrected the agent, or been meant to end what it once said: `down`, `drain`, `maint`, `0%` and
+    /// `maxconn:` last only if its next answer repeats them. Many agents never say `up` or `ready`.
     pub fn hear_agent_afresh(&mut self) {
         self.is_agent_new = true;
     }
@@ -182,7 +185,7 @@ impl Health {
         }
         if unasked {
             self.agent.doubt();
-            self.agent_weight = None;
+            (self.agent_weight, self.is_limited_by_agent) = (None, false);
             if std::mem::take(&mut self.by_agent) {
                 self.admin &= !(admin::MAINTAINED | admin::DRAINED);
             }
@@ -267,7 +270,10 @@ impl Health {
         let weight = report.weight.or(was_emptied.then_some(self.settings.weight));
         self.agent_weight = weight.or(self.agent_weight);
         changes.extend(weight.map(Change::Weight));
-        changes.extend(report.maxconn.map(Change::MaxConnections));
+        let was_limited = is_new && std::mem::take(&mut self.is_limited_by_agent);
+        self.is_limited_by_agent |= report.maxconn.is_some();
+        let maxconn = report.maxconn.or(was_limited.then_some(self.settings.maxconn));
+        changes.extend(maxconn.map(Change::MaxConnections));
         let takes_back = is_new && self.by_agent && !self.settings.disabled;
         if let Some(order) = report.order.or(takes_back.then_some(Order::Ready)) {
             self.obey(order, &Cause::Agent, now, changes);

@@ -40,6 +40,8 @@ pub struct Settings {
     pub track: Option<Arc<str>>,
     /// `weight`: agents speak of percents of it.
     pub weight: u32,
+    /// `maxconn`, which an agent may move; 0: without limit.
+    pub maxconn: u32,
 }
 
 /// What a server is before its first check: at the start, and after maintenance.
@@ -74,6 +76,7 @@ impl Default for Settings {
             added: false,
             track: None,
             weight: 1,
+            maxconn: 0,
         }
     }
 }
