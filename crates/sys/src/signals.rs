@@ -217,7 +217,7 @@ pub fn ignore_broken_pipes() -> io::Result<()> {
     Ok(())
 }
 
-fn set_of(numbers: impl Iterator<Item = c_int>) -> libc::sigset_t {
+pub(crate) fn set_of(numbers: impl Iterator<Item = c_int>) -> libc::sigset_t {
     // SAFETY: a set of integers, which sigemptyset initialises anyway.
     let mut set: libc::sigset_t = unsafe { zeroed() };
     // SAFETY: `set` is a live local. The numbers are valid signals, therefore sigaddset succeeds.

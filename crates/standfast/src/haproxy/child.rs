@@ -6,6 +6,7 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use sys::channel::Channel;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
+use sys::signals::Signal;
 
 use super::PROCESS_NAME;
 use super::relief::Wait;
@@ -48,6 +49,8 @@ impl Worker {
             // In the background the worker closes it itself.
             .stdout(Stdio::Inherit)
             .stderr(Stdio::Inherit)
+            // We may pass one on at once: SIGTTOU would stop the process, and SIGTTIN not wake it.
+            .blocking(&Signal::HAPROXY)
             .env_remove("NOTIFY_SOCKET")
             .descriptor(theirs, CHANNEL)
             .descriptor(their_files.into(), worker::FILES);

@@ -112,6 +112,7 @@ pub struct Command {
     group: Group,
     death_signal: Option<i32>,
     is_deaf: bool,
+    blocked: &'static [Signal],
     shell_fallback: bool,
     gives_way: bool,
     keeps_limits: bool,
@@ -138,6 +139,7 @@ impl Command {
             group: Group::default(),
             death_signal: None,
             is_deaf: false,
+            blocked: &[],
             shell_fallback: false,
             gives_way: false,
             keeps_limits: false,
@@ -238,6 +240,13 @@ impl Command {
     #[must_use]
     pub fn deaf(mut self) -> Self {
         self.is_deaf = true;
+        self
+    }
+
+    /// Blocks these signals from the first moment on, for a program that reads them when it is ready.
+    #[must_use]
+    pub fn blocking(mut self, signals: &'static [Signal]) -> Self {
+        self.blocked = signals;
         self
     }
 

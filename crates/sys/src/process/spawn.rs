@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use super::{Child, Command, Credentials, Group, SpawnError, Stdio, Step};
 use crate::ffi::{check, zeroed};
 use crate::limits::{self, Remembered};
+use crate::signals::set_of;
 
 /// Size of the new process's stack in bytes.
 const STACK: usize = 64 << 10;
@@ -87,7 +88,8 @@ struct Plan<'a> {
     gives_way: bool,
     group: Group,
     death_signal: Option<c_int>,
-    is_deaf: bool,
+    /// The signals that stay blocked; `None`: all.
+    mask: Option<libc::sigset_t>,
     parent: c_int,
     birth: &'a Birth,
     /// Index in `Step::ALL` and errno of a failure; errno 0: none.
@@ -132,7 +134,7 @@ fn try_spawn(command: &Command, birth: &Birth) -> Result<Option<Child>, SpawnErr
         gives_way: command.gives_way && limits::remembered().is_some_and(|it| it.is_spared),
         group: command.group,
         death_signal: command.death_signal,
-        is_deaf: command.is_deaf,
+        mask: (!command.is_deaf).then(|| set_of(command.blocked.iter().map(|it| it.number()))),
         parent: std::process::id().cast_signed(),
         birth,
         failed_step: AtomicUsize::new(0),
@@ -268,12 +270,10 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
         }
     }
     // SAFETY: all pointers are to C strings and null-terminated lists of the suspended thread;
-    // `empty` is a live local.
+    // `mask` is an initialised set.
     unsafe {
-        if !plan.is_deaf {
-            let mut empty: libc::sigset_t = zeroed();
-            libc::sigemptyset(&raw mut empty);
-            libc::sigprocmask(libc::SIG_SETMASK, &raw const empty, ptr::null_mut());
+        if let Some(mask) = &plan.mask {
+            libc::sigprocmask(libc::SIG_SETMASK, mask, ptr::null_mut());
         }
         libc::execve(plan.program.as_ptr(), plan.argv.as_ptr(), plan.envp.as_ptr());
     }
