@@ -59,8 +59,9 @@ impl<'a> Before<'a> {
         let wanted: HashSet<_> = routes.difference(&known).map(|route| route.to).collect();
         for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
             let name = &proxy.config.name;
+            let at = self.world.backends.get(name).copied();
             // Checks go on meanwhile: a server that they take down is not taken by the file.
-            let has_lost = self.world.backends.get(name).is_some_and(|&at| {
+            let has_lost = at.is_some_and(|at| {
                 Service::of(proxy) < self.services[at] && !offers_as(&self.world.proxies[at], proxy)
             });
             let is_missed = wanted.contains(&**name) && Service::of(proxy) < Service::Active;
@@ -68,7 +69,8 @@ impl<'a> Before<'a> {
             let lasts = |it: &ServerState| states.line(name, &it.config.name).is_some();
             for server in proxy.servers.iter().filter(|it| !lasts(it)) {
                 lock(&server.health).hear_agent_afresh();
-                if has_lost || is_missed {
+                let is_raised = || at.is_some_and(|at| has_raised(&self.world.proxies[at], server));
+                if has_lost || is_missed || is_raised() {
                     call_back(world, proxy, server);
                 }
                 skip_slow_start(proxy, server, self.ended);
@@ -113,8 +115,16 @@ fn offers_as(before: &ProxyState, now: &ProxyState) -> bool {
         })
 }
 
-/// The file has taken away the last server that served, or sends clients where none does: it counts on those that an
-/// operator has set aside.
+/// Whether the file no longer keeps a server in reserve in a way in which it did `before`. Operators drain one, and then
+/// write `disabled` into its line: who takes that out again wants it back.
+fn has_raised(before: &ProxyState, server: &ServerState) -> bool {
+    let Some(place) = before.server_named(&server.config.name) else { return false };
+    let (old, new) = (&before.servers[place].config, &server.config);
+    old.disabled && !new.disabled || old.backup && !new.backup || old.weight == 0 && new.weight > 0
+}
+
+/// The file counts on a server that an operator may have set aside: it says so, has taken away the last one that served,
+/// or sends clients where none does.
 fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
     let config = &server.config;
     let has_records = matches!(&config.address.host, Host::Name(name, _) if is_service(name));
