@@ -114,8 +114,9 @@ fn number(fields: &[&str], place: usize) -> Option<u32> {
 
 /// One line. `None`: it is cut.
 fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
-    set_state(server, fields)?;
+    // The address first: a server that has none is in maintenance, and would begin anew when that ends.
     put_back(server, fields);
+    set_state(server, fields)?;
     set_target(server, fields);
     proxy.follow_address(server);
     follow_health(proxy, server)?;
