@@ -15,7 +15,7 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::proxy::TcpProbes;
 use sample::inputs::{Connection, SocketId};
-use socket2::SockRef;
+use socket2::{Protocol, SockRef};
 use sys::accept::Choice;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -174,7 +174,7 @@ impl ListenerContext {
             listen(&socket, &self.bound.bind_state.bind, &self.bound.front);
         } else if let Endpoint::Ip(_) = self.bound.listening.endpoint {
             // The master has made it listen for the reload: clients would wait there, and not try elsewhere.
-            let _ = socket.shutdown(Shutdown::Read);
+            stop_listening(&socket);
         }
         drop(alone);
         let wanted = self.wanted();
@@ -341,6 +341,14 @@ fn listen(socket: &SockRef<'_>, bind: &Bind, front: &ProxyState) {
     let _ = socket.listen(crate::listen::queue(bind, front.config.backlog));
 }
 
+/// With [`SWITCHING`] held. A socket that is shut down while it does not listen remembers that, and passes it on to each
+/// connection that it accepts later: there the client seems to have closed whenever nothing waits to be read.
+fn stop_listening(socket: &SockRef<'_>) {
+    if socket.is_listener().unwrap_or(true) {
+        let _ = socket.shutdown(Shutdown::Read);
+    }
+}
+
 /// Makes the system refuse connections to a frontend, or take them again. `false`: it did so before.
 pub(crate) fn pause(front: &ProxyState, listeners: &Listeners, pause: bool) -> bool {
     let _alone = lock(&SWITCHING);
@@ -356,7 +364,7 @@ pub(crate) fn pause(front: &ProxyState, listeners: &Listeners, pause: bool) -> b
             let socket = SockRef::from(&*listener.socket);
             match listener.endpoint {
                 // Others have this socket too: it is not enough to close it. A unix socket would never listen again.
-                Endpoint::Ip(_) if pause => drop(socket.shutdown(Shutdown::Read)),
+                Endpoint::Ip(_) if pause => stop_listening(&socket),
                 Endpoint::Ip(_) => listen(&socket, bind, front),
                 _ => {}
             }
@@ -366,10 +374,19 @@ pub(crate) fn pause(front: &ProxyState, listeners: &Listeners, pause: bool) -> b
     true
 }
 
-/// Keeps threads that have yet to get to an earlier configuration from listening for a frontend that is shut down.
-pub(crate) fn give_up(front: &ProxyState) {
+/// Nobody listens for a frontend that is shut down, until a reload: neither others who have its sockets too (the master),
+/// nor threads that have yet to get to an earlier configuration.
+pub(crate) fn give_up(front: &ProxyState, listeners: &Listeners) {
     let _alone = lock(&SWITCHING);
     front.paused.store(true, Ordering::Relaxed);
+    for listener in listeners.iter() {
+        let socket = SockRef::from(&*listener.socket);
+        // Those of other protocols would never work again.
+        let is_tcp = socket.protocol().is_ok_and(|it| it == Some(Protocol::TCP));
+        if is_tcp && front.config.binds.iter().any(|bind| listener.is_of(bind)) {
+            stop_listening(&socket);
+        }
+    }
 }
 
 /// Tells the journal if clients wait because of a `maxconn`.

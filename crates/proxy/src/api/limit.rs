@@ -1,12 +1,10 @@
 //! Commands on the process and on frontends: limits, counters, time-outs.
 
-use std::net::Shutdown;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::Level;
-use socket2::{Protocol, SockRef};
 
 use super::command::{Answer, Call, DENIED};
 use crate::accept;
@@ -65,17 +63,7 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
                 }
             });
             closed.map_err(|error| error + "\n")?;
-            accept::give_up(&frontend);
-            // Others have these sockets too (the master): nobody listens on them any more. A reload does.
-            let binds = &frontend.config.binds;
-            for listener in call.proxy.listeners().iter() {
-                let socket = SockRef::from(&*listener.socket);
-                // Those of other protocols would never work again.
-                let is_tcp = socket.protocol().is_ok_and(|it| it == Some(Protocol::TCP));
-                if is_tcp && binds.iter().any(|bind| listener.is_of(bind)) {
-                    let _ = socket.shutdown(Shutdown::Both);
-                }
-            }
+            accept::give_up(&frontend, &call.proxy.listeners());
             Ok(String::new())
         }
         Err(answer) => Err(answer),
