@@ -205,6 +205,8 @@ pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
     // The runtime API may have changed servers.
     if let Some(world) = context.world.process.newer(&context.world)
         && let Some(place) = world.frontends.get(&context.bound.front.config.name)
+        // Who is judged by the old `bind` line must not pass for a client of the new one, and stay.
+        && Arc::ptr_eq(&world.proxies[*place].demands, &context.bound.front.demands)
     {
         let front = Arc::clone(&world.proxies[*place]);
         let bound = BoundSocket { front, ..context.bound.clone() };
