@@ -688,3 +688,17 @@ fn a_script_has_a_second_unless_its_timeout_is_written() {
         assert_eq!(lowered.model.scripts[0].timeout, Duration::from_millis(millis), "{lines}");
     }
 }
+
+/// As Keepalived 2.2.7 sends them.
+#[test]
+fn only_quotes_protect_a_comment_sign_in_a_password() {
+    let sent = |password: &str| {
+        let lines = format!("authentication {{\n auth_type PASS\n auth_pass {password}\n }}");
+        instance(&lines).0.auth.clone()
+    };
+    for password in [r"ab\#cd", r"ab\!cd", "ab${_HASH}cd"] {
+        assert_eq!(sent(password), sent("ab"), "{password}");
+    }
+    assert_ne!(sent("\"ab#cd\""), sent("ab"));
+    assert_eq!(sent("\"ab${_HASH}cd\""), sent("\"ab#cd\""));
+}

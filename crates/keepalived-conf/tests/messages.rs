@@ -104,7 +104,7 @@ advice[SF0110]: a comment starts directly behind a value
   |               the value ends here
   |
   = help: write a space before the comment; if the sign belongs to the value,
-          put the value in double quotes or write a backslash before the sign
+          put the value in double quotes
 ",
     );
 }
@@ -223,7 +223,7 @@ advice[SF0110]: a comment starts directly behind a value
   |   the value ends here
   |
   = help: write a space before the comment; if the sign belongs to the value,
-          put the value in double quotes or write a backslash before the sign
+          put the value in double quotes
 ",
     );
 }

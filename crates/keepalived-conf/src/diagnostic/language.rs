@@ -44,7 +44,7 @@ findings::family! {
         FamilyMismatch = "SF0320" "family-mismatch":
             "IPv4 and IPv6 are mixed where only one of them can be. The first address decides which; list addresses of the other family under virtual_ipaddress_excluded or in an instance of their own.";
         PasswordTruncated = "SF0321" "password-truncated":
-            "auth_pass counts only up to its eighth byte, because that is all that a packet holds. Two passwords that begin alike are the same.";
+            "auth_pass counts only up to its eighth byte, because that is all that a packet holds. Two passwords that begin alike are the same. Outside double quotes it ends before a # or !, even one behind a backslash.";
         BlockExpected = "SF0322" "block-expected":
             "The keyword opens a block, and the next line belongs to the block round it, so that no block was begun. A real server or a check is used with its defaults; any other such line is ignored.";
         BlockUnexpected = "SF0323" "block-unexpected":

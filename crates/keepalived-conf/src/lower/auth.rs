@@ -41,7 +41,7 @@ impl Context<'_> {
     }
 
     fn password(&mut self, token: &Token) -> Secret {
-        let bytes = bytes::of_text(token);
+        let bytes = bytes::of_text(self.before_comment_sign(token));
         if bytes.len() > 8 {
             // It works, so it stops neither a start nor a reload.
             Language::PasswordTruncated
@@ -51,6 +51,21 @@ impl Context<'_> {
                 .report_to(self);
         }
         Secret::new(&bytes[..bytes.len().min(8)])
+    }
+
+    /// Keepalived looks for comments again after it has resolved `\#` and `${_HASH}`, so that only quotes
+    /// protect such a sign. A node that sent more of the password would be a second MASTER.
+    fn before_comment_sign<'t>(&mut self, token: &'t Token) -> &'t str {
+        let Some(sign) = token.find(['#', '!']).filter(|at| *at > 0 && !token.quoted) else {
+            return token;
+        };
+        Language::PasswordTruncated
+            .warning("outside double quotes, `auth_pass` ends before a comment sign")
+            .unnoticed()
+            .at(token.span, "cut there, as in Keepalived")
+            .help("to use all of it, put it in double quotes, without backslashes, on every node")
+            .report_to(self);
+        &token[..sign]
     }
 
     /// An `auth_hmac` block. Keys that stand in files go to `files`, and are empty here.

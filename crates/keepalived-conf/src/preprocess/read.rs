@@ -246,7 +246,7 @@ impl Preprocessor<'_> {
                 .also(rest, "this is a comment")
                 .help(
                     "write a space before the comment; if the sign belongs to the value, put \
-                         the value in double quotes or write a backslash before the sign",
+                         the value in double quotes",
                 )
                 .report_to(self);
         }
