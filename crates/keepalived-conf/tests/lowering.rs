@@ -702,3 +702,21 @@ fn only_quotes_protect_a_comment_sign_in_a_password() {
     assert_ne!(sent("\"ab#cd\""), sent("ab"));
     assert_eq!(sent("\"ab${_HASH}cd\""), sent("\"ab#cd\""));
 }
+
+/// How often it is said that Keepalived does not run a script as its user.
+fn users_that_differ(text: &str) -> usize {
+    read(text).diagnostics.iter().filter(|it| it.code.name() == "script-user-differs").count()
+}
+
+#[test]
+fn a_user_that_keepalived_does_not_find_is_told() {
+    for (user, told) in [("1", 1), ("root:root", 1), ("root 0", 1), ("root root", 0), ("u1", 0)] {
+        for text in [
+            router(&format!("notify_master /bin/x {user}")),
+            format!("vrrp_script s {{\n script /bin/x\n user {user}\n}}"),
+            format!("global_defs {{\n script_user {user}\n}}"),
+        ] {
+            assert_eq!(users_that_differ(&text), told, "{text}");
+        }
+    }
+}

@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 use findings::source::Span;
 
 use super::context::Context;
-use crate::diagnostic::{IntoDiagnostic, Language};
+use crate::diagnostic::{IntoDiagnostic, Language, Scripts};
 use crate::keywords::Keyword;
 use crate::lexer::script_words;
 use crate::model::{Command, ScriptUser};
@@ -122,7 +122,20 @@ impl Context<'_> {
         };
         let second = words.get(1).map(|t| t.strip_prefix(':').unwrap_or(t));
         let group = glued.or(second).filter(|g| !g.is_empty()).map(str::to_owned);
+        self.tell_if_no_name(&words[..words.len().min(2)]);
         Some(ScriptUser { user: user.to_owned(), group, span: first.span })
+    }
+
+    /// What Keepalived has never run would begin to run unnoticed: a check that fails, or a command whose
+    /// argument was taken for the user.
+    fn tell_if_no_name(&mut self, words: &[Token]) {
+        let is_no_name = |word: &&Token| word.contains(':') || word.parse::<u32>().is_ok();
+        let Some(word) = words.iter().find(is_no_name) else { return };
+        Scripts::OtherInKeepalived
+            .warning("Keepalived 2.2 and 2.3 know users and groups by their names only")
+            .at(word.span, "they leave the script or FIFO out; here it is used")
+            .help("try it before the first node changes; both programs know `USER GROUP`")
+            .report_to(self);
     }
 }
 
