@@ -720,3 +720,12 @@ fn a_user_that_keepalived_does_not_find_is_told() {
         }
     }
 }
+
+#[test]
+fn a_script_that_has_root_in_keepalived_by_the_order_of_lines_is_told() {
+    let told = |lines: &str| users_that_differ(&format!("global_defs {{\n{lines}\n}}"));
+    assert_eq!(told("startup_script /a\nnotify_fifo_script /b\nscript_user nobody"), 2);
+    assert_eq!(told("script_user nobody\nstartup_script /a\nscript_user nobody"), 0);
+    assert_eq!(told("startup_script /a root\nscript_user nobody"), 0);
+    assert_eq!(told("startup_script /a\nscript_user root"), 0);
+}

@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::context::{Context, Words, Written, whole};
 use super::mail::SMTPS;
 use super::slot::Read;
-use crate::diagnostic::{IntoDiagnostic, Language};
+use crate::diagnostic::{IntoDiagnostic, Language, Scripts};
 use crate::keywords::{BlockId, Keyword, Target, block};
 use crate::model::command::Fifo;
 use crate::model::global::{
     DynamicInterfaces, FlushOnStop, Iptables, LvsSyncDaemon, MailSecurity, RxBufsPolicy,
 };
 use crate::model::{Command, Global, Instance, Name, NotCompared};
-use crate::tree::Item;
+use crate::tree::{Item, Token};
 
 /// What `global_defs` and the keywords outside every block say while they are being read.
 #[derive(Default)]
@@ -38,6 +38,9 @@ impl GlobalDraft {
 
     /// A line of such a block, or outside every block.
     pub(super) fn line(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) {
+        if keyword.name == "script_user" && self.global.script_user.is_none() {
+            self.tell_of_scripts_above(cx, item);
+        }
         let g = &mut self.global;
         if let Some(at) = cx.take(g, item, keyword) {
             g.origins.written(keyword.setting(), at);
@@ -49,6 +52,23 @@ impl GlobalDraft {
             || self.special(cx, item, keyword);
         if !handled {
             cx.unhandled(keyword, item);
+        }
+    }
+
+    /// The first `script_user` line: in Keepalived it does not count for the scripts that were read so far.
+    fn tell_of_scripts_above(&self, cx: &mut Context<'_>, line: &Item) {
+        // These two take nothing away from a script.
+        let restricts = |user: &&Token| !matches!(user.as_str(), "root" | "keepalived_script");
+        let Some(user) = line.args.first().filter(restricts) else { return };
+        let once = [&self.global.startup_script, &self.global.shutdown_script];
+        let commands = once.into_iter().chain(&self.fifo_scripts).flatten();
+        for command in commands.filter(|command| command.user.is_none()) {
+            Scripts::OtherInKeepalived
+                .warning(format!("this script runs as {}, unlike in Keepalived", user.as_str()))
+                .at(command.span, "run there as root, or as keepalived_script if that exists")
+                .also(user.span, "counts there only for the lines below")
+                .help("write its user behind the command: `root` if it needs root")
+                .report_to(cx);
         }
     }
 
