@@ -695,3 +695,15 @@ fn switches_take_the_words_that_they_take_in_keepalived() {
             .inhibit_on_failure
     );
 }
+
+#[test]
+fn a_check_whose_connect_ip_is_no_address_takes_no_server_out() {
+    let checks = |lines: &str, check: &str| {
+        let (vs, _) = service(lines, &format!("{check} {{\n connect_ip localhost\n}}"));
+        vs.real_servers[0].checkers.len()
+    };
+    assert_eq!(checks("", "TCP_CHECK"), 0);
+    assert_eq!(checks("", "SMTP_CHECK"), 1);
+    // Nor does it let one in unchecked.
+    assert_eq!(checks("alpha", "TCP_CHECK"), 1);
+}

@@ -220,7 +220,7 @@ impl Context<'_> {
         port: u16,
         ssl: Option<&Ssl>,
     ) -> Option<(Checker, Option<(Duration, Span)>)> {
-        let mut common = Common { check: settings.clone(), target: Target::of_server(port) };
+        let mut common = Common::new(settings.clone(), Target::of_server(port));
         let c = &mut common;
         let kind = match check {
             Check::Tcp => CheckerKind::Tcp(self.without_words(block, check, c)),
@@ -235,6 +235,12 @@ impl Context<'_> {
             // They stand inside others.
             Check::Url | Check::SmtpHost => return None,
         };
+        // In Keepalived such a check never has a result, unless it is one of mail. Sent to the server, it
+        // might take out what has always served. With `alpha` the server has never been in.
+        if common.is_astray && check != Check::Smtp && !common.check.alpha {
+            self.void_check(block, "usable `connect_ip`");
+            return None;
+        }
         let schedule = common.check.schedule(&kind);
         let log_all_failures = common.check.log_all_failures;
         let timeout = common.check.connect_timeout.filter(|_| !kind.is_reported());
@@ -250,12 +256,12 @@ impl Context<'_> {
     fn smtp(&mut self, block: &Item, common: &mut Common) -> CheckerKind {
         let helo = "smtpchecker.keepalived.org".to_owned();
         let mut smtp = Smtp { helo, targets: Vec::new() };
-        let outer = Common { check: common.check.clone(), target: common.target.clone() };
+        let outer = Common::new(common.check.clone(), common.target.clone());
         self.lines(block, Check::Smtp, common, &mut smtp, |cx, smtp, _, item, keyword| {
             if keyword.name != "host" {
                 return false;
             }
-            let mut host = Common { check: outer.check.clone(), target: outer.target.clone() };
+            let mut host = Common::new(outer.check.clone(), outer.target.clone());
             smtp.targets.push(cx.without_words(item, Check::SmtpHost, &mut host));
             true
         });

@@ -206,6 +206,14 @@ pub(super) struct Common {
     pub(super) check: CheckSettings,
     /// Where it connects.
     pub(super) target: Target,
+    /// The last `connect_ip` has no address.
+    pub(super) is_astray: bool,
+}
+
+impl Common {
+    pub(super) const fn new(check: CheckSettings, target: Target) -> Self {
+        Self { check, target, is_astray: false }
+    }
 }
 
 impl Context<'_> {
@@ -230,7 +238,9 @@ impl Context<'_> {
             let to = &mut common.target.to;
             match keyword.name {
                 "connect_ip" => {
-                    to.set_ip(self.ip(item, keyword).map_or(to.ip(), |(ip, _)| reached(ip)));
+                    let read = self.ip(item, keyword);
+                    to.set_ip(read.map_or(to.ip(), |(ip, _)| reached(ip)));
+                    common.is_astray = read.is_none();
                 }
                 "connect_port" => {
                     to.set_port(self.number(item, keyword).map_or(to.port(), |(port, _)| port));
