@@ -419,3 +419,15 @@ fn a_brace_within_a_value_opens_no_block() {
     );
     assert_eq!(said(at_the_end), ["unexpected-brace {"]);
 }
+
+#[test]
+fn behind_a_brace_a_line_begins_anew() {
+    assert_eq!(shape("a { @host b\n@other c\n} @other d\n"), "a {b}");
+    assert_eq!(shape("a { @other b\n@host c { @host d }\n}\n"), "a {c {d}}");
+    assert_eq!(shape("a { ~SEQ(i,2) b$i\n}\n"), "a {b1; b2}");
+    assert!(said("a { ~SEQ(i,2) b$i\n}\n").is_empty());
+    assert_eq!(shape("$M=a { @host b \\\nc }\n$M\n"), "a {b; c}");
+    assert_eq!(shape("a \"{ @host b\" @host\n"), "a { @host b @host");
+    let files = MemoryFiles::new().with("/e/main", "a { include b\n}\n").with("/e/b", "b\n");
+    assert_eq!(flat(&load(&files, Path::new("/e/main"), &options()).tree.items), "a {b}");
+}

@@ -9,7 +9,7 @@
 //!
 //! Lines are pulled one at a time ([`Preprocessor::next_line`]; those that none of this concerns, by
 //! [`Preprocessor::plain_line`]). What is open is a stack of frames:
-//! files, the lines of a definition, the rounds of a sequence. Text is never copied ahead, and a
+//! files, the lines of a definition, the rounds of a sequence, the rest behind a brace. Text is never copied ahead, and a
 //! budget bounds what definitions and sequences can produce.
 
 mod comment;
@@ -35,6 +35,7 @@ pub(crate) use repeat::listed;
 
 use crate::Options;
 use crate::diagnostic::{Class, Code, Diagnostic, IntoDiagnostic, Keepalived, Preprocess};
+use crate::lexer::{self, Piece};
 use expand::Expanded;
 use findings::Collector;
 use findings::files::FileSystem;
@@ -83,6 +84,7 @@ struct Definition {
 enum Frame {
     File { id: FileId, text: Arc<String>, at: usize, directory: Rc<Path>, checks_before: Checks },
     Lines { lines: Rc<[Line]>, at: usize, trail: TrailId },
+    Rest(Line),
     Loop { repeat: Repeat, round: usize, specification: Line, body: Rc<[Line]>, used_at: Span },
 }
 
@@ -151,6 +153,7 @@ impl<'a> Preprocessor<'a> {
         while self.fetch(line) {
             self.stray_backslash(line);
             if self.process(line) && !line.is_empty() {
+                self.put_back_rest(line);
                 self.note_leftovers(line);
                 return true;
             }
@@ -183,7 +186,7 @@ impl<'a> Preprocessor<'a> {
         let at = self.frames.iter().find_map(|frame| match frame {
             Frame::Lines { trail, .. } => self.sources.expansion(*trail).map(|step| step.used_at),
             Frame::Loop { used_at, .. } => Some(*used_at),
-            Frame::File { .. } => None,
+            Frame::File { .. } | Frame::Rest(_) => None,
         });
         self.frames.clear();
         let mut diagnostic = Preprocess::ExpansionLimit.error("definitions and sequences produce too much text")
@@ -262,6 +265,29 @@ impl<'a> Preprocessor<'a> {
                     line.keep(trimmed);
                 }
                 Expanded::Stopped => return false,
+            }
+        }
+    }
+
+    /// What follows a brace is a line of its own. If it begins with a condition, a sequence or an include, it
+    /// is cut off, and comes next.
+    fn put_back_rest(&mut self, line: &mut Line) {
+        let text = line.text();
+        let mut at = 0;
+        while let Some((piece, next)) = lexer::piece(text, at) {
+            at = next;
+            let range = comment::trim(text, at..text.len());
+            let rest = &text[range.clone()];
+            if !matches!(piece, Piece::Word { .. })
+                && (rest.starts_with('@')
+                    || repeat::starts(rest).is_some()
+                    || include::recognise(rest).is_some())
+            {
+                let mut rest = Line::default();
+                rest.push_part(line, range);
+                self.frames.push(Frame::Rest(rest));
+                line.keep(0..at);
+                return;
             }
         }
     }

@@ -149,11 +149,15 @@ impl Preprocessor<'_> {
             if end - 1 - *at > LONGEST_LINE {
                 return None;
             }
-            if let Some(first) = pieces.first() {
-                match &bytes[first.start as usize..] {
-                    [b'@' | b'~', ..] => return None,
-                    [b'i', rest @ ..] if rest.starts_with(b"nclude") => return None,
-                    _ => {}
+            // Behind a brace a line begins anew.
+            let mut leads = true;
+            for piece in &*pieces {
+                if std::mem::replace(&mut leads, piece.is != Is::Word) {
+                    match &bytes[piece.start as usize..] {
+                        [b'@' | b'~', ..] => return None,
+                        [b'i', rest @ ..] if rest.starts_with(b"nclude") => return None,
+                        _ => {}
+                    }
                 }
             }
             *at = end;
@@ -184,6 +188,11 @@ impl Preprocessor<'_> {
                         return self.spend(out.text().len());
                     }
                     self.frames.pop();
+                }
+                Some(Frame::Rest(rest)) => {
+                    std::mem::swap(out, rest);
+                    self.frames.pop();
+                    return true;
                 }
                 Some(Frame::Loop { .. }) => {
                     if !self.next_round() {
