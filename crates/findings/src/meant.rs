@@ -11,12 +11,17 @@ pub struct Guess<'a> {
 
 /// In a shorter word, one letter says too much.
 const LONG_ENOUGH: usize = 4;
+/// Time and memory of a comparison grow with the square of the length.
+const LONGEST: usize = 128;
 
 /// The candidate closest to `word`, if any is close: a third of its letters may differ. Case, and
 /// whether words are joined by `-` or `_`, do not count.
 pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<Guess<'a>> {
     let word = word.to_lowercase().replace('-', "_");
     let length = word.chars().count();
+    if length > LONGEST {
+        return None;
+    }
     // `;vrrp_strict` is meant as a comment.
     let is_switched_off = word.starts_with(|c: char| c.is_ascii_punctuation());
     let allowed = (length / 3).clamp(1, 3);

@@ -10,9 +10,9 @@ use findings::source::{FileId, Span, TrailId};
 use smol_str::SmolStr;
 
 use crate::diagnostic::{Diagnostic, IntoDiagnostic, Syntax};
-use crate::keywords::{self, BlockId, Value};
+use crate::keywords::{self, BlockId, Content, Value};
 use crate::lexer::{self, Piece};
-use crate::preprocess::{Is, Line, Plain, Preprocessor, is_space};
+use crate::preprocess::{Is, Line, Plain, Preprocessor, budget, is_space};
 use crate::tree::{Block, Item, Script, Token, Tree, Words};
 
 /// Blocks within blocks; the language needs five.
@@ -182,8 +182,13 @@ impl Parser<'_, '_> {
     }
 
     fn finish_item_of(&mut self, line: &Line, range: std::ops::Range<usize>, new_line: bool) {
-        if self.keyword.is_none() {
-            return;
+        let Some(keyword) = &self.keyword else { return };
+        if self.source.is_counting() {
+            let is_unknown = self.kind().map(keywords::block).is_some_and(|block| {
+                matches!(block.content, Content::Keywords(_)) && block.find(keyword).is_none()
+            });
+            let item = if is_unknown { budget::UNKNOWN_ITEM } else { budget::ITEM };
+            self.source.spend(item + budget::ARGUMENT * self.args.len());
         }
         let words = line.span(range.clone(), &self.source.sources);
         let quoting = |b: &u8| matches!(b, b'"' | b'\'' | b'\\');

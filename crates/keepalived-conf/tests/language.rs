@@ -431,3 +431,30 @@ fn behind_a_brace_a_line_begins_anew() {
     let files = MemoryFiles::new().with("/e/main", "a { include b\n}\n").with("/e/b", "b\n");
     assert_eq!(flat(&load(&files, Path::new("/e/main"), &options()).tree.items), "a {b}");
 }
+
+#[test]
+fn all_work_that_a_small_file_can_cause_comes_from_one_budget() {
+    let big = format!("{}\n", "a{}".repeat(300));
+    for main in [
+        "~SEQ(z,20002) unknown$z".to_owned(),
+        format!("~SEQ(z,20002) instance{}", " $z".repeat(120)),
+        format!("~SEQ(z,300) include {}", "{a,b}".repeat(10)),
+        "~SEQ(z,100) include big".to_owned(),
+        format!("$A={}\n~SEQ(z,20002) instance $A", "$A ".repeat(20)),
+        format!("~SEQ(z,20002) ~LST({{{0}v}},{0}v) @nobody", "v,".repeat(20)),
+    ] {
+        let files = MemoryFiles::new().with("/main", main.clone()).with("/big", big.clone());
+        let said = findings(&load(&files, Path::new("/main"), &options()));
+        assert_eq!(said.iter().filter(|it| it.starts_with("expansion-limit")).count(), 1, "{main}");
+    }
+}
+
+#[test]
+fn the_budget_is_enough_for_large_farms() {
+    let main = "$RS=real_server 10.${a}.0.$b 80 { \\\n weight 1 \\\n include check \\\n}\n\
+                $VS=virtual_server 192.0.2.$a 80 { \\\n ~SEQ(b,200) $RS \\\n}\n~SEQ(a,80) $VS\n";
+    let check = "TCP_CHECK {\n connect_timeout 3 # as long as a client waits\n retry 2\n}\n";
+    let files = MemoryFiles::new().with("/main", main).with("/check", check);
+    let loaded = load(&files, Path::new("/main"), &options());
+    assert_eq!((loaded.tree.items.len(), findings(&loaded)), (80, Vec::new()));
+}

@@ -30,7 +30,7 @@ findings::family! {
         Sequence = "SF0213" "bad-sequence":
             "A ~SEQ, ~SEQx or ~LST is not of the form ~SEQ(NAME, [START, [STEP,]] END) or ~LST(NAME, VALUE, …) or ~LST({NAME, …}, {VALUE, …}, …); or its step leads away from its end; or ~SEQx counts below zero. The line is left out.";
         ExpansionLimit = "SF0214" "expansion-limit":
-            "Definitions and sequences produce more text than any real configuration needs, as when definitions double each other. Reading stops there.";
+            "Definitions, sequences and repeated includes produce more text than any real configuration needs, or thousands of unknown keywords, as when definitions double each other. Reading stops there.";
         UnusedCondition = "SF0215" "empty-condition":
             "An @ stands alone: the name of a configuration id must follow it without a space. As it is the line is never read, or always with @^.";
         LongLine = "SF0216" "long-line":

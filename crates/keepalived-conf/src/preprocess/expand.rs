@@ -29,6 +29,9 @@ impl Preprocessor<'_> {
         let mut at = from;
         while let Some(found) = line.text().get(at..).and_then(|rest| rest.find('$')) {
             at += found;
+            if !self.spend(line.work()) {
+                return Expanded::Stopped;
+            }
             let text = line.text();
             let Some(reference) = define::reference(text, at).filter(|r| r.complete) else {
                 at += 1;
@@ -40,9 +43,6 @@ impl Preprocessor<'_> {
                     Some(value) => {
                         let origin = line.span(reference.range.clone(), &self.sources);
                         line.replace_computed(reference.range.clone(), &value, origin);
-                        if !self.spend(line.text().len()) {
-                            return Expanded::Stopped;
-                        }
                         at = outer_reference(line, from..at).unwrap_or(at + value.len());
                     }
                     None => at = reference.range.end,
@@ -86,9 +86,6 @@ impl Preprocessor<'_> {
                     if lines.len() > 1 {
                         self.frames.push(Frame::Lines { lines, at: 1, trail });
                     }
-                    if !self.spend(line.text().len()) {
-                        return Expanded::Stopped;
-                    }
                     if line.text().len() > LONGEST_EXPANDED {
                         self.stop();
                         return Expanded::Stopped;
@@ -109,7 +106,8 @@ impl Preprocessor<'_> {
     fn recursive(&self, trail: TrailId, name: &str) -> bool {
         let mut next = trail;
         let mut deep = 0;
-        while let Some(step) = self.sources.expansion(next) {
+        while let Some(step) = self.sources.expansion(next).filter(|_| deep <= MOST_EXPANSIONS_DEEP)
+        {
             if matches!(&step.expander, Expander::Definition(outer) if **outer == *name) {
                 return true;
             }

@@ -7,7 +7,7 @@ use findings::source::Span;
 
 use super::include::{self, Checks};
 use super::line::Line;
-use super::{MOST_FILES, MOST_INCLUDES_DEEP, Preprocessor, is_space, tidy};
+use super::{MOST_FILES, MOST_INCLUDES_DEEP, Preprocessor, budget, is_space, tidy};
 use crate::diagnostic::{Class, Diagnostic, IntoDiagnostic, Preprocess};
 
 impl Preprocessor<'_> {
@@ -38,6 +38,9 @@ impl Preprocessor<'_> {
         let whole = line.span(0..line.text().len(), &self.sources);
         let checks = self.checks.and(own);
         let found = include::find(self.files, &self.directory(), pattern);
+        if !self.spend((budget::PATH + pattern.len()) * (found.paths.len() + found.empty.len())) {
+            return;
+        }
         let nothing = found.paths.is_empty();
         let failed = (checks.any && nothing && found.missing)
             || (checks.wildcard && nothing && found.empty_wildcard)
@@ -64,6 +67,8 @@ impl Preprocessor<'_> {
         let mut opened = Vec::new();
         for path in found.paths {
             match self.files.read(&path) {
+                // Even one that turns out to include itself has been read.
+                Ok(bytes) if !self.spend(bytes.len() / 16) => return,
                 Ok(bytes) => opened.push((path, bytes)),
                 Err(error) => self.unreadable(&path, &error, checks.read, span),
             }

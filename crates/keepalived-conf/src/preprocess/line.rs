@@ -30,6 +30,13 @@ impl Line {
         self.text.is_empty()
     }
 
+    /// What it costs to copy it and to look through it, for the [budget](super::budget). Some searches begin
+    /// anew at each word.
+    pub(super) fn work(&self) -> usize {
+        let length = self.text.len();
+        length + length.saturating_mul(length) / 512 + 64 * self.segments.len()
+    }
+
     pub(crate) fn clear(&mut self) {
         self.text.clear();
         self.segments.clear();

@@ -10,8 +10,9 @@
 //! Lines are pulled one at a time ([`Preprocessor::next_line`]; those that none of this concerns, by
 //! [`Preprocessor::plain_line`]). What is open is a stack of frames:
 //! files, the lines of a definition, the rounds of a sequence, the rest behind a brace. Text is never copied ahead, and a
-//! budget bounds what definitions and sequences can produce.
+//! [`budget`] bounds the work that definitions, sequences and includes can cause.
 
+pub(crate) mod budget;
 mod comment;
 mod define;
 mod expand;
@@ -36,6 +37,7 @@ pub(crate) use repeat::listed;
 use crate::Options;
 use crate::diagnostic::{Class, Code, Diagnostic, IntoDiagnostic, Keepalived, Preprocess};
 use crate::lexer::{self, Piece};
+use budget::Budget;
 use expand::Expanded;
 use findings::Collector;
 use findings::files::FileSystem;
@@ -54,12 +56,8 @@ const MOST_INCLUDES_DEEP: usize = 64;
 const MOST_FILES: usize = 16_384;
 /// Definitions within definitions.
 const MOST_EXPANSIONS_DEEP: usize = 200;
-/// How long a line may become.
-const LONGEST_EXPANDED: usize = 64 << 10;
-/// Bytes that definitions and sequences may produce or move.
-const MOST_BYTES: usize = 192 << 20;
-/// Lines and rounds that definitions and sequences may produce.
-const MOST_LINES: usize = 1_500_000;
+/// How long a line may become: eight times what Keepalived allows.
+const LONGEST_EXPANDED: usize = 8 << 10;
 
 /// What a name stands for.
 #[derive(Clone, Debug)]
@@ -82,10 +80,27 @@ struct Definition {
 
 /// Something that lines come from.
 enum Frame {
-    File { id: FileId, text: Arc<String>, at: usize, directory: Rc<Path>, checks_before: Checks },
-    Lines { lines: Rc<[Line]>, at: usize, trail: TrailId },
+    File {
+        id: FileId,
+        text: Arc<String>,
+        at: usize,
+        directory: Rc<Path>,
+        checks_before: Checks,
+        is_again: bool,
+    },
+    Lines {
+        lines: Rc<[Line]>,
+        at: usize,
+        trail: TrailId,
+    },
     Rest(Line),
-    Loop { repeat: Repeat, round: usize, specification: Line, body: Rc<[Line]>, used_at: Span },
+    Loop {
+        repeat: Repeat,
+        round: usize,
+        specification: Line,
+        body: Rc<[Line]>,
+        used_at: Span,
+    },
 }
 
 /// See the module.
@@ -101,13 +116,17 @@ pub(crate) struct Preprocessor<'a> {
     leftovers: Vec<Leftover>,
     checks: Checks,
     random: u64,
-    bytes: usize,
-    lines: usize,
+    /// The files that were opened so far.
+    opened: HashSet<PathBuf>,
+    budget: Budget,
 }
 
 impl Collector<Keepalived> for Preprocessor<'_> {
     /// Once per place and code.
     fn report(&mut self, diagnostic: Diagnostic) {
+        if self.budget.applies {
+            self.budget.spent += budget::FINDING;
+        }
         let new = match &diagnostic.primary {
             Some(label) => self.said.insert((diagnostic.code, label.span.file, label.span.start)),
             None => true,
@@ -132,8 +151,8 @@ impl<'a> Preprocessor<'a> {
             leftovers: Vec::new(),
             checks: if options.all_checks { Checks::ALL } else { Checks::default() },
             random: options.seed,
-            bytes: 0,
-            lines: 0,
+            opened: HashSet::new(),
+            budget: Budget::default(),
         };
         match crate::files::read_main(files, path) {
             Ok(bytes) => this.push_file(path, bytes, None),
@@ -153,6 +172,9 @@ impl<'a> Preprocessor<'a> {
         while self.fetch(line) {
             self.stray_backslash(line);
             if self.process(line) && !line.is_empty() {
+                if self.is_counting() && !self.spend(line.work()) {
+                    break;
+                }
                 self.put_back_rest(line);
                 self.note_leftovers(line);
                 return true;
@@ -168,38 +190,6 @@ impl<'a> Preprocessor<'a> {
         for diagnostic in undefined::diagnose(&leftovers, &self.definitions, &self.sources) {
             diagnostic.report_to(self);
         }
-    }
-
-    /// Takes from the budget; at its end stops everything and returns `false`.
-    fn spend(&mut self, bytes: usize) -> bool {
-        self.bytes += bytes;
-        self.lines += 1;
-        if self.bytes <= MOST_BYTES && self.lines <= MOST_LINES {
-            return true;
-        }
-        self.stop();
-        false
-    }
-
-    /// Reports that definitions or sequences produce too much, and reads no further.
-    fn stop(&mut self) {
-        let at = self.frames.iter().find_map(|frame| match frame {
-            Frame::Lines { trail, .. } => self.sources.expansion(*trail).map(|step| step.used_at),
-            Frame::Loop { used_at, .. } => Some(*used_at),
-            Frame::File { .. } | Frame::Rest(_) => None,
-        });
-        self.frames.clear();
-        let mut diagnostic = Preprocess::ExpansionLimit.error("definitions and sequences produce too much text")
-        .class(Class::CannotRun)
-        .help(format!(
-            "at most {MOST_LINES} lines or {} MiB can come from them; nothing behind this point \
-             is read",
-            MOST_BYTES >> 20
-        ));
-        if let Some(span) = at {
-            diagnostic = diagnostic.at(self.sources.outermost(span), "from here");
-        }
-        diagnostic.report_to(self);
     }
 
     /// Takes a raw line through all stages. `false`: nothing of it remains.

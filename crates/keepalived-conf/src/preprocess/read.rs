@@ -7,7 +7,9 @@ use std::sync::Arc;
 use findings::source::{FileId, Span, offset};
 
 use super::line::Line;
-use super::{Frame, LONGEST_LINE, Preprocessor, comment, define, is_space, is_space_byte, tidy};
+use super::{
+    Frame, LONGEST_LINE, Preprocessor, budget, comment, define, is_space, is_space_byte, tidy,
+};
 use crate::bytes;
 use crate::diagnostic::{IntoDiagnostic, Preprocess, Syntax};
 
@@ -100,14 +102,22 @@ impl Preprocessor<'_> {
         let whole = self.files.current_dir().join(path);
         let directory = whole.parent().unwrap_or(Path::new("/"));
         let directory = Rc::from(tidy(directory));
-        self.frames.push(Frame::File { id, text, at: 0, directory, checks_before: self.checks });
+        let is_again = !self.opened.insert(tidy(&whole));
+        let work = if is_again { budget::BYTE_AGAIN * text.len() } else { 0 };
+        if self.spend(work) {
+            let checks_before = self.checks;
+            self.frames.push(Frame::File { id, text, at: 0, directory, checks_before, is_again });
+        }
     }
 
     /// Takes the next line of a file, cut into pieces, if it is one that no stage does anything with,
     /// as nearly all lines of a large file are. `None`: nothing was taken, and the stages have to
     /// look.
     pub(crate) fn plain_line(&mut self, pieces: &mut Vec<Plain>) -> Option<FileId> {
-        let Some(Frame::File { id, text, at, .. }) = self.frames.last_mut() else { return None };
+        let Some(Frame::File { id, text, at, is_again: false, .. }) = self.frames.last_mut() else {
+            return None;
+        };
+        self.budget.applies = false;
         let bytes = text.as_bytes();
         loop {
             pieces.clear();
@@ -173,7 +183,8 @@ impl Preprocessor<'_> {
         loop {
             match self.frames.last_mut() {
                 None => return false,
-                Some(&mut Frame::File { checks_before, .. }) => {
+                Some(&mut Frame::File { checks_before, is_again, .. }) => {
+                    self.budget.applies = is_again;
                     if self.fetch_from_file(out).is_some() {
                         return true;
                     }
@@ -185,7 +196,7 @@ impl Preprocessor<'_> {
                     if let Some(line) = lines.get(*at) {
                         *at += 1;
                         out.push_expanded(line, *trail);
-                        return self.spend(out.text().len());
+                        return self.spend(out.work());
                     }
                     self.frames.pop();
                 }
@@ -194,12 +205,10 @@ impl Preprocessor<'_> {
                     self.frames.pop();
                     return true;
                 }
-                Some(Frame::Loop { .. }) => {
-                    if !self.next_round() {
+                Some(Frame::Loop { repeat, .. }) => {
+                    let work = budget::VARIABLE * repeat.variables.len();
+                    if self.spend(work) && !self.next_round() {
                         self.frames.pop();
-                    }
-                    if !self.spend(1) {
-                        return false;
                     }
                 }
             }

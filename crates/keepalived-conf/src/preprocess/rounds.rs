@@ -31,6 +31,9 @@ impl Preprocessor<'_> {
             *line = specification;
             end = length;
         }
+        if !self.spend(line.work()) {
+            return;
+        }
         match repeat::parse(&line.text()[..end], word) {
             Err((wrong, at)) => self.bad_repeat(line, wrong, at),
             Ok(repeat) => {

@@ -1,6 +1,6 @@
 //! Names that stay in the text: never defined, defined too late, or not followed by white space.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use findings::meant::closest;
@@ -22,6 +22,8 @@ pub(super) struct Leftover {
 
 /// As many are remembered; more say nothing new.
 const MOST_LEFTOVERS: usize = 10_000;
+/// So many pairs of names are compared to find what was meant.
+const MOST_COMPARISONS: usize = 100_000;
 
 impl Preprocessor<'_> {
     /// Remembers what is left of references in a finished line.
@@ -62,11 +64,11 @@ pub(super) fn diagnose(
 ) -> Vec<Diagnostic> {
     let mut said = Vec::new();
     // A definition that is used after all, only wrongly, is not unused as well.
-    let mut meant: Vec<&str> = Vec::new();
-    for leftover in leftovers {
+    let mut meant: HashSet<&str> = HashSet::new();
+    for (index, leftover) in leftovers.iter().enumerate() {
         let Leftover { name, span, braces, quoted, defined } = leftover;
         if *defined {
-            meant.push(name);
+            meant.insert(name);
             said.push(
                 Preprocess::NotExpanded
                     .warning(format!("${name} is defined, and not expanded here"))
@@ -78,7 +80,8 @@ pub(super) fn diagnose(
             continue;
         }
         let late = definitions.get_key_value(&**name);
-        let near = late.or_else(|| nearest(name, definitions));
+        let may_guess = index * definitions.len() < MOST_COMPARISONS;
+        let near = late.or_else(|| may_guess.then(|| nearest(name, definitions))?);
         // `$1` and `$HOME` in a script belong to the shell; Keepalived says nothing either.
         let ours = near.is_some() || !*quoted;
         if !ours || (name.starts_with('_') && !*braces) {
@@ -98,13 +101,13 @@ pub(super) fn diagnose(
         };
         match (late, near) {
             (Some((_, later)), _) => {
-                meant.push(name);
+                meant.insert(name);
                 diagnostic = diagnostic.also(later.at, "defined only here").help(
                     "a definition counts from its line downwards: move it above its first use",
                 );
             }
             (None, Some((other, definition))) => {
-                meant.push(other);
+                meant.insert(other);
                 diagnostic = diagnostic
                     .also(definition.at, "a similar name is defined here")
                     .help(format!("did you mean `{}`?", shown.replace(&**name, other)))
@@ -125,7 +128,7 @@ pub(super) fn diagnose(
     let mut unused: Vec<_> = definitions
         .iter()
         .filter(|(name, definition)| {
-            !definition.used && !definition.variable && !meant.contains(&&***name)
+            !definition.used && !definition.variable && !meant.contains(&***name)
         })
         .collect();
     unused.sort_by_key(|(_, definition)| (definition.at.file, definition.at.start));
