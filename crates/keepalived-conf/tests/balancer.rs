@@ -707,3 +707,14 @@ fn a_check_whose_connect_ip_is_no_address_takes_no_server_out() {
     // Nor does it let one in unchecked.
     assert_eq!(checks("alpha", "TCP_CHECK"), 1);
 }
+
+#[test]
+fn a_check_of_a_link_local_address_without_an_interface_takes_no_server_out() {
+    let checks = |lines: &str| {
+        let text = format!(
+            "virtual_server 2001:db8::1 80 {{\n real_server fe80::2 80 {{\n TCP_CHECK {{\n {lines}\n}}\n}}\n}}"
+        );
+        read(&text).model.virtual_servers[0].real_servers[0].checkers.len()
+    };
+    assert_eq!(["", "bind_if eth0", "connect_ip 2001:db8::2"].map(checks), [0, 1, 1]);
+}

@@ -1,6 +1,7 @@
 //! `real_server`.
 
 use std::collections::hash_map::Entry;
+use std::net::IpAddr;
 
 use findings::source::Span;
 use netlink::ipvs::Forwarding;
@@ -65,6 +66,9 @@ impl Context<'_> {
         for (item, check) in checks {
             let read = self.checker(item, check, &settings, looked_at, defaults.ssl);
             let Some((mut checker, timeout)) = read else { continue };
+            if self.lacks_link(checker.kind.targets(), &server.host, item.line_span) {
+                continue;
+            }
             self.bind_family(checker.kind.targets(), &server.host, item.line_span);
             if let (true, Some(timeout)) = (usable, timeout) {
                 self.check_timeout(&checker, timeout, &server.host);
@@ -75,14 +79,26 @@ impl Context<'_> {
         usable.then_some(server)
     }
 
+    /// Whether a check goes to a link-local address and names no interface. It could only fail, and Keepalived
+    /// leaves it out.
+    fn lacks_link(&mut self, targets: &[Target], host: &Host, at: Span) -> bool {
+        let is_on_link = |to| matches!(to, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        let unbound = targets.iter().filter(|target| target.interface.is_none());
+        let Some(to) = unbound.filter_map(|it| destination(it, host)).find(|to| is_on_link(*to))
+        else {
+            return false;
+        };
+        Language::Incomplete
+            .error(format!("a check of the link-local address {to} needs `bind_if`"))
+            .at(at, "this checker is not used")
+            .report_to(self);
+        true
+    }
+
     /// Tells of a `bindto` from which nothing can be sent to where a check goes.
     fn bind_family(&mut self, targets: &[Target], host: &Host, at: Span) {
         for target in targets {
-            let to = match (target.to.ip(), host) {
-                (to, _) if !to.is_unspecified() => to,
-                (_, Host::Address(server)) => *server,
-                (_, Host::Name(_)) => continue,
-            };
+            let Some(to) = destination(target, host) else { continue };
             if let Some(ours) = target.bind_address.filter(|it| it.is_ipv4() != to.is_ipv4()) {
                 Language::FamilyMismatch
                     .error(format!("`bindto {ours}` is of another family than {to}"))
@@ -194,6 +210,15 @@ impl Context<'_> {
             .help(format!("only NAT can change the port; checks go to port {} still", server.port))
             .report_to(self);
         port
+    }
+}
+
+/// Where a check of this server goes, unless that depends on a name.
+fn destination(target: &Target, host: &Host) -> Option<IpAddr> {
+    match (target.to.ip(), host) {
+        (to, _) if !to.is_unspecified() => Some(to),
+        (_, Host::Address(server)) => Some(*server),
+        (_, Host::Name(_)) => None,
     }
 }
 
