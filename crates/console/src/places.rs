@@ -1,5 +1,6 @@
-//! The places of the connected clients: who asks for nothing gives way to whoever comes.
+//! The places of the connected clients: who has the most, and who asks for nothing, gives way to whoever comes.
 
+use std::cmp::Reverse;
 use std::net::IpAddr;
 
 /// Maximum number of connections over each way: those who flood one do not keep root from the other.
@@ -31,19 +32,35 @@ impl<T> Default for Places<T> {
 
 impl<T> Places<T> {
     /// Takes a place for a new client. Returns its number, and whose connection has to be ended for that;
-    /// `None`: all others are being answered.
+    /// `None`: nobody has to give way to it.
     pub(crate) fn take(&mut self, from: Option<IpAddr>) -> Option<(u64, Option<T>)> {
-        let is_same = |place: &Place<T>| from.is_some() && place.from == from;
-        let is_greedy = self.taken.iter().filter(|place| is_same(place)).count() >= MOST_OF_ONE;
         let mut gives_way = None;
-        if is_greedy || self.taken.len() >= MOST {
-            let may_go = |place: &Place<T>| !place.asks && (!is_greedy || is_same(place));
-            let at = self.taken.iter().position(may_go)?;
+        if self.taken.len() >= MOST || self.share(from) >= MOST_OF_ONE {
+            let at = self.weakest(from)?;
             gives_way = self.taken.remove(at).end;
         }
         self.last += 1;
         self.taken.push(Place { number: self.last, from, asks: false, end: None });
         Some((self.last, gives_way))
+    }
+
+    /// Number of places that an address has.
+    fn share(&self, from: Option<IpAddr>) -> usize {
+        self.taken.iter().filter(|place| from.is_some() && place.from == from).count()
+    }
+
+    /// The place that goes to a client from this address. Those who flood take each other's, and none of a health check.
+    fn weakest(&self, from: Option<IpAddr>) -> Option<usize> {
+        let own = self.share(from);
+        let shares = self.taken.iter().map(|place| (place, self.share(place.from))).enumerate();
+        let may_go = shares.filter(|(_, (place, share))| {
+            let is_equal = place.from == from || *share >= own && own < MOST_OF_ONE;
+            *share > own + 1 || is_equal && !place.asks
+        });
+        // Of those who ask the latest: the first one fetches the state for all.
+        let rank = |place: &Place<T>, at: usize| if place.asks { 2 * MOST - at } else { at };
+        let weakest = may_go.min_by_key(|(at, (place, share))| (Reverse(*share), rank(place, *at)));
+        weakest.map(|(at, _)| at)
     }
 
     /// Sets what ends a connection.
@@ -100,6 +117,21 @@ mod tests {
             places.set_asks(number, true);
         }
         assert_eq!(next(&mut places), None);
+    }
+
+    #[test]
+    fn several_addresses_do_not_keep_another_one_out() {
+        let from = |last: u8| Some([203, 0, 113, last].into());
+        let mut places = Places::default();
+        for number in 1..=64 {
+            places.take(from(number % 2)).unwrap();
+            places.set_end(number.into(), number);
+            places.set_asks(number.into(), true);
+        }
+        assert_eq!(places.take(from(9)), Some((65, Some(64))));
+        // Its request is still on the way.
+        assert_eq!([0, 1].map(|last| places.take(from(last))), [None, None]);
+        assert_eq!(places.take(from(2)), Some((66, Some(63))));
     }
 
     #[test]

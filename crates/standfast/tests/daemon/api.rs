@@ -24,6 +24,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("who_stalls_or_floods_harms_nobody", hostile),
     ("who_takes_no_answers_gives_way", deaf),
     ("who_sends_requests_ahead_gives_way", ahead),
+    ("a_crowd_displaces_no_health_check", crowd),
     ("the_latest_of_many_proxies_is_known", many_proxies),
     ("a_plan_compares_a_file_with_its_own_proxy", two_proxies),
     ("its_process_comes_with_clients_and_may_die", on_demand),
@@ -404,6 +405,22 @@ fn ahead(stage: &mut Stage) {
     let health = request("GET", "/v1/health?instance=A", "");
     let (status, told) = exchange(remote().expect("a connection"), &health);
     assert_eq!(status, 200, "{told}");
+}
+
+fn crowd(stage: &mut Stage) {
+    stage.start(&format!("global_defs {{\n api_listen :: 9112\n}}\n{CONFIG}"));
+    // A client has the address that it connects to.
+    let from = |ip: &'static str| {
+        stage.lab.node(1).run(move || TcpStream::connect((ip, 9112))).expect("a connection")
+    };
+    // Its request is still on the way.
+    let check = from("198.51.100.1");
+    let _crowd = ["127.0.0.1", "::1"].map(|ip| (0..32).map(|_| from(ip)).collect::<Vec<_>>());
+    let health = request("GET", "/v1/health?instance=A", "");
+    for stream in [from("::1"), check] {
+        let (status, told) = exchange(stream, &health);
+        assert_eq!(status, 200, "{told}");
+    }
 }
 
 fn on_demand(stage: &mut Stage) {
