@@ -291,6 +291,18 @@ pub fn names_secret(name: &str) -> bool {
     last != "bypass" && nouns.iter().any(|noun| last.ends_with(noun))
 }
 
+/// The parts of a URL, behind its host, that look like tokens: chats and pagers take them in the path.
+pub fn tokens_of_url(word: &str) -> impl Iterator<Item = &str> {
+    const SHORTEST: usize = 20;
+    let behind_host = word.split_once("://").and_then(|(_, rest)| rest.split_once(['/', '?']));
+    let parts = behind_host.unwrap_or_default().1.split(['/', '?', '&', '=', ';', ')', '"', '\'']);
+    parts.filter(|part| {
+        part.len() >= SHORTEST
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || "-_:@%".contains(c))
+            && part.chars().any(|c| c.is_ascii_digit() || c.is_ascii_uppercase())
+    })
+}
+
 /// Breaks a text into lines of at most `width` columns, at spaces.
 #[must_use]
 pub fn wrap(text: &str, width: usize) -> String {

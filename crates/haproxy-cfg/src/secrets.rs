@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use findings::meant::closest;
-use findings::render::names_secret;
+use findings::render::{names_secret, tokens_of_url};
 
 /// The text with passwords, keys and tokens blotted out, byte for byte as long as before.
 pub(crate) fn masked(text: &str) -> Cow<'_, str> {
@@ -77,7 +77,11 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
                 hidden.extend(rest.take_while(|it| !line[it.clone()].starts_with('#')));
             }
             "auth" => hidden.extend(behind(line, next(1), ':')),
-            "setenv" | "presetenv" if names_secret(name) => hidden.push(next(2)),
+            "setenv" | "presetenv"
+                if names_secret(name) || tokens_of_url(&line[next(2)]).next().is_some() =>
+            {
+                hidden.push(next(2));
+            }
             "set-header" | "add-header" | "hdr" if names_secret(name) => {
                 // An expression is none.
                 let value = next(if is_scheme(&line[next(2)]) { 3 } else { 2 });
@@ -229,6 +233,10 @@ mod tests {
             ("user a insecure_pasword xyz", "user a insecure_pasword ***"),
             ("cluster-secret xyz", "cluster-secret ***"),
             ("setenv DB_PASSWORD xyz", "setenv DB_PASSWORD ***"),
+            (
+                "setenv HOOK http://a/0123456789abcdefghij",
+                "setenv HOOK *****************************",
+            ),
             ("setenv PASSIVE_IP 192.0.2.1", "setenv PASSIVE_IP 192.0.2.1"),
             (
                 r#"http-request set-header Authorization "Basic x" if a"#,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use findings::render::names_secret;
+use findings::render::{names_secret, tokens_of_url};
 
 /// Programs by the start of their names, and the option that they take a password with.
 const OPTIONS: &[(&str, &str)] = &[
@@ -65,7 +65,7 @@ pub(crate) fn secrets(line: &str) -> Vec<Range<usize>> {
             None => None,
         };
         let within = word.split(['?', '&']).filter_map(assigned).chain(before_host(word));
-        let all = secret.into_iter().chain(within);
+        let all = secret.into_iter().chain(within).chain(tokens_of_url(word));
         found.extend(all.map(|it| end(line, it) - it.len()..end(line, it)));
     }
     found
@@ -132,6 +132,19 @@ mod tests {
             "/bin/mkdir -p /run/mysql",
         ] {
             assert_eq!(masked(&line.replace("XX", "sé1")), line.replace("XX", "****"));
+        }
+    }
+
+    #[test]
+    fn tokens_in_the_path_of_a_url_are_found() {
+        for line in [
+            "curl -d up https://hooks.example.com/services/T0123/B0123/XX",
+            "notify.sh 'https://example.com/XX/sendMessage?chat_id=1&sig=XX'",
+            "curl http://a-very-long-name-of-host-1/the_health_of_the_database/${THE_NAME_OF_A_DEFINITION}",
+            "/opt/Checks-of-the-year-2026/run",
+        ] {
+            let token = "bot123:aB-cD_eFgHiJkLmNo";
+            assert_eq!(masked(&line.replace("XX", token)), line.replace("XX", &"*".repeat(24)));
         }
     }
 }
