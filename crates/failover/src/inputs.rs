@@ -240,6 +240,8 @@ impl Role {
         };
         let (kind, name, state) = (report.id.kind, &report.id.name, report.state);
         let is_up = state == TrackerState::Up;
+        let stays =
+            !report.first && self.trackers.get(kind, name).is_some_and(|it| it.state == state);
         let text = match (kind, is_up) {
             (TrackKind::Script, true) => Some(format!("VRRP_Script({name}) succeeded")),
             (TrackKind::Script, false) => Some(format!("VRRP_Script({name}) failed ({detail})")),
@@ -251,7 +253,8 @@ impl Role {
             }
             (TrackKind::Process, true) => Some(format!("Quorum gained for tracked process {name}")),
             (TrackKind::Process, false) => Some(format!("Quorum lost for tracked process {name}")),
-            (TrackKind::Proxy, _) => Some(format!("track_proxy {name}: {detail}")),
+            // Another reason is no event: each stop would be told twice.
+            (TrackKind::Proxy, _) if !stays => Some(format!("track_proxy {name}: {detail}")),
             _ => None,
         };
         let (severity, word) = match is_up {
@@ -260,7 +263,7 @@ impl Role {
         };
         match text {
             Some(text) => self.frame.note(severity, None, word, text, None),
-            None => log::debug!("track_file {name}: {detail}"),
+            None => log::debug!("track_{kind} {name}: {detail}"),
         }
         self.tracker_is(kind, name, state, detail);
     }

@@ -189,7 +189,7 @@ pub struct TrackerId {
 pub type KnownTrackers = HashMap<TrackerId, TrackerState>;
 
 /// A tracker's report. Sent when its state changed, for its first result, after a reload that kept
-/// its state for a changed definition, and when a script fails for another reason than before.
+/// its state for a changed definition, and when a script or a proxy fails for another reason than before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrackerReport {
     /// Which.

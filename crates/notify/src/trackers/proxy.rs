@@ -73,6 +73,8 @@ struct Proxy {
 struct Tracked {
     part: Part,
     up: Option<bool>,
+    /// What was reported last, if by this process.
+    finding: Option<ProxyFinding>,
     reported: bool,
 }
 
@@ -100,7 +102,7 @@ impl ProxyTrackers {
             .iter()
             .map(|part| match old.iter().position(|it| it.part == *part) {
                 Some(place) => old.swap_remove(place),
-                None => Tracked { part: part.clone(), up: None, reported: false },
+                None => Tracked { part: part.clone(), up: None, finding: None, reported: false },
             })
             .collect();
     }
@@ -274,10 +276,9 @@ impl ProxyTrackers {
                 }
                 State::Silent { .. } | State::Hanging | State::Released { .. } => false,
             });
-            if tracked.up == Some(up) || (!up && awaits) {
+            if !up && awaits {
                 continue;
             }
-            tracked.up = Some(up);
             let speaks = |state| matches!(state, &State::Serving(_) | &State::Leaving { .. });
             let finding = match up {
                 true => ProxyFinding::Serves,
@@ -286,6 +287,11 @@ impl ProxyTrackers {
                 false if states().next().is_none() => ProxyFinding::NotRunning,
                 false => ProxyFinding::Stops,
             };
+            // What stays down may do so for another reason.
+            if tracked.up == Some(up) && (up || tracked.finding == Some(finding)) {
+                continue;
+            }
+            (tracked.up, tracked.finding) = (Some(up), Some(finding));
             actions.push(Action::Report(TrackerReport {
                 id: TrackerId { kind: TrackKind::Proxy, name: tracked.part.to_string() },
                 state: if up { TrackerState::Up } else { TrackerState::Down },

@@ -284,6 +284,8 @@ pub(crate) fn the_address_follows_the_proxy() {
     );
     let ended = play.cluster.program(1, "haproxy").expect("it ran").wait_exit(LIMIT);
     assert!(ended.is_some(), "the proxy stops when the address is gone");
+    let is_absent = || play.get("/v1/node").contains("it says: no proxy runs").then_some(());
+    assert!(wait_until(LIMIT, is_absent).is_some(), "{}", play.get("/v1/node"));
     play.start_proxy();
 
     // The part that serves dies, and the master starts another one: no failover.
