@@ -19,6 +19,9 @@ const TURNED_AWAY: &str = "clients are turned away, in mode http with status 503
 /// The subject of what concerns a whole proxy.
 pub const PROXY: &str = "haproxy";
 
+/// What is said of a proxy that cannot be reached, and was not stopped.
+pub const GONE: &str = "the proxy has gone";
+
 /// The problems of a node.
 pub fn of(status: &Status, now: Timestamp) -> Vec<Problem> {
     let mut found = Vec::new();
@@ -73,10 +76,10 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
     };
     (status.proxies.is_empty() && !was_stopped).then(|| Problem {
         why:
-            "no proxy of Standfast runs, and the journal of the last one tells of no order to stop"
+            "no proxy of Standfast answers, and the journal of the last one tells of no order to stop"
                 .to_owned(),
         command: "systemctl status standfast-proxy haproxy".to_owned(),
-        ..problem(Weight::Outage, PROXY, "the proxy has gone")
+        ..problem(Weight::Outage, PROXY, GONE)
     })
 }
 

@@ -59,7 +59,12 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     let mut examination = machine::examine(&Subject { facts: &facts, model, proxy });
     // What goes wrong now comes before what may.
     let known = |it: &&Problem| examination.complaints.iter().any(|old| old.what == it.what);
-    let news = problems.iter().filter(|it| !known(it)).filter_map(of_daemon);
+    // The daemon knows a proxy by its socket alone.
+    let complaint = |it: &Problem| {
+        let is_gone = it.what == console::problems::GONE;
+        is_gone.then(|| machine::unreachable_proxy(&facts)).flatten().or_else(|| of_daemon(it))
+    };
+    let news = problems.iter().filter(|it| !known(it)).filter_map(complaint);
     let mut news: Vec<Complaint> = news.collect();
     if examination.complaints.iter().any(|it| it.name == "duplicate-address") {
         // A node that stands still goes on answering for its addresses.

@@ -20,6 +20,7 @@ use serde::Serialize;
 
 pub use facts::Facts;
 pub use kernel::MARKS;
+pub use proxy::unreachable_proxy;
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -2,7 +2,7 @@
 
 use haproxy_cfg::outages;
 
-use super::{Complaint, Subject, programs};
+use super::{Complaint, Facts, Subject, programs};
 use crate::node::endpoints;
 
 const DAY: i64 = 24 * 60 * 60;
@@ -100,6 +100,18 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .mend(format!("sysctl -w net.{family}.ip_nonlocal_bind=1")),
         );
     }
+}
+
+/// What is wrong if the daemon misses the proxy; `None`: none of ours runs indeed.
+pub fn unreachable_proxy(facts: &Facts) -> Option<Complaint> {
+    let proxy = facts.programs.iter().find(|it| it.role == "haproxy" && it.is_ours)?;
+    let complaint = Complaint::error(
+        "proxy-socket-gone",
+        format!("the proxy runs (process {}), and its socket in /run/standfast is gone", proxy.pid),
+        "It serves, and nobody can ask it. `track_proxy` counts it as down, at the latest after an upgrade or a \
+         restart of the daemon. A restart of the proxy makes the socket anew, and ends its connections.",
+    );
+    Some(complaint.mend(format!("systemctl restart {}", programs::proxy_service(facts))))
 }
 
 pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {

@@ -4,7 +4,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, VIP, text};
+use crate::stage::{CONFIG, LIMIT, Reaped, Stage, VIP, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_firewall_that_drops_vrrp", firewall),
@@ -12,6 +12,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_interface_that_is_down", interface),
     ("a_folder_that_the_service_makes", folder),
     ("a_daemon_that_stands_still", held),
+    ("a_proxy_without_its_socket", unreachable),
     ("a_healthy_machine", healthy),
 ];
 
@@ -83,6 +84,18 @@ fn held(stage: &mut Stage) {
     stage.daemon().signal(Signal::SIGCONT);
     assert!(told.contains("Its roles keep their addresses"), "{told}");
     assert_eq!(found.as_deref(), Some("daemon-reports"));
+}
+
+fn unreachable(stage: &mut Stage) {
+    stage.start(CONFIG);
+    stage.write("/run/h.cfg", "listen web\n bind :80\n");
+    // As the packages have it: so the program is known as ours.
+    stage.lab.node(1).command("ln -s lab/standfast /run/haproxy").expect("a link");
+    let proxy = Reaped(stage.spawn("../haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
+    let socket = stage.lab.node(1).outside(&format!("/run/standfast/proxy-{}.sock", proxy.0.id()));
+    wait_until(LIMIT, || std::fs::remove_file(&socket).ok()).expect("its socket");
+    let found = wait_until(LIMIT, || errors(stage).into_iter().next());
+    assert_eq!(found.as_deref(), Some("proxy-socket-gone"));
 }
 
 fn healthy(stage: &mut Stage) {
