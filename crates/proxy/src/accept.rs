@@ -207,6 +207,7 @@ pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
         && let Some(place) = world.frontends.get(&context.bound.front.config.name)
         // Who is judged by the old `bind` line must not pass for a client of the new one, and stay.
         && Arc::ptr_eq(&world.proxies[*place].demands, &context.bound.front.demands)
+        && world.proxies[*place].listening.iter().any(|it| it.is_like(&context.bound.listening))
     {
         let front = Arc::clone(&world.proxies[*place]);
         let bound = BoundSocket { front, ..context.bound.clone() };

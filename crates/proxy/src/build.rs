@@ -21,7 +21,7 @@ use crate::cache::Cache;
 use crate::edit::Edit;
 use crate::spoe::EngineState;
 use crate::state::{
-    Counters, Listening, Process, ProxyState, ServerState, Servers, Waiters, World, lock,
+    Access, Counters, Listening, Process, ProxyState, ServerState, Servers, Waiters, World, lock,
 };
 use crate::transaction::time;
 
@@ -358,6 +358,7 @@ fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>
             id,
             name: bind.name.clone().map(Arc::new),
             endpoint: endpoint.clone(),
+            access: Access::of(bind),
             limit: bind.maxconn,
             counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
         })

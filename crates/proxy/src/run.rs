@@ -21,7 +21,7 @@ use crate::listen::{Listener, Listeners, address};
 use crate::log::forward;
 use crate::retired::Retired;
 use crate::session::BindState;
-use crate::state::{Process, World, lock};
+use crate::state::{Access, Process, World, lock};
 use crate::worker::{self, BoundSocket, Order, Worker, runtime};
 use crate::{
     accept, afresh, api, background, clock, guarded, health, peers, restore, script, tls, unheeded,
@@ -589,7 +589,9 @@ impl Opening {
     fn belongs_to(self, world: &World) -> Option<BoundSocket> {
         let Self { socket, endpoint, bind_state, connections, place } = self;
         let front = Arc::clone(&world.proxies[place]);
-        let listening = front.listening.iter().find(|it| it.endpoint == endpoint).cloned();
+        let access = Access::of(&bind_state.bind);
+        let mut all = front.listening.iter();
+        let listening = all.find(|it| it.endpoint == endpoint && it.access == access).cloned();
         Some(BoundSocket { socket, listening: listening?, bind_state, connections, front })
     }
 }

@@ -379,7 +379,7 @@ impl Transaction {
     /// The number of our socket in a newer frontend. Sockets are numbered by their place, which may be another one.
     fn socket_in(&self, front: &ProxyState) -> Option<u32> {
         let old = self.front.listening.iter().find(|it| it.id == self.client.listener)?;
-        let same = front.listening.iter().filter(|it| it.endpoint == old.endpoint);
+        let same = front.listening.iter().filter(|it| it.is_like(old));
         same.min_by_key(|it| (it.name != old.name, it.id != old.id)).map(|it| it.id)
     }
 
