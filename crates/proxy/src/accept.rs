@@ -173,7 +173,7 @@ impl ListenerContext {
         if !self.bound.front.paused.load(Ordering::Relaxed) {
             listen(&socket, &self.bound.bind_state.bind, &self.bound.front);
         } else if let Endpoint::Ip(_) = self.bound.listening.endpoint {
-            // The master has made it listen for the reload: clients would wait there, and not try elsewhere.
+            // The master may have bound it for the reload: clients would wait there, and not try elsewhere.
             stop_listening(&socket);
         }
         drop(alone);

@@ -213,8 +213,15 @@ pub fn bind_again(
     if !errors.is_empty() {
         return Err(errors);
     }
+    let fronts = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+    let fronts: HashSet<_> = fronts.map(std::ptr::from_ref).collect();
     for (listener, bind, backlog) in kept {
-        if let Err(error) = adjust(&listener, bind, backlog) {
+        // Our worker has made it refuse clients, and only that knows whether the reload ends this, or fails.
+        let is_paused = listener.permissions.is_some()
+            && fronts.contains(&std::ptr::from_ref(bind))
+            && SockRef::from(&listener).is_listener().is_ok_and(|listens| !listens);
+        let queue = (!is_paused).then(|| queue(bind, backlog));
+        if let Err(error) = adjust(&listener, bind, queue) {
             log::warn!("{listener}: its new options: {error}");
         }
     }
@@ -268,8 +275,8 @@ fn set_mss(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
     }
 }
 
-/// Gives an open socket the options of its new line.
-fn adjust(listener: &Listener, bind: &Bind, backlog: Option<u32>) -> io::Result<()> {
+/// Gives an open socket the options of its new line. With a `queue` it listens.
+fn adjust(listener: &Listener, bind: &Bind, queue: Option<i32>) -> io::Result<()> {
     let (socket, endpoint) = (SockRef::from(listener), &listener.endpoint);
     if matches!(endpoint, Endpoint::Ip(_) | Endpoint::Datagram(_)) {
         bind_device(&socket, bind, endpoint);
@@ -282,7 +289,7 @@ fn adjust(listener: &Listener, bind: &Bind, backlog: Option<u32>) -> io::Result<
             set_mss(&socket, bind, endpoint);
             socket.set_tcp_user_timeout(bind.user_timeout)?;
             set_transparent(&socket, *address, bind.transparent)?;
-            socket.listen(queue(bind, backlog))
+            queue.map_or(Ok(()), |queue| socket.listen(queue))
         }
         Endpoint::Datagram(address) => set_transparent(&socket, *address, bind.transparent),
         Endpoint::Unix(_) => listener.change_permissions(bind.permissions),
