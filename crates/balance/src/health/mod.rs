@@ -133,9 +133,7 @@ impl Health {
         }
         let disabled = before.disabled;
         if self.settings.disabled && !disabled {
-            self.admin |= admin::MAINTAINED | admin::DISABLED;
-            self.check.settle(false);
-            self.enter(State::Stopped, now);
+            self.disable(now);
         } else if disabled && !self.settings.disabled && self.admin & admin::DISABLED != 0 {
             self.admin &= !(admin::MAINTAINED | admin::DISABLED);
             if self.state == State::Stopped && !self.is_maintained() {
@@ -143,6 +141,13 @@ impl Health {
                 self.enter(state, now);
             }
         }
+    }
+
+    /// The file says `disabled`.
+    fn disable(&mut self, now: Time) {
+        self.admin |= admin::MAINTAINED | admin::DISABLED;
+        self.check.settle(false);
+        self.enter(State::Stopped, now);
     }
 
     /// A reload may have corrected the check that took the server down: if the next one passes, it is up without
@@ -177,7 +182,8 @@ impl Health {
     /// would ever say that the server is up again.
     fn forget_who_is_gone(&mut self, before: Sources, now: Time) {
         let Settings { check, agent, track, .. } = &self.settings;
-        let untracked = before.track && track.is_none();
+        let is_alone = track.is_none();
+        let untracked = before.track && is_alone;
         let unchecked = before.check && !check;
         let unasked = before.agent && agent.is_none();
         if unchecked {
@@ -188,10 +194,13 @@ impl Health {
             (self.agent_weight, self.is_limited_by_agent) = (None, false);
             if std::mem::take(&mut self.by_agent) {
                 self.admin &= !(admin::MAINTAINED | admin::DRAINED);
+                if self.settings.disabled {
+                    self.disable(now);
+                }
             }
         }
         let is_down = matches!(self.state, State::Stopped | State::Stopping);
-        let may_be_up = track.is_none() && self.check.allows() && self.agent.allows();
+        let may_be_up = is_alone && self.check.allows() && self.agent.allows();
         if (untracked || unchecked || unasked) && is_down && may_be_up && !self.is_maintained() {
             self.enter(State::Running, now);
         }
