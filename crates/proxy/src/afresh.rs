@@ -5,6 +5,7 @@ pub(crate) mod demoted;
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::atomic::Ordering;
 
 use balance::Time;
 use balance::health::{Event, Order};
@@ -67,6 +68,9 @@ impl<'a> Before<'a> {
             let is_missed = wanted.contains(&**name) && Service::of(proxy) < Service::Active;
             // Who has a state file wants states to last.
             let lasts = |it: &ServerState| states.line(name, &it.config.name).is_some();
+            for server in &proxy.servers {
+                server.checks.untried.store(world.generation, Ordering::Relaxed);
+            }
             for server in proxy.servers.iter().filter(|it| !lasts(it)) {
                 lock(&server.health).hear_agent_afresh();
                 let is_raised = || at.is_some_and(|at| has_raised(&self.world.proxies[at], server));

@@ -141,6 +141,10 @@ fn checked(subject: &Subject, verdict: Verdict) {
     if outcome == Outcome::Failed && lock(&server.health).check().is_up() {
         server.checks.failures.fetch_add(1, Ordering::Relaxed);
     }
+    if outcome != Outcome::Failed {
+        let tried = |untried| (untried <= subject.world.generation).then_some(0);
+        let _ = server.checks.untried.fetch_update(Ordering::Relaxed, Ordering::Relaxed, tried);
+    }
     let before = lock(&server.checks.check).replace(verdict.clone());
     report(subject, "Health", &verdict, before, Event::Check(outcome));
 }
@@ -178,7 +182,10 @@ fn report(
     let news = news && verdict.status.outcome().is_some();
     let reason = verdict.to_string();
     let check = Some(Check { kind, verdict, news });
-    let why = Why { reason: Some(&reason), check, silent: false };
+    // The check may be wrong, and the server well.
+    let untried = subject.server.checks.untried.load(Ordering::Relaxed);
+    let spares = (matches!(event, Event::Check(_)) && untried > 0).then_some(untried);
+    let why = Why { reason: Some(&reason), check, silent: false, spares };
     happen(&subject.world, &subject.proxy, &subject.server, event, &why);
 }
 

@@ -212,7 +212,9 @@ fn follow_tracked(world: &World) {
                 true => Health::new(unchecked, time()).view(),
                 false => lock(&tracked.health).view(),
             };
-            happen(world, proxy, server, Event::Tracked(view), &Why::default());
+            // Only the file can have made a difference.
+            let why = Why { spares: Some(world.generation), ..Why::default() };
+            happen(world, proxy, server, Event::Tracked(view), &why);
         }
     }
 }

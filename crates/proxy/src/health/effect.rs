@@ -74,6 +74,8 @@ pub(super) struct Why<'a> {
     pub(super) silent: bool,
     pub(super) reason: Option<&'a str>,
     pub(super) check: Option<Check<'a>>,
+    /// `shutdown-sessions` leaves those of configurations before this one.
+    pub(super) spares: Option<u64>,
 }
 
 /// A check that ended.
@@ -141,7 +143,7 @@ pub(super) fn happen(
         }
         match change {
             Change::Down(_) | Change::Maintained { .. } if server.config.shut_when_down => {
-                world.process.clients.cut_with(server, b'D');
+                world.process.clients.cut_since(server, b'D', why.spares);
             }
             // Only when its clients find a server that is no backup.
             Change::Up(_) | Change::Released { state: State::Running | State::Starting, .. }
@@ -198,7 +200,7 @@ pub(super) fn happen(
         if tracked.is_some_and(|(backend, name)| {
             *backend == proxy.config.name && *name == server.config.name
         }) {
-            let why = Why { silent: why.silent, ..Why::default() };
+            let why = Why { silent: why.silent, spares: why.spares, ..Why::default() };
             happen(world, other, follower, Event::Tracked(view), &why);
         }
     }

@@ -27,6 +27,8 @@ pub struct Record {
     pub traffic_failures: AtomicU32,
     /// When it was down.
     pub outages: Outages,
+    /// The number of the configuration of the last reload, until a check has passed since; else 0.
+    pub(crate) untried: AtomicU64,
     /// The next check is to come early: there were errors in traffic.
     pub(super) soon: Notify,
     /// Checks that were begun since the last one came to its end.
