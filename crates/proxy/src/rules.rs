@@ -225,6 +225,14 @@ pub(crate) fn would_reject(rules: &[Rule], txn: &Transaction) -> bool {
     rules.iter().find(decides).is_some_and(|rule| !matches!(rule.action, Action::Allow))
 }
 
+/// Whether a frontend's rules would want the header of another proxy from this client.
+pub(crate) fn would_expect(front: &Proxy, txn: &Transaction) -> bool {
+    front.connection_rules.iter().any(|rule| {
+        matches!(rule.action, Action::ExpectProxy | Action::ExpectNetscaler)
+            && holds(rule.condition.as_ref(), txn, Received::default())
+    })
+}
+
 /// The counters and tables by which a frontend follows connections from their beginning. One that began with others would
 /// escape limits and bans for as long as it is kept.
 pub(crate) fn counted_in<'a>(
