@@ -390,8 +390,9 @@ impl Transaction {
         (!has_socket || self.socket_in(front).is_some()) && !front.config.disabled
     }
 
-    /// Whether the frontend has changed, and rejects this client now, expects another header or might give it other variables: who is banned by a
-    /// reload must not go on over a connection that it keeps, and rules must not miss what they count on.
+    /// Whether the frontend has changed, and rejects this client now, expects another header or might give it other
+    /// variables: who is banned by a reload must not go on over a connection that it keeps, and rules must not miss what
+    /// they count on.
     fn would_begin_otherwise(&self, front: &Arc<Proxy>) -> bool {
         let lists = [&front.connection_rules, &front.session_rules];
         let before = &self.front.config;
