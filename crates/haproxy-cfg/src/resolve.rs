@@ -136,6 +136,7 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
         draft.proxy.unique_id =
             log_format_of(context, &format, Makes::Id).map(|format| (Arc::new(format), header));
     }
+    draft.proxy.options.log_early |= logs::is_early(&draft.proxy);
     match draft.checks.finish() {
         Ok(checks) => draft.proxy.checks = checks,
         Err(message) if draft.proxy.kind.is_backend() && !draft.proxy.disabled => {

@@ -8,9 +8,9 @@ use super::{kind, warn, wrong};
 use crate::context::Context;
 use crate::diagnostics::Consistency;
 use crate::lexer::Word;
-use crate::model::Config;
 use crate::model::proxy::{Kind, Mode};
 use crate::model::server::Host;
+use crate::model::{Config, Proxy};
 use crate::proxy::{Draft, LogFormat};
 use crate::small_sections;
 
@@ -72,13 +72,18 @@ pub(super) fn logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config
         LogFormat::Text(word) => word,
     };
     proxy.logs.format = log_format_of(context, &format, Makes::Line);
-    // Connections may last for days: as in HAProxy, a line that need not wait for that is written at once.
-    let mut formats = proxy.logs.format.iter().chain(&proxy.logs.structured);
-    proxy.options.log_early |= proxy.mode == Mode::Tcp && !formats.any(Format::waits_for_end);
     if proxy.logs.targets.is_empty() && !proxy.disabled {
         let message = format!("log format ignored for {what} '{name}' since it has no log address");
         warn(context, Consistency::NoLog, place, message);
     }
+}
+
+/// Connections may last for days: as in HAProxy, a line that need not wait for that is written at once. There the formats
+/// of errors and of ids make it wait too.
+pub(super) fn is_early(proxy: &Proxy) -> bool {
+    let (logs, id) = (&proxy.logs, proxy.unique_id.as_ref().map(|(format, _)| &**format));
+    let own = [&logs.format, &logs.structured, &logs.error_format].into_iter().flatten();
+    proxy.mode == Mode::Tcp && logs.format.is_some() && !own.chain(id).any(Format::waits_for_end)
 }
 
 /// `log backend@…` names backends of `mode log`, and only these have what is for logs.
