@@ -13,7 +13,7 @@ pub enum Directive<'a> {
     NoCache(Option<&'a [u8]>),
     /// `no-store`
     NoStore,
-    /// `max-age` in seconds. `None`: it is no number.
+    /// `max-age` in seconds. `None`: it is no number, or a 0 that not every cache will see (`"0"`, ` = 0`).
     MaxAge(Option<u64>),
     /// `s-maxage`; likewise.
     SharedMaxAge(Option<u64>),
@@ -21,6 +21,8 @@ pub enum Directive<'a> {
     MaxStale,
     /// `min-fresh`
     MinFresh,
+    /// Something with quotes where none belong: any of the others may be hidden in it.
+    Garbled,
 }
 
 /// The directives of all fields of a message, without those that nobody here asks for.
@@ -28,19 +30,23 @@ pub fn directives(head: &Head) -> impl Iterator<Item = Directive<'_>> {
     head.all(b"cache-control").flat_map(list::values).filter_map(|word| {
         let mut parts = word.splitn(2, |&byte| byte == b'=').map(list::trim);
         let (name, value) = (parts.next()?, parts.next().map(unquoted));
+        let is_plain_zero = word[name.len()..] == *b"=0";
+        let life = value.and_then(seconds).filter(|it| *it > 0 || is_plain_zero);
+        let is_garbled = [name, value.unwrap_or_default()].iter().any(|it| it.contains(&b'"'));
         let known: [(&[u8], _); 8] = [
             (b"public", Directive::Public),
             (b"private", Directive::Private(value)),
             (b"no-cache", Directive::NoCache(value)),
             (b"no-store", Directive::NoStore),
-            (b"max-age", Directive::MaxAge(value.and_then(seconds))),
-            (b"s-maxage", Directive::SharedMaxAge(value.and_then(seconds))),
+            (b"max-age", Directive::MaxAge(life)),
+            (b"s-maxage", Directive::SharedMaxAge(life)),
             (b"max-stale", Directive::MaxStale),
             (b"min-fresh", Directive::MinFresh),
         ];
         known
             .into_iter()
             .find_map(|(it, directive)| name.eq_ignore_ascii_case(it).then_some(directive))
+            .or(is_garbled.then_some(Directive::Garbled))
     })
 }
 

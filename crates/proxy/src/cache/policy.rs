@@ -90,7 +90,10 @@ pub(super) fn life(response: &Head, longest: u64, now: u64) -> Option<Life> {
     for directive in directives(response) {
         match directive {
             // Also where only some fields are meant: the others are not worth a second look.
-            Directive::NoStore | Directive::NoCache(_) | Directive::Private(_) => return None,
+            Directive::NoStore
+            | Directive::NoCache(_)
+            | Directive::Private(_)
+            | Directive::Garbled => return None,
             // 0 forbids it, whatever the other one says.
             Directive::SharedMaxAge(told) => shared = Some(told.filter(|seconds| *seconds > 0)?),
             Directive::MaxAge(told) => private = Some(told.filter(|seconds| *seconds > 0)?),
