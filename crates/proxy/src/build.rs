@@ -295,9 +295,9 @@ fn state(
             None => Arc::new(AtomicU32::new(proxy.maxconn.unwrap_or(0))),
         },
         arriving: Arc::default(),
-        // One that is shut down leaves its former self paused, and listens after the next reload.
+        // One that is shut down or `disabled` leaves its former self paused, and listens when a reload brings it back.
         paused: front
-            .filter(|_| !proxy.is_shut_down)
+            .filter(|_| !proxy.is_shut_down && !proxy.disabled)
             .map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
         waiters,
         pool,
