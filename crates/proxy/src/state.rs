@@ -3,6 +3,8 @@
 //! A server is its backend, its name and the address of its line: a reload gives it other settings, never other
 //! counters, health or slots.
 
+mod listening;
+
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -15,10 +17,12 @@ use balance::hash::avalanche;
 use balance::health::Health;
 use balance::select::{Pool, Ticket};
 use balance::stick::Table;
-use haproxy_cfg::model::bind::{Bind, Endpoint, Network};
 use haproxy_cfg::model::server::{Cookie, HashKey, Host, Server};
 use haproxy_cfg::model::{Config, Proxy};
 use sample::{xxh32, xxh64};
+
+pub(crate) use listening::Access;
+pub use listening::Listening;
 
 use crate::cache::Cache;
 use crate::clock::{self, Millis};
@@ -304,57 +308,6 @@ pub struct ProxyState {
     pub engines: Vec<Arc<EngineState>>,
     /// Its own stick table.
     pub table: Option<Arc<Table>>,
-}
-
-/// A socket that a frontend listens on.
-#[derive(Debug)]
-pub struct Listening {
-    /// `id`, or its place.
-    pub id: u32,
-    /// `name`
-    pub name: Option<Arc<String>>,
-    /// Where it listens.
-    pub endpoint: Endpoint,
-    /// Who can come in there.
-    pub(crate) access: Access,
-    /// `maxconn`
-    pub limit: Option<u32>,
-    /// What it counts with `option socket-stats`.
-    pub counters: Arc<Counters>,
-}
-
-/// Where the clients of a `bind` line come from, and what they must begin with.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Access {
-    network: Network,
-    proxy: bool,
-    netscaler: Option<u32>,
-    tls: bool,
-    protocol: Option<String>,
-}
-
-impl Access {
-    pub(crate) fn of(bind: &Bind) -> Self {
-        Self {
-            network: bind.network.clone(),
-            proxy: bind.accept_proxy,
-            netscaler: bind.accept_netscaler,
-            tls: bind.tls.is_some(),
-            protocol: bind.protocol.clone(),
-        }
-    }
-}
-
-impl Listening {
-    /// Whether a client of the `other` one could have come in here in the same way.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
-        self.endpoint == other.endpoint && self.access == other.access
-    }
-
-    /// Its name in statistics.
-    pub(crate) fn title(&self) -> Cow<'_, str> {
-        self.name.as_deref().map_or_else(|| format!("sock-{}", self.id).into(), Cow::from)
-    }
 }
 
 /// A server as it runs.
