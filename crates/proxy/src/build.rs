@@ -412,6 +412,10 @@ fn goes_on(old: &ServerState, server: &Server) -> bool {
 fn is_elsewhere(old: &ServerState, server: &Server) -> bool {
     let is_fixed = match server.address.host {
         Host::Ip(_) | Host::AsAsked => true,
+        // Name servers may change its address, but only an order its port.
+        Host::Name(ref name, _) if !is_service(name) && old.port() != first_port(server) => {
+            return true;
+        }
         // Nobody follows that name, and it means what it meant.
         Host::Name(_, Some(_)) => {
             old.config.resolvers.is_none() && old.config.address == server.address
