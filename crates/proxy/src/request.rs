@@ -9,7 +9,9 @@
 //! | response's head | we: 502, 504 | `server`, `client` for the body | `SH` `sH` `PH` `cD` |
 //! | bodies | nobody | `server`, `client` | `SD` `sD` `CD` `cD` |
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use balance::stick::Data;
 use haproxy_cfg::model::action::{Reply, Rule};
@@ -25,7 +27,7 @@ use crate::answer;
 use crate::buffer::Text;
 use crate::choose::Affinity;
 use crate::client_list::Served;
-use crate::clock;
+use crate::clock::{self, Millis};
 use crate::cookie;
 use crate::flow::{Gone, Halt, unless_gone};
 use crate::headers;
@@ -272,10 +274,9 @@ impl Session {
         let config = &self.txn.front.config;
         let lenient = config.options.accept_invalid_request;
         let limits = self.limits();
-        let silence = clock::span(config.timeouts.client);
-        let whole = clock::span(config.timeouts.request);
-        let mut deadline = self.ready.saturating_add(whole);
-        let mut began = None;
+        let mut silence = clock::span(config.timeouts.client);
+        let mut whole = clock::span(config.timeouts.request);
+        let (mut began, mut heard) = (None, clock::now());
         loop {
             if !self.client.input.is_empty() {
                 let began = *began.get_or_insert_with(|| {
@@ -283,7 +284,6 @@ impl Session {
                     self.txn.response = Head::spare();
                     let now = clock::tick();
                     self.txn.record.idle = (now - self.ready) as i64;
-                    deadline = if self.txn.first { deadline } else { now.saturating_add(whole) };
                     now
                 });
                 match h1::parse_request(
@@ -314,15 +314,35 @@ impl Session {
                     }
                 }
             }
-            let more = self.client.input.fill(&mut self.client.stream);
-            let until = deadline.min(clock::now().saturating_add(silence));
+            let (client, served) = (&mut self.client, self.txn.served.as_deref());
+            let more =
+                poll_fn(|context| match client.input.poll_fill(context, &mut client.stream) {
+                    Poll::Pending if served.is_some_and(Served::take_reminder) => Poll::Ready(None),
+                    read => read.map(Some),
+                });
+            let since = began.filter(|_| !self.txn.first).unwrap_or(self.ready);
+            let until = since.saturating_add(whole).min(heard.saturating_add(silence));
             match self.timer.within(until, more).await {
-                Ok(Ok(length)) if length > 0 => {}
+                Ok(Some(Ok(length))) if length > 0 => heard = clock::now(),
+                // Clients that never end a head may hold all of `maxconn`, and be the reason for the reload.
+                Ok(None) => {
+                    if let Some((client, request)) = self.newer_timeouts() {
+                        (silence, whole) = (silence.min(client), whole.min(request));
+                    }
+                }
                 _ if self.timer.cut().is_some() => return None,
                 Ok(_) => return Box::pin(self.refuse(b"CR", 400)).await,
                 Err(_) => return Box::pin(self.refuse(b"cR", 408)).await,
             }
         }
+    }
+
+    /// `timeout client` and `timeout http-request` of this frontend, if it has been reloaded.
+    fn newer_timeouts(&self) -> Option<(Millis, Millis)> {
+        let world = self.txn.world.process.newer(&self.txn.world)?;
+        let place = world.frontends.get(&self.txn.front.config.name)?;
+        let times = &world.proxies[*place].config.timeouts;
+        Some((clock::span(times.client), clock::span(times.request)))
     }
 
     /// What came is no request, but how a client of HTTP/2 begins.
