@@ -23,6 +23,9 @@ pub(crate) fn poll(
         Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
             Poll::Ready(Ok(()))
         }
+        Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            Poll::Ready(if has_read_rest(stream, context, room) { Ok(()) } else { Err(error) })
+        }
         failed @ Poll::Ready(Err(_)) => failed,
         read => {
             if !had_output && stream.get_ref().1.wants_write() {
@@ -31,6 +34,18 @@ pub(crate) fn poll(
             read
         }
     }
+}
+
+/// The library tells of an alert or a bad record before it hands out the good ones that came with it, which may be a
+/// whole answer. It fails again behind them, also where the connection just ends.
+#[cold]
+fn has_read_rest(
+    stream: &mut TlsStream<Socket>,
+    context: &mut Context<'_>,
+    room: &mut ReadBuf<'_>,
+) -> bool {
+    let before = room.filled().len();
+    Pin::new(stream).poll_read(context, room).is_ready() && room.filled().len() > before
 }
 
 /// The library has an answer of its own to what was read. With TLS 1.2 that is its refusal to renegotiate, which
