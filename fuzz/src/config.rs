@@ -10,10 +10,13 @@ use findings::files::MemoryFiles;
 use findings::render;
 use keepalived_conf::checks::{Elsewhere, check};
 use keepalived_conf::lower::{BuiltinNames, lower};
+use keepalived_conf::tree::Item;
 use keepalived_conf::{Options, passing};
 
 /// To show thousands of findings of a `~SEQ` takes seconds, in which nothing else is tried.
 const MOST_FINDINGS: usize = 30;
+/// So it does to judge thousands of its lines, and they reach no other code than a few do.
+const MOST_ITEMS: usize = 1000;
 
 /// Loads the bytes, makes a model of them, checks it, shows the findings, passes the model on. `false`: the input
 /// is too far from a configuration to go on with.
@@ -28,7 +31,7 @@ pub fn run(data: &[u8]) -> bool {
     }
     let options = Options { config_id: "one".to_owned(), all_checks: false, seed: 1 };
     let loaded = keepalived_conf::load(&files, path, &options);
-    if loaded.diagnostics.len() > MOST_FINDINGS {
+    if loaded.diagnostics.len() > MOST_FINDINGS || count(&loaded.tree.items) > MOST_ITEMS {
         return false;
     }
 
@@ -58,4 +61,8 @@ pub fn run(data: &[u8]) -> bool {
     // What never comes in must do no harm either.
     let _ = passing::decode(data);
     true
+}
+
+fn count(items: &[Item]) -> usize {
+    items.iter().map(|item| 1 + count(item.items())).sum()
 }
