@@ -239,8 +239,12 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
     let status: Result<Status, Error> = api.read("/v1/status");
     let proxies = status.as_ref().map_or_else(|_| proxies::running(), |it| it.proxies.clone());
     let of_proxies = || parts::explain(&proxies, name, now(), &local_time);
+    let hangs = proxies.iter().any(|it| it.silent);
     let status = match status {
         Ok(status) => status,
+        Err(error) if hangs && error.nobody_listens() => {
+            return of_proxies().ok_or_else(|| Error::Refused(proxies::SILENT.to_owned()));
+        }
         Err(error) => return of_proxies().ok_or(error),
     };
     // People know a virtual router by its address, also with the port of a service.
@@ -259,6 +263,7 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
         Err(reason) => {
             let of_proxy = match &*proxies {
                 [] => "no proxy runs here that could have it",
+                _ if hangs => proxies::SILENT,
                 _ => "the proxy has no frontend, backend or server of this name either",
             };
             let reason = || silent(&status).unwrap_or_else(|| format!("{reason}\n{of_proxy}"));

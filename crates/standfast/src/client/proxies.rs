@@ -18,6 +18,9 @@ use status::requests::{Batch, Choice};
 
 use super::Error;
 
+/// Why nothing can be told of a proxy that hangs.
+pub(super) const SILENT: &str = "the proxy runs, and does not answer: standfast doctor";
+
 /// Time for a proxy to answer.
 const ANSWER: Duration = Duration::from_millis(500);
 /// How often proxies are looked for that began meanwhile.
@@ -53,6 +56,11 @@ impl Connection {
 
 /// The answers of all proxies that have one.
 fn ask(request: &ProxyRequest) -> io::Result<Vec<(Connection, ProxyReply)>> {
+    Ok(ask_each(request)?.into_iter().flatten().collect())
+}
+
+/// The answer of each proxy; `None`: it runs, and has given none in time.
+fn ask_each(request: &ProxyRequest) -> io::Result<Vec<Option<(Connection, ProxyReply)>>> {
     let entries = match fs::read_dir(DIRECTORY) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -66,7 +74,8 @@ fn ask(request: &ProxyRequest) -> io::Result<Vec<(Connection, ProxyReply)>> {
     let mut answers = Vec::new();
     for path in paths {
         match Connection::ask(&path, request) {
-            Ok(answer) => answers.push(answer),
+            Ok(answer) => answers.push(Some(answer)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => answers.push(None),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
             // One that has gone may have left its socket.
             Err(_) => {}
@@ -75,13 +84,14 @@ fn ask(request: &ProxyRequest) -> io::Result<Vec<(Connection, ProxyReply)>> {
     Ok(answers)
 }
 
-/// The state of all proxies that answer.
+/// The state of all proxies; one that hangs is [`ProxyStatus::silent`].
 pub(crate) fn running() -> Vec<ProxyStatus> {
-    let answers = ask(&ProxyRequest::Status).unwrap_or_default().into_iter();
+    let answers = ask_each(&ProxyRequest::Status).unwrap_or_default().into_iter();
     answers
-        .filter_map(|(_, reply)| match reply {
-            ProxyReply::Status(status) => Some(status),
-            _ => None,
+        .filter_map(|answer| match answer {
+            Some((_, ProxyReply::Status(status))) => Some(status),
+            Some(_) => None,
+            None => Some(ProxyStatus { silent: true, ..ProxyStatus::default() }),
         })
         .collect()
 }
@@ -115,7 +125,11 @@ pub(super) fn follow(
     let request = ProxyRequest::Requests { choice: choice.clone() };
     loop {
         let mut refused = None;
-        for (connection, reply) in ask(&request)? {
+        for answer in ask_each(&request)? {
+            let Some((connection, reply)) = answer else {
+                refused = Some(SILENT.to_owned());
+                continue;
+            };
             match reply {
                 ProxyReply::Requests(Batch { pid, .. }) if known.insert(pid) => {
                     let to = sender.clone();

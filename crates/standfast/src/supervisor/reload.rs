@@ -186,7 +186,8 @@ impl Supervisor {
         let mut new =
             sections(model).filter(|(_, error)| !self.known_errors.contains(error)).peekable();
         new.peek()?;
-        let proxies = Some(proxies::running()).filter(|all| !all.is_empty())?;
+        let proxies: Vec<_> = proxies::running().into_iter().filter(|it| !it.silent).collect();
+        proxies.first()?;
         let (_, error) = new.find(|(part, _)| !proxies.iter().any(|it| tracked::runs(it, part)))?;
         Some(error)
     }

@@ -4,7 +4,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Reaped, Stage, VIP, text};
+use crate::stage::{CONFIG, LIMIT, Reaped, Stage, VIP, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_firewall_that_drops_vrrp", firewall),
@@ -13,6 +13,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_folder_that_the_service_makes", folder),
     ("a_daemon_that_stands_still", held),
     ("a_proxy_without_its_socket", unreachable),
+    ("a_proxy_that_hangs_where_no_daemon_runs", hanging),
     ("a_healthy_machine", healthy),
 ];
 
@@ -96,6 +97,18 @@ fn unreachable(stage: &mut Stage) {
     wait_until(LIMIT, || std::fs::remove_file(&socket).ok()).expect("its socket");
     let found = wait_until(LIMIT, || errors(stage).into_iter().next());
     assert_eq!(found.as_deref(), Some("proxy-socket-gone"));
+}
+
+fn hanging(stage: &mut Stage) {
+    stage.write("/run/h.cfg", "listen web\n bind :80\n");
+    let proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
+    wait_until(LIMIT, || stage.try_ask(&["explain", "web"])).expect("it answers");
+    send(proxy.0.id().try_into().expect("a pid"), Signal::SIGSTOP);
+    for words in [&["doctor", "/run/h.cfg"][..], &["top"], &["explain", "web"], &["tail"]] {
+        let output = stage.run("standfast", words);
+        let said = text(&output.stdout) + &text(&output.stderr);
+        assert!(said.contains("does not answer"), "{words:?}: {said}");
+    }
 }
 
 fn healthy(stage: &mut Stage) {
