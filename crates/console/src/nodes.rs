@@ -2,9 +2,9 @@
 
 use status::daemon::Status;
 use status::journal::Entry;
-use status::overview::{Node, Period, Problem, Router, Weight};
+use status::overview::{Kind, Node, Period, Problem, Router, Weight};
 use status::snapshot::{Instance, Item, State};
-use status::{Record, Timestamp, attention};
+use status::{Record, Timestamp};
 
 use crate::daemon::FAILOVER;
 use crate::problems;
@@ -146,7 +146,7 @@ pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
         let since = row.cells.iter().flatten().map(|router| router.since).max();
         let is_short = since.is_none_or(|since| since.until(now) < LASTING);
         let is_told = nodes.iter().flat_map(|node| &node.problems).any(|problem| {
-            problem.what == attention::TWO_MASTERS && problem.subject == row.router.name
+            problem.kind == Some(Kind::TwoMasters) && problem.subject == row.router.name
         });
         let is_known = row.cells.iter().all(|cell| cell.is_none_or(|it| it.state.is_some()));
         let problem = Problem { subject: row.router.name.clone(), since, ..Problem::default() };
@@ -253,7 +253,7 @@ mod tests {
             [node("lb1", Some(State::Master), 10), node("lb2", Some(State::Master), 10)];
         nodes[1].problems = vec![Problem {
             subject: "WEB".into(),
-            what: attention::TWO_MASTERS.into(),
+            kind: Some(Kind::TwoMasters),
             ..Problem::default()
         }];
         assert_eq!(found(&nodes), Vec::<String>::new());

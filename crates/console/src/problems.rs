@@ -3,7 +3,7 @@
 use status::balancing::{Balancing, Health, Order, RealServer, VirtualServer};
 use status::daemon::{RoleState, Status};
 use status::journal::{self, DIED, Entry, STOPPED, STOPPING};
-use status::overview::{Problem, Weight};
+use status::overview::{Kind, Problem, Weight};
 use status::proxy::{Backend, Failures, ProxyStatus, ServedCertificate, Server};
 use status::snapshot::{Announcement, Reach, Snapshot, State, Tracker};
 use status::{Timestamp, attention};
@@ -18,9 +18,6 @@ const TURNED_AWAY: &str = "clients are turned away, in mode http with status 503
 
 /// The subject of what concerns a whole proxy.
 pub const PROXY: &str = "haproxy";
-
-/// What is said of a proxy that cannot be reached, and was not stopped.
-pub const GONE: &str = "the proxy has gone";
 
 /// The problems of a node.
 pub fn of(status: &Status, now: Timestamp) -> Vec<Problem> {
@@ -75,11 +72,12 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
         last => last == STOPPING,
     };
     (status.proxies.is_empty() && !was_stopped).then(|| Problem {
+        kind: Some(Kind::LostProxy),
         why:
             "no proxy of Standfast answers, and the journal of the last one tells of no order to stop"
                 .to_owned(),
         command: "systemctl status standfast-proxy haproxy".to_owned(),
-        ..problem(Weight::Outage, PROXY, GONE)
+        ..problem(Weight::Outage, PROXY, "the proxy has gone")
     })
 }
 

@@ -14,8 +14,7 @@ use doctor::machine::{self, Complaint, Examination, Severity, Subject};
 use findings::files::ReadError;
 use keepalived_conf::model::{Instance, Model};
 use serde::Serialize;
-use status::attention::{SILENT, TWO_MASTERS};
-use status::overview::{Problem, Weight};
+use status::overview::{Kind, Problem, Weight};
 
 use crate::check::{self, Checked, FOUND, UNREADABLE, WARNED};
 use crate::cli::offline::DoctorOptions;
@@ -49,7 +48,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
         facts.unseen.push(("running daemon", error.to_string()));
         of_silence(&error).into_iter().collect()
     });
-    if !facts.barriers.is_empty() || problems.iter().any(|it| it.what == TWO_MASTERS) {
+    if !facts.barriers.is_empty() || problems.iter().any(|it| it.kind == Some(Kind::TwoMasters)) {
         // That two machines have the virtual IP follows from it.
         let is_virtual = |ip: IpAddr| {
             model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip() == ip)
@@ -59,18 +58,17 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     let mut examination = machine::examine(&Subject { facts: &facts, model, proxy });
     // What goes wrong now comes before what may.
     let known = |it: &&Problem| examination.complaints.iter().any(|old| old.what == it.what);
-    // The daemon knows a proxy by its socket alone.
-    let complaint = |it: &Problem| {
-        let is_gone = it.what == console::problems::GONE;
-        is_gone.then(|| machine::unreachable_proxy(&facts)).flatten().or_else(|| of_daemon(it))
-    };
-    let news = problems.iter().filter(|it| !known(it)).filter_map(complaint);
-    let mut news: Vec<Complaint> = news.collect();
-    if examination.complaints.iter().any(|it| it.name == "duplicate-address") {
+    let is_duplicate = examination.complaints.iter().any(|it| it.name == "duplicate-address");
+    let complaint = |it: &Problem| match it.kind {
+        // The daemon knows a proxy by its socket alone.
+        Some(Kind::LostProxy) => machine::unreachable_proxy(&facts).or_else(|| of_daemon(it)),
         // A node that stands still goes on answering for its addresses.
-        let silent = news.iter_mut().filter(|it| it.what.contains(SILENT));
-        silent.for_each(|it| it.severity = Severity::Error);
-    }
+        Some(Kind::SilentNode) if is_duplicate => {
+            Some(Complaint { severity: Severity::Error, ..of_daemon(it)? })
+        }
+        _ => of_daemon(it),
+    };
+    let news: Vec<_> = problems.iter().filter(|it| !known(it)).filter_map(complaint).collect();
     examination.complaints.splice(..0, news);
     examination.complaints.extend(checked.iter().flat_map(errors));
     examination.complaints.sort_by_key(|it| std::cmp::Reverse(it.severity));

@@ -1,15 +1,12 @@
 //! What is wrong with a virtual router, the cause first: the first lines of `standfast status` and `explain`,
 //! and what the page and `standfast doctor` say of it.
 
-use crate::overview::{Problem, Weight};
+use crate::overview::{Kind, Problem, Weight};
 use crate::snapshot::{Instance, MasterReason, Peer, Snapshot, State, Tracker};
 use crate::{Record, Timestamp, span};
 
 /// What is wrong when this node hears another MASTER.
-pub const TWO_MASTERS: &str = "two nodes are MASTER";
-
-/// What is wrong with a node that should be MASTER: the end of [`Problem::what`].
-pub const SILENT: &str = "is silent";
+const TWO_MASTERS: &str = "two nodes are MASTER";
 
 /// A tracked object that changes so often in ten minutes flaps.
 const FLAPS: usize = 4;
@@ -88,6 +85,7 @@ fn barriers(instance: &Instance, found: &mut Vec<Problem>) {
 fn splits(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
     if let Some(second) = &instance.second_master {
         found.push(Problem {
+            kind: Some(Kind::TwoMasters),
             why: format!("{} (priority {}) is MASTER too", second.address, second.priority),
             remedy: second.hint.clone(),
             since: before(now, second.lasting),
@@ -98,6 +96,7 @@ fn splits(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
         let is_master = instance.state == State::Master;
         let what = if is_master { TWO_MASTERS } else { "another node's adverts are rejected" };
         found.push(Problem {
+            kind: is_master.then_some(Kind::TwoMasters),
             why: format!("the adverts of {} are rejected: {}", rejected.address, rejected.reason),
             remedy: rejected.hint.clone().unwrap_or_default(),
             since: before(now, rejected.lasting),
@@ -125,6 +124,7 @@ fn silent(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
         let Some(priority) = peer.priority.filter(|theirs| *theirs > ours) else { continue };
         let ago = peer.heard_ago.unwrap_or_default();
         found.push(Problem {
+            kind: Some(Kind::SilentNode),
             why: "it failed, stands still or is cut off, and this node is MASTER in its place"
                 .to_owned(),
             remedy: "look there: `standfast status`, `standfast doctor`, the cable".to_owned(),
@@ -132,7 +132,7 @@ fn silent(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(
                 Weight::Degraded,
                 &instance.name,
-                &format!("{} (priority {priority}) {SILENT}", peer.address),
+                &format!("{} (priority {priority}) is silent", peer.address),
             )
         });
     }

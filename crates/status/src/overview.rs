@@ -101,6 +101,9 @@ pub struct Period {
 pub struct Problem {
     /// How bad it is.
     pub weight: Weight,
+    /// Which one it is, for those that programs treat in a way of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<Kind>,
     /// What it is about: an instance, a virtual server, a backend. Empty: the daemon.
     #[serde(default)]
     pub subject: String,
@@ -118,6 +121,21 @@ pub struct Problem {
     /// Since when.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
+}
+
+/// Problems that programs must recognise, whatever their words are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// This node hears another MASTER.
+    TwoMasters,
+    /// A node that should be MASTER is not heard any more.
+    SilentNode,
+    /// A proxy cannot be reached, and was not stopped.
+    LostProxy,
+    /// One of a later version.
+    #[serde(other)]
+    Unknown,
 }
 
 /// How bad a problem is.
