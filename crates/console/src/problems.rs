@@ -60,7 +60,7 @@ pub fn of_certificates(served: &[ServedCertificate], now: Timestamp) -> Vec<Prob
     served.iter().filter_map(expired).collect()
 }
 
-/// A proxy that ran since the machine booted, and has gone without a stop. `past`: what the journals say.
+/// A proxy that ran since the machine booted, and cannot be reached though it was not stopped. `past`: what the journals say.
 pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> {
     let events = || past.iter().rev().filter_map(|entry| Some((entry, entry.event()?)));
     let (present, _) = events().find(|(_, event)| event.time >= status.daemon.started)?;
@@ -73,11 +73,10 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
     };
     (status.proxies.is_empty() && !was_stopped).then(|| Problem {
         kind: Some(Kind::LostProxy),
-        why:
-            "no proxy of Standfast answers, and the journal of the last one tells of no order to stop"
-                .to_owned(),
+        why: "it has ended without an order to stop, or its socket in /run/standfast was deleted"
+            .to_owned(),
         command: "systemctl status standfast-proxy haproxy".to_owned(),
-        ..problem(Weight::Outage, PROXY, "the proxy has gone")
+        ..problem(Weight::Outage, PROXY, "the proxy cannot be reached")
     })
 }
 

@@ -97,6 +97,8 @@ fn unreachable(stage: &mut Stage) {
     wait_until(LIMIT, || std::fs::remove_file(&socket).ok()).expect("its socket");
     let found = wait_until(LIMIT, || errors(stage).into_iter().next());
     assert_eq!(found.as_deref(), Some("proxy-socket-gone"));
+    let said = text(&stage.run("standfast", &["top"]).stdout);
+    assert!(said.contains("cannot be reached") && said.contains("its socket"), "{said}");
 }
 
 fn hanging(stage: &mut Stage) {
