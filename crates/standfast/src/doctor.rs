@@ -7,7 +7,7 @@ mod system;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-pub(crate) use system::{full_folders, runs_own_proxy};
+pub(crate) use system::{full_folders, idle_proxy_service, runs_own_proxy};
 
 use doctor::machine::{self, Complaint, Examination, Severity, Subject};
 

@@ -17,8 +17,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use status::daemon::{Configuration, Done, Found, Health, RoleState, Status};
-use status::overview::{Node, Problem};
+use status::overview::{Kind, Node, Problem};
 use status::proxy::Named;
+use status::snapshot::State;
 use status::timeline::{Choice, Timeline};
 use status::{Snapshot, Timestamp};
 
@@ -39,6 +40,9 @@ const HANDOVER: Duration = Duration::from_secs(60);
 
 /// Monitoring systems do not wait longer.
 const ANSWER: Duration = Duration::from_secs(10);
+
+/// How long `status` waits for what only the journals tell: their disk may hang.
+const JOURNALS: Duration = Duration::from_secs(2);
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -132,7 +136,7 @@ pub(crate) fn status(api: &Api, json: bool) -> Result<Overview, Error> {
         error => error,
     })?;
     let is_split = status.failover.as_ref().is_some_and(Snapshot::is_split);
-    let text = if json { pretty(&status)? } else { overview(&status) };
+    let text = if json { pretty(&status)? } else { overview(api, &status) };
     Ok(Overview { text, is_split })
 }
 
@@ -167,7 +171,7 @@ pub(crate) fn problems(api: &Api) -> Result<Vec<Problem>, Error> {
     }
 }
 
-fn overview(status: &Status) -> String {
+fn overview(api: &Api, status: &Status) -> String {
     let mut out = String::new();
     match &status.failover {
         Some(snapshot) => out.push_str(&status::text::status(snapshot, &local_time)),
@@ -198,6 +202,9 @@ fn overview(status: &Status) -> String {
         }
     }
     troubles_of_proxies(&mut out, status);
+    if let Some(problem) = missing_proxy(api, status) {
+        status::text::trouble(&mut out, &problem, now());
+    }
     let full = crate::doctor::full_folders();
     if let Some(first) = full.first() {
         let all = full.join(", ");
@@ -206,6 +213,28 @@ fn overview(status: &Status) -> String {
         ));
     }
     out
+}
+
+/// A proxy that should be here, and that the status cannot show because it is not.
+fn missing_proxy(api: &Api, status: &Status) -> Option<Problem> {
+    if !status.proxies.is_empty() {
+        return None;
+    }
+    // On a BACKUP a notify script may have stopped it.
+    let mut instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
+    if instances.any(|it| it.state == State::Master)
+        && let Some(service) = crate::doctor::idle_proxy_service()
+    {
+        return Some(Problem {
+            subject: console::problems::PROXY.to_owned(),
+            what: "no proxy runs".to_owned(),
+            why: format!("{service} is enabled, and this node is MASTER"),
+            command: format!("journalctl -u {service} -n 50"),
+            ..Problem::default()
+        });
+    }
+    let node: Node = api.ask("GET", "/v1/node", None::<&()>, JOURNALS).ok()?.value(&[200]).ok()?;
+    node.problems.into_iter().find(|it| it.kind == Some(Kind::LostProxy))
 }
 
 /// Number of problems of the proxies in the overview.

@@ -202,6 +202,13 @@ pub(crate) fn runs_own_proxy() -> bool {
         || programs().iter().any(|program| program.role == "haproxy" && program.is_ours)
 }
 
+/// The service of a proxy that starts with the machine, if no proxy runs.
+pub(crate) fn idle_proxy_service() -> Option<&'static str> {
+    let enabled = enabled();
+    let service = ["standfast-proxy", "haproxy"].into_iter().find(|it| enabled.contains(*it))?;
+    daemons().all(|(_, role)| role != "haproxy").then_some(service)
+}
+
 /// Daemons that run, but for those in containers: they have a network of their own.
 pub(super) fn programs() -> Vec<Program> {
     daemons().filter_map(|(pid, role)| program(pid, role)).collect()

@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_daemon_that_stands_still", held),
     ("a_proxy_without_its_socket", unreachable),
     ("a_proxy_that_hangs_where_no_daemon_runs", hanging),
+    ("a_master_without_its_proxy", missing),
     ("a_healthy_machine", healthy),
 ];
 
@@ -111,6 +112,19 @@ fn hanging(stage: &mut Stage) {
         let said = text(&output.stdout) + &text(&output.stderr);
         assert!(said.contains("does not answer"), "{words:?}: {said}");
     }
+}
+
+fn missing(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let status = || text(&stage.run("standfast", &["status"]).stdout);
+    let says = |words| wait_until(LIMIT, || status().contains(words).then_some(())).is_some();
+    stage.write("/run/h.cfg", "listen web\n bind :80\n");
+    let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
+    let is_written = || text(&stage.run("standfast", &["events"]).stdout).contains("the proxy of");
+    wait_until(LIMIT, || is_written().then_some(())).expect("its journal");
+    assert!(!status().contains("! haproxy"), "{}", status());
+    drop(proxy);
+    assert!(says("! haproxy: the proxy cannot be reached"), "{}", status());
 }
 
 fn healthy(stage: &mut Stage) {
