@@ -7,7 +7,7 @@ mod system;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-pub(crate) use system::{full_folders, idle_proxy_service, runs_own_proxy};
+pub(crate) use system::{full_folders, idle_proxy_service, runs_original_proxy, runs_own_proxy};
 
 use doctor::machine::{self, Complaint, Examination, Severity, Subject};
 
@@ -61,6 +61,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     let is_duplicate = examination.complaints.iter().any(|it| it.name == "duplicate-address");
     let complaint = |it: &Problem| match it.kind {
         // The daemon knows a proxy by its socket alone.
+        Some(Kind::LostProxy) if runs_original_proxy() => None,
         Some(Kind::LostProxy) => machine::unreachable_proxy(&facts).or_else(|| of_daemon(it)),
         // A node that stands still goes on answering for its addresses.
         Some(Kind::SilentNode) if is_duplicate => {

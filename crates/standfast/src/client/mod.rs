@@ -234,7 +234,8 @@ fn missing_proxy(api: &Api, status: &Status) -> Option<Problem> {
         });
     }
     let node: Node = api.ask("GET", "/v1/node", None::<&()>, JOURNALS).ok()?.value(&[200]).ok()?;
-    node.problems.into_iter().find(|it| it.kind == Some(Kind::LostProxy))
+    let lost = node.problems.into_iter().find(|it| it.kind == Some(Kind::LostProxy));
+    lost.filter(|_| !crate::doctor::runs_original_proxy())
 }
 
 /// Number of problems of the proxies in the overview.

@@ -202,6 +202,11 @@ pub(crate) fn runs_own_proxy() -> bool {
         || programs().iter().any(|program| program.role == "haproxy" && program.is_ours)
 }
 
+/// Whether HAProxy itself serves here in the place of ours: how ours once ended does not matter then.
+pub(crate) fn runs_original_proxy() -> bool {
+    !runs_own_proxy() && programs().iter().any(|program| program.role == "haproxy")
+}
+
 /// The service of a proxy that starts with the machine, if no proxy runs.
 pub(crate) fn idle_proxy_service() -> Option<&'static str> {
     let enabled = enabled();

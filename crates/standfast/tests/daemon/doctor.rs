@@ -125,6 +125,11 @@ fn missing(stage: &mut Stage) {
     assert!(!status().contains("! haproxy"), "{}", status());
     drop(proxy);
     assert!(says("! haproxy: the proxy cannot be reached"), "{}", status());
+    // The way back: another program of this name serves.
+    stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
+    let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
+    assert!(wait_until(LIMIT, || errors(stage).is_empty().then_some(())).is_some());
+    assert!(!status().contains("! haproxy"), "{}", status());
 }
 
 fn healthy(stage: &mut Stage) {
