@@ -90,7 +90,7 @@ pub fn with_path(request: &Head, path: Option<&[u8]>, query: Option<&[u8]>) -> V
         // Servers get the URL of HTTP/2 without its host, and a query alone is no target.
         target.extend(path.is_some_and(<[u8]>::is_empty).then_some(b'/'));
         target.push(b'?');
-        target.extend_from_slice(query.strip_prefix(b"?").unwrap_or(query));
+        target.extend_from_slice(query);
     }
     target
 }
