@@ -203,8 +203,14 @@ pub(super) static ROWS: &[Row] = &[
     .args(0, &[Kind::Text, Kind::Text, ANY_CASE])
     .needs(REQUEST)
     .each(|inputs, args, visit| parameters(inputs, args).map(whole).any(visit)),
-    Row::new(&["status", "txn.status"], Int, |inputs, _| {
+    Row::new(&["status"], Int, |inputs, _| {
         inputs.response.map(|head| number(head.status())).into()
+    })
+    .needs(RESPONSE),
+    // What the client gets, also while our own answer is being made.
+    Row::new(&["txn.status"], Int, |inputs, _| {
+        let told = Some(inputs.record.status).filter(|status| *status != 0);
+        told.or(inputs.response.map(Head::status)).map(number).into()
     })
     .needs(RESPONSE),
     Row::new(&["server_status"], Int, |inputs, _| {
