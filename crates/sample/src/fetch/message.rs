@@ -247,33 +247,28 @@ pub(super) static ROWS: &[Row] = &[
         inputs.response.map(|head| owned([b"HTTP/", digits(head)].concat())).into()
     }),
     // Bodies.
-    Row::new(&["req.body", "res.body"], Binary, |inputs, _| {
-        Value::Binary(Cow::Borrowed(inputs.body.data)).into()
+    Row::new(&["req.body"], Binary, |inputs, _| request_body(inputs).map(binary).into())
+        .needs(Needs::BODY),
+    Row::new(&["res.body"], Binary, |inputs, _| response_body(inputs).map(binary).into())
+        .needs(Needs::BODY),
+    Row::new(&["req.body_len"], Int, |inputs, _| request_body(inputs).map(length).into())
+        .needs(Needs::BODY),
+    Row::new(&["res.body_len"], Int, |inputs, _| response_body(inputs).map(length).into())
+        .needs(Needs::BODY),
+    Row::new(&["req.body_size"], Int, |inputs, _| {
+        request_body(inputs).map(|body| size(inputs.request, body)).into()
     })
     .needs(Needs::BODY),
-    Row::new(&["req.body_len", "res.body_len"], Int, |inputs, _| {
-        number(inputs.body.data.len() as u64).into()
-    })
-    .needs(Needs::BODY),
-    Row::new(&["req.body_size", "res.body_size"], Int, |inputs, _| {
-        let length = message(inputs).and_then(|head| head.get(b"content-length"));
-        let length = length.and_then(int).and_then(|it| it.to_int());
-        Value::Int(length.unwrap_or(0).max(inputs.body.data.len() as i64)).into()
+    Row::new(&["res.body_size"], Int, |inputs, _| {
+        response_body(inputs).map(|body| size(inputs.response, body)).into()
     })
     .needs(Needs::BODY),
     Row::new(&["req.body_param"], Text, |inputs, args| {
-        parameter(inputs.body.data, args.text(0), b'&', args.int(1).is_some())
-            .next()
-            .map(Value::text)
-            .into()
+        body_parameters(inputs, args).next().map(Value::text).into()
     })
     .args(0, &[Kind::Text, ANY_CASE])
     .needs(Needs::BODY)
-    .each(|inputs, args, visit| {
-        parameter(inputs.body.data, args.text(0), b'&', args.int(1).is_some())
-            .map(Value::text)
-            .any(visit)
-    }),
+    .each(|inputs, args, visit| body_parameters(inputs, args).map(Value::text).any(visit)),
     // Logins.
     Row::new(&["http_auth"], Bool, |inputs, args| {
         login(inputs).map(|login| Value::Bool(groups(login, args).is_some())).into()
@@ -327,6 +322,38 @@ fn message<'a>(inputs: &Inputs<'a>) -> Option<&'a Head> {
 /// The field that has the cookies of that message.
 fn cookie_field(inputs: &Inputs<'_>) -> &'static [u8] {
     if inputs.response.is_some() { b"set-cookie" } else { b"cookie" }
+}
+
+/// It is gone when the response is there.
+fn request_body<'a>(inputs: &Inputs<'a>) -> Option<&'a [u8]> {
+    inputs.response.is_none().then_some(inputs.body.data)
+}
+
+/// The answer to a health check has no request beside it.
+fn response_body<'a>(inputs: &Inputs<'a>) -> Option<&'a [u8]> {
+    (inputs.response.is_some() || inputs.request.is_none()).then_some(inputs.body.data)
+}
+
+fn binary(body: &[u8]) -> Value<'_> {
+    Value::Binary(Cow::Borrowed(body))
+}
+
+fn length(body: &[u8]) -> Value<'static> {
+    number(body.len() as u64)
+}
+
+/// The length that a head announces, or that of what has come if this is more.
+fn size(head: Option<&Head>, body: &[u8]) -> Value<'static> {
+    let told = head.and_then(|head| head.get(b"content-length"));
+    let told = told.and_then(int).and_then(|it| it.to_int());
+    Value::Int(told.unwrap_or(0).max(body.len() as i64))
+}
+
+fn body_parameters<'a>(
+    inputs: &Inputs<'a>,
+    args: &'a [Arg],
+) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    parameter(request_body(inputs).unwrap_or_default(), args.text(0), b'&', args.int(1).is_some())
 }
 
 fn text(text: Option<&[u8]>) -> Option<Value<'_>> {
