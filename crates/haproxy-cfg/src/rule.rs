@@ -181,9 +181,12 @@ pub(crate) fn hexadecimal(
     most: u32,
 ) -> Result<Expression> {
     let word = args.need("a number, decimal or as 0x…")?;
-    let number = match word.text.strip_prefix("0x") {
-        Some(digits) => u32::from_str_radix(digits, 16),
-        None => word.text.parse(),
+    // As in C a zero in front makes it octal.
+    let number = match word.text.as_bytes() {
+        [b'0', b'x' | b'X', ..] => u32::from_str_radix(&word.text[2..], 16),
+        [b'0', ..] => u32::from_str_radix(&word.text, 8),
+        b"-1" => Ok(most),
+        _ => word.text.parse(),
     };
     match number {
         Ok(number) if number <= most => {

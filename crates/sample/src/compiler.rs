@@ -274,10 +274,7 @@ impl<'a> Compiler<'a> {
             let place = at;
             at += 1;
             if word == "||" || word.eq_ignore_ascii_case("or") {
-                if negated {
-                    let message = format!("an ACL is missing before '{word}'");
-                    return Err(Error::new(0..word.len(), message).in_word(place));
-                }
+                negated = false;
                 any.push(Vec::new());
                 continue;
             }
@@ -308,9 +305,9 @@ impl<'a> Compiler<'a> {
                 all.push(Term { negated: std::mem::take(&mut negated), acl });
             }
         }
-        // As in HAProxy nothing need stand on one side of an "or": templates write one with each ACL.
+        // As in HAProxy nothing need stand on one side of an "or", or behind a "!": templates write one with each ACL.
         any.retain(|all| !all.is_empty());
-        if negated || any.is_empty() {
+        if any.is_empty() {
             let last = words.len().saturating_sub(1);
             let end = words.last().map_or(0, |word| word.len());
             return Err(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::args::{Arg, Kind, Raw, split};
 use crate::compiler::{Compiler, Mention};
-use crate::convert::{self, Converter, codes};
+use crate::convert::{self, Converter, codes, digest};
 use crate::error::{Error, Result};
 use crate::expression::{Needs, Program, Step};
 use crate::fetch::{self, Source};
@@ -307,8 +307,9 @@ impl Compiler<'_> {
             },
             Kind::Address => Arg::Address(text.parse().map_err(|_| wrong("an address"))?),
             Kind::Word(words) => {
-                // OpenSSL takes the names of digests in either case.
-                let same = |word: &str| word.eq_ignore_ascii_case(text);
+                let digest = (words == digest::ALGORITHMS).then(|| digest::plain_name(text));
+                let same =
+                    |word: &str| word.eq_ignore_ascii_case(digest.as_deref().unwrap_or(text));
                 let Some(number) = words.split(' ').position(same) else {
                     return Err(wrong(&format!("one of: {words}")));
                 };

@@ -11,6 +11,13 @@ use md5::{Digest as _, Md5};
 pub(crate) const ALGORITHMS: &str =
     "md5 sha1 sha224 sha256 sha384 sha512 sha512-256 sha3-256 sha3-384 sha3-512";
 
+/// OpenSSL's other names for one of [`ALGORITHMS`]: `SHA-256`, `SHA2-512/256`, `RSA-SHA1`.
+pub(crate) fn plain_name(name: &str) -> String {
+    let name = name.to_ascii_lowercase();
+    let name = name.strip_prefix("rsa-").unwrap_or(&name);
+    name.replace("sha2-", "sha").replace("sha-", "sha").replace('/', "-")
+}
+
 /// An algorithm by its place in [`ALGORITHMS`]. `None`: MD5, which another library has.
 fn algorithm(place: i64) -> Option<&'static Algorithm> {
     Some(match place {

@@ -28,19 +28,16 @@ pub(super) fn part(
     count: i64,
 ) -> Option<Range<usize>> {
     let all = || places(text, delimiters, empty);
-    let number = all().count();
     let more = usize::try_from(count).ok()?.wrapping_sub(1);
-    let (first, last) = if index > 0 {
+    let place = |at: Option<usize>| all().nth(at?);
+    // Where the parts run out, the delimiters at that end are included.
+    let (start, end) = if index > 0 {
         let first = index as usize - 1;
-        (first, first.saturating_add(more).min(number.checked_sub(1)?))
+        (all().nth(first)?.start, place(first.checked_add(more)).map_or(text.len(), |it| it.end))
     } else {
-        let last = number.checked_sub(index.unsigned_abs() as usize)?;
-        (last.saturating_sub(more), last)
+        let last = all().count().checked_sub(index.unsigned_abs() as usize)?;
+        (place(last.checked_sub(more)).map_or(0, |it| it.start), all().nth(last)?.end)
     };
-    (first <= last && last < number).then_some(())?;
-    // "All" includes the delimiters at that end.
-    let start = if count == 0 && index < 0 { 0 } else { all().nth(first)?.start };
-    let end = if count == 0 && index > 0 { text.len() } else { all().nth(last)?.end };
     Some(start..end)
 }
 

@@ -88,7 +88,7 @@ pub(super) static ROWS: &[Row] = &[
     .args(0, &[Kind::Int, Kind::Word("s ms us")]),
     Row::new(&["date_us"], Int, |inputs, _| number(since_1970(inputs).subsec_micros()).into()),
     Row::new(&["rand"], Int, |_, args| {
-        let below = args.int(0).filter(|range| *range > 0).unwrap_or(1 << 32);
+        let below = args.int(0).map_or(1 << 32, |range| range.max(1));
         Value::Int(fastrand::i64(0..below)).into()
     })
     .args(0, &[Kind::Int]),
