@@ -12,6 +12,7 @@ use haproxy_cfg::model::proxy::{Mode, ServerChoice};
 use haproxy_cfg::model::stick::{StickKind, StickRule};
 use http::h1::Framing;
 use sample::Found;
+use sample::inputs::Connection;
 
 use crate::answer;
 use crate::clock::{self, Millis};
@@ -334,8 +335,12 @@ impl Session {
             }
             if is_last {
                 count_try(back, server.map(Arc::as_ref), |counters| &counters.connect_errors);
+                if let NoLink::Handshake(error, tls_error) = why {
+                    let failed = Connection { error, tls_error, ..Connection::default() };
+                    self.txn.outgoing = Some(Arc::new(failed));
+                }
                 self.letters(match why {
-                    NoLink::Refused => b"SC",
+                    NoLink::Refused | NoLink::Handshake(..) => b"SC",
                     NoLink::Timeout => b"sC",
                     NoLink::Exhausted => b"RC",
                 });

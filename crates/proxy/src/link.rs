@@ -70,6 +70,8 @@ pub(crate) struct Link {
 pub(crate) enum NoLink {
     /// The other side refused, or cannot be reached.
     Refused,
+    /// TLS found something wrong: the numbers of `bc_err` and `ssl_bc_err`.
+    Handshake(u8, u32),
     /// `timeout connect`
     Timeout,
     /// No port, memory or descriptor is left.
@@ -294,7 +296,10 @@ async fn make(
             if let Some(server) = server {
                 server.counters.failures.refused(&error);
             }
-            return Err(error.into());
+            return Err(match tls::server_failure(&error, spec.name.is_some()) {
+                Some((error, tls_error)) => NoLink::Handshake(error, tls_error),
+                None => error.into(),
+            });
         }
     };
     let agreed = session.as_ref().and_then(|tls| tls.alpn.as_deref()) == Some(b"h2");

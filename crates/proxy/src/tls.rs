@@ -168,6 +168,17 @@ pub(crate) fn failure(error: &io::Error) -> (u8, u32) {
     (34, OPENSSL | reason)
 }
 
+/// Likewise with a server, if TLS found something wrong. `named`: the server was asked for a name.
+pub(crate) fn server_failure(error: &io::Error, named: bool) -> Option<(u8, u32)> {
+    use rustls::CertificateError::NotValidForName;
+    let number = match error.get_ref()?.downcast_ref::<Error>()? {
+        Error::InvalidCertificate(NotValidForName) if named => 33,
+        Error::InvalidCertificate(NotValidForName) => 32,
+        _ => 34,
+    };
+    Some((number, failure(error).1))
+}
+
 /// Why a client's handshake failed, in words for whom it calls.
 pub(crate) fn complaint(error: &io::Error) -> String {
     use rustls::AlertDescription as Alert;

@@ -308,6 +308,8 @@ impl Connection {
             24 => "Connection closed during SSL handshake",
             26 => "Timeout during SSL handshake",
             31 => "SSL client certificate not trusted",
+            32 => "Server presented an SSL certificate different from the configured one",
+            33 => "Server presented an SSL certificate different from the expected one",
             _ => "SSL handshake failure",
         }
     }
@@ -329,6 +331,8 @@ fn error_name<'a>(connection: &Connection) -> Found<'a> {
         23 => "CIP_BAD_PROTO",
         24 => "SSL_EMPTY",
         26 => "SSL_TIMEOUT",
+        32 => "SSL_MISMATCH",
+        33 => "SSL_MISMATCH_SNI",
         _ => "SSL_HANDSHAKE",
     };
     Value::text(name.as_bytes()).into()
