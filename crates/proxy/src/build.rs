@@ -474,9 +474,8 @@ fn server_state(
         target: Mutex::new(same_host.and_then(|old| lock(&old.target).clone())),
         health,
         counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
-        // The path of a unix socket may lead to another program by now, while the old one still answers.
         idle: old
-            .filter(|_| !matches!(server.address.host, Host::Unix(_)))
+            .filter(|_| keeps_connections(server))
             .map_or_else(Arc::default, |old| Arc::clone(&old.idle)),
         tls: server.tls.as_ref().filter(|tls| tls.traffic).map(|tls| {
             // Certificates are read anew only where settings changed, and sessions can go on.
@@ -488,6 +487,14 @@ fn server_state(
         }),
         config: Arc::clone(server),
     })
+}
+
+/// Whether connections from before a change may serve on. The path of a unix socket may lead to another program by now,
+/// while the old one still answers. And one of HTTP/2 outlives requests that time out: if it is dead, it gets ever more.
+fn keeps_connections(server: &Server) -> bool {
+    let may_speak_http2 = server.protocol.as_deref() == Some("h2")
+        || server.tls.iter().flat_map(|tls| &tls.alpn).any(|name| name == b"h2");
+    !matches!(server.address.host, Host::Unix(_)) && !may_speak_http2
 }
 
 /// Whether its line leads where the server is already: its port stays, which SRV records or an operator may have set. The
