@@ -489,7 +489,7 @@ pub(crate) fn admit(
     let counters = &bound.listening.counters;
     let own = bound.front.config.options.socket_stats.then(|| Arc::clone(counters));
     let counted = own.as_ref().map(Counted::begin);
-    let served = process.clients.enter(&bound.front, own, source, worker.number);
+    let served = process.clients.enter(world.generation, &bound.front, own, source, worker.number);
     let connection = self::connection(context, (source, destination), id);
     let admitted = Admitted {
         process: Arc::clone(process),

@@ -366,7 +366,7 @@ impl Session {
     ///
     /// # Errors
     /// It is cut, and ends in this phase.
-    fn unless_cut(&mut self, phase: u8) -> Result<(), End> {
+    pub(crate) fn unless_cut(&mut self, phase: u8) -> Result<(), End> {
         if self.timer.cut().is_none() {
             return Ok(());
         }

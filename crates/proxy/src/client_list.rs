@@ -57,10 +57,10 @@ pub struct Served {
     pub front: Arc<ProxyState>,
     /// What its socket counts (`option socket-stats`).
     pub socket: Option<Arc<Counters>>,
-    /// [`ServerState::identity`] of its server; before it has one [`ProxyState::identity`] of its backend, or 0.
-    /// Their numbers would not do: a reload may count them anew.
+    /// [`ServerState::identity`] of its server; before it has one [`ProxyState::identity`] of its backend, or
+    /// [`UNDECIDED`]; 0 between two requests. Their numbers would not do: a reload may count them anew.
     at: AtomicUsize,
-    /// The low bits of the number of the configuration that this backend is of.
+    /// The low bits of the number of the configuration that it goes by.
     generation: AtomicU16,
     /// The thread that serves it.
     pub thread: u16,
@@ -70,6 +70,9 @@ pub struct Served {
     cut: AtomicU8,
     waker: OnceLock<Waker>,
 }
+
+/// Where a client is that has begun something, and has no backend yet. It is the identity of nothing.
+const UNDECIDED: usize = 1;
 
 /// Nothing is wanted of it.
 const SERVED: u8 = 0;
@@ -85,9 +88,10 @@ impl ClientList {
         &self.parts[number as usize % self.parts.len()]
     }
 
-    /// A connection was accepted.
+    /// A connection was accepted by the configuration with this number.
     pub fn enter(
         &self,
+        generation: u64,
         front: &Arc<ProxyState>,
         socket: Option<Arc<Counters>>,
         client: Option<SocketAddr>,
@@ -103,8 +107,8 @@ impl ClientList {
             },
             front: Arc::clone(front),
             socket,
-            at: AtomicUsize::new(0),
-            generation: AtomicU16::new(0),
+            at: AtomicUsize::new(UNDECIDED),
+            generation: AtomicU16::new(generation as u16),
             // There are never so many.
             thread: u16::try_from(thread).unwrap_or(u16::MAX),
             state: AtomicU8::new(SERVED),
@@ -140,7 +144,7 @@ impl ClientList {
         those
     }
 
-    /// Ends all that have got to a backend of a configuration before this one, or of any; returns how many they are.
+    /// Ends all that go by a configuration before this one, or by any, but not between two requests; returns how many they are.
     pub(crate) fn hard_stop(&self, before: Option<u64>) -> usize {
         let all = self.those(|it| it.at() != 0 && before.is_none_or(|before| it.is_older(before)));
         // The youngest first: nobody in a queue is to get the slot of one that ends.
@@ -186,14 +190,19 @@ impl Served {
         (!address.is_unspecified()).then(|| SocketAddr::new(address.to_canonical(), port))
     }
 
-    /// The backend that it gets next is of the configuration with this number.
+    /// It has gone over to the configuration with this number.
     pub(crate) fn goes_by(&self, generation: u64) {
         self.generation.store(generation as u16, Ordering::Relaxed);
     }
 
-    /// Whether its backend is of a configuration before the one with this number.
+    /// Whether it goes by a configuration before the one with this number.
     fn is_older(&self, than: u64) -> bool {
         (than as u16).wrapping_sub(self.generation.load(Ordering::Relaxed)).cast_signed() > 0
+    }
+
+    /// Another request begins to come.
+    pub(crate) fn goes_on(&self) {
+        self.at.store(UNDECIDED, Ordering::Relaxed);
     }
 
     /// It has got a backend, and perhaps a server.
@@ -208,7 +217,7 @@ impl Served {
         self.cut.store(0, Ordering::Relaxed);
     }
 
-    /// [`ServerState::identity`] of its server, or else [`ProxyState::identity`] of its backend; 0 without one.
+    /// [`ServerState::identity`] of its server, or else [`ProxyState::identity`] of its backend, if it has one.
     pub fn at(&self) -> usize {
         self.at.load(Ordering::Acquire)
     }

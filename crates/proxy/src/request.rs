@@ -96,6 +96,9 @@ impl Session {
         }
         // What rules of `mode tcp` have tracked and set is not for the streams: each runs them anew.
         self.txn.end_request();
+        if let Some(served) = &self.txn.served {
+            served.goes_nowhere();
+        }
         Phase::busy(|| async move {
             self.streams().await;
             Phase::Ended
@@ -104,6 +107,9 @@ impl Session {
 
     /// Serves a request of which the first bytes have come.
     pub(crate) async fn later_request(mut self: Box<Self>) -> Phase {
+        if let Some(served) = &self.txn.served {
+            served.goes_on();
+        }
         let Some(rest) = self.next().await else { return Phase::Ended };
         self.log_arrival();
         let goes_on = self.one(rest).await;
@@ -505,6 +511,11 @@ impl Session {
     ) -> Result<bool, End> {
         let mut at = 0;
         loop {
+            // An agent that was not waited for has not said whether rules may answer. A stream that is given up gets no
+            // answer, and still counts.
+            if !self.is_given_up() {
+                self.unless_cut(b'R')?;
+            }
             let complete = rest.body == Framing::None;
             let bytes = self.client.input.bytes();
             let body = headers::payload(bytes, rest.body);

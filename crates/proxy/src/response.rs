@@ -298,6 +298,8 @@ impl Session {
             _ => headers::frame(&mut self.txn.response, Framing::Length(body.len() as u64)),
         }
         rest.keep_alive &= read
+            // Who is shut down gives up its place.
+            && self.timer.cut() != Some(b'K')
             && !headers::closes(&self.txn.response)
             && front.config.options.connection < ConnectionMode::Close;
         let body = if rest.head_only || bodiless { Vec::new() } else { body };

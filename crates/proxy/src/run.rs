@@ -246,7 +246,7 @@ impl Proxy {
         }
     }
 
-    /// Cuts all sessions that have got to a backend, as `shutdown sessions` does.
+    /// Cuts all sessions that are not between two requests, as `shutdown sessions` does.
     pub fn hard_stop(&self) {
         self.0.process.clients.hard_stop(None);
     }

@@ -596,7 +596,6 @@ impl Session {
         };
         self.txn.record.backend = Some(Arc::clone(&back.config.name));
         if let Some(served) = &self.txn.served {
-            served.goes_by(self.txn.world.generation);
             served.goes_to(&back, None);
         }
         self.txn.back = Some(Arc::clone(&back));

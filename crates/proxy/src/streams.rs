@@ -152,7 +152,13 @@ impl Session {
         let process = Arc::clone(&self.txn.world.process);
         let mut state = self.txn.stream_state();
         let socket = self.txn.served.as_ref().and_then(|served| served.socket.clone());
-        let served = process.clients.enter(&state.front, socket, state.client.source, here());
+        let served = process.clients.enter(
+            state.world.generation,
+            &state.front,
+            socket,
+            state.client.source,
+            here(),
+        );
         stream.belongs_to(&served);
         state.served = Some(Arc::clone(&served));
         let mut timer = Timer::default();

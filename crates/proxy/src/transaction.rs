@@ -371,6 +371,9 @@ impl Transaction {
         self.client.listener = self.socket_in(&front).unwrap_or(self.client.listener);
         self.captured_request = vec![None; front.config.captured_request.len()];
         self.captured_response = vec![None; front.config.captured_response.len()];
+        if let Some(served) = &self.served {
+            served.goes_by(world.generation);
+        }
         self.front = front;
         self.world = world;
         true
