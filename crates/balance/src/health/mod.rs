@@ -158,7 +158,8 @@ impl Health {
     }
 
     /// A reload may have corrected the agent, or been meant to end what it once said: `down`, `drain`, `maint`, `0%` and
-    /// `maxconn:` last only if its next answer repeats them. Many agents never say `up` or `ready`.
+    /// `maxconn:` last only if its next answer repeats them. Many agents never say `up` or `ready`, and one that has
+    /// been stopped repeats nothing.
     pub fn hear_agent_afresh(&mut self) {
         self.is_agent_new = true;
     }
@@ -218,8 +219,10 @@ impl Health {
         match event {
             Event::Check(_) if !self.check.enabled || self.is_maintained() => {}
             Event::Check(outcome) => self.checked(outcome, now, &mut changes),
-            Event::Agent(_) if !self.agent.enabled => {}
+            Event::Agent(_) | Event::AgentStopped if !self.agent.enabled => {}
+            Event::Agent(report) if report.says_nothing() => {}
             Event::Agent(report) => self.told_by_agent(&report, now, &mut changes),
+            Event::AgentStopped => self.told_by_agent(&Report::default(), now, &mut changes),
             Event::Traffic(well) => self.saw(well, now, &mut changes),
             Event::Order(order) => self.obey(order, &Cause::Operator, now, &mut changes),
             Event::Tracked(view) => self.follow(view, now, &mut changes),
@@ -274,7 +277,7 @@ impl Health {
     }
 
     fn told_by_agent(&mut self, report: &Report, now: Time, changes: &mut Vec<Change>) {
-        let is_new = !report.says_nothing() && std::mem::take(&mut self.is_agent_new);
+        let is_new = std::mem::take(&mut self.is_agent_new);
         let was_emptied = is_new && self.agent_weight == Some(0);
         let weight = report.weight.or(was_emptied.then_some(self.settings.weight));
         self.agent_weight = weight.or(self.agent_weight);

@@ -113,8 +113,10 @@ pub enum State {
 pub enum Event {
     /// A check ended.
     Check(Outcome),
-    /// The agent said something. A connection to it that fails is no event.
+    /// The agent said something.
     Agent(Report),
+    /// Nobody listens at the agent's port. Other connections to it that fail are no event.
+    AgentStopped,
     /// A request went well (`true`) or failed, as `observe` sees it.
     Traffic(bool),
     /// An operator wants something.
