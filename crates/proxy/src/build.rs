@@ -63,6 +63,7 @@ impl World {
         is_reload: bool,
         maxconn: Option<u32>,
     ) -> Self {
+        let has_other_limit = maxconn.is_some();
         let maxconn = maxconn.unwrap_or_else(|| process.maxconn.load(Ordering::Relaxed));
         let fullconns = fullconns(&config, maxconn);
         let stuck_to = stuck_to(&config);
@@ -78,8 +79,11 @@ impl World {
             .iter()
             .zip(fullconns)
             .map(|(proxy, fullconn)| {
-                let mut heritage =
-                    Heritage { resolvers: &resolvers, ..Heritage::of(proxy, before) };
+                let mut heritage = Heritage {
+                    resolvers: &resolvers,
+                    has_other_limit,
+                    ..Heritage::of(proxy, before)
+                };
                 if !afresh::shares_table(&config, proxy) {
                     heritage.forgotten = Forgotten { demoted: demoted.get(&*proxy.name), marks };
                 }
@@ -155,6 +159,8 @@ struct Heritage<'a> {
     forgotten: Forgotten<'a>,
     /// The `resolvers` sections that are as they were.
     resolvers: &'a [&'a String],
+    /// The process has another `maxconn`, which is also that of frontends without their own.
+    has_other_limit: bool,
 }
 
 impl<'a> Heritage<'a> {
@@ -223,7 +229,7 @@ fn state(
     if let Some(same) = heritage.unchanged(proxy) {
         return Arc::clone(same);
     }
-    let Heritage { front, back: old, table, forgotten, resolvers } = *heritage;
+    let Heritage { front, back: old, table, forgotten, resolvers, has_other_limit } = *heritage;
     // Who has a state file wants states to last, whatever a line says. A file that nobody writes is none.
     let lasts = |server: &Server| match reload {
         Some(states) => states.line(&proxy.name, &server.name).is_some(),
@@ -291,8 +297,8 @@ fn state(
             .map_or_else(Arc::default, |old| Arc::clone(&old.demands)),
         // What an operator set counts until the file says something else.
         maxconn: match front.filter(|old| old.config.maxconn == proxy.maxconn) {
-            Some(old) => Arc::clone(&old.maxconn),
-            None => Arc::new(AtomicU32::new(proxy.maxconn.unwrap_or(0))),
+            Some(old) if proxy.maxconn.is_some() || !has_other_limit => Arc::clone(&old.maxconn),
+            _ => Arc::new(AtomicU32::new(proxy.maxconn.unwrap_or(0))),
         },
         arriving: Arc::default(),
         // One that is shut down or `disabled` leaves its former self paused, and listens when a reload brings it back.
