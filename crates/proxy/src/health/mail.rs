@@ -1,27 +1,29 @@
-//! `email-alert`: what happens to servers is written to people, by a thread of its own.
+//! `email-alert`: what happens to servers is written to people, by a thread for each mailer.
 
+use std::collections::HashMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::OnceLock;
+use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use haproxy_cfg::model::proxy::EmailAlert;
 
 use crate::clock;
-use crate::state::{ProxyState, World};
+use crate::state::{ProxyState, World, lock};
 
 /// More letters than this do not wait: the servers change faster than mail can be sent.
 const WAITING: usize = 256;
 
-/// The way to the thread that sends letters; without any there is none.
+/// The ways to the threads that send letters, by mailer: one that is silent holds up nobody else, nor the one that a
+/// reload puts in its place. A thread begins with its first letter.
 #[derive(Debug, Default)]
-pub struct MailQueue(OnceLock<Option<SyncSender<Letter>>>);
+pub struct MailQueue(Mutex<HashMap<SocketAddr, Option<SyncSender<Letter>>>>);
 
 /// A letter and who takes it.
 #[derive(Debug)]
 struct Letter {
-    mailers: Vec<(String, SocketAddr)>,
+    mailer: String,
     timeout: Duration,
     host: String,
     from: String,
@@ -38,8 +40,8 @@ pub(super) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
         return;
     };
     let EmailAlert { from, to, host, .. } = alert;
-    let letter = Letter {
-        mailers: section.mailers.clone(),
+    let letter = |mailer: &String| Letter {
+        mailer: mailer.clone(),
         timeout: section.timeout,
         host: host.clone().unwrap_or_else(|| crate::stats::info::node(&world.config.global)),
         from: from.clone(),
@@ -47,16 +49,22 @@ pub(super) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
         // Parts of it are a server's own words.
         text: text.trim_end_matches('.').replace(|it: char| it.is_control(), " "),
     };
-    if let Some(mail) = world.process.mail.0.get_or_init(start) {
-        // Who is full has enough to tell.
-        let _ = mail.try_send(letter);
+    let mut ways = lock(&world.process.mail.0);
+    // The thread of a mailer that has left the file ends after its last letter.
+    let all = world.config.mailers.iter().flat_map(|it| &it.mailers);
+    ways.retain(|known, way| way.is_some() && all.clone().any(|(_, at)| at == known));
+    for (name, at) in &section.mailers {
+        if let Some(way) = ways.entry(*at).or_insert_with(|| start(*at)) {
+            // Who is full has enough to tell.
+            let _ = way.try_send(letter(name));
+        }
     }
 }
 
-fn start() -> Option<SyncSender<Letter>> {
+fn start(mailer: SocketAddr) -> Option<SyncSender<Letter>> {
     let (mail, letters) = sync_channel(WAITING);
     let thread = std::thread::Builder::new().name("mail".to_owned());
-    match thread.spawn(move || deliver(&letters)) {
+    match thread.spawn(move || deliver(&letters, mailer)) {
         Ok(_) => Some(mail),
         Err(error) => {
             log::error!("email-alert: no thread for it: {error}");
@@ -65,14 +73,11 @@ fn start() -> Option<SyncSender<Letter>> {
     }
 }
 
-fn deliver(letters: &Receiver<Letter>) {
+fn deliver(letters: &Receiver<Letter>, mailer: SocketAddr) {
     while let Ok(letter) = letters.recv() {
-        for (name, mailer) in &letter.mailers {
-            if let Err(error) = letter.send(*mailer) {
-                log::warn!(
-                    "email-alert: mailer '{name}' ({mailer}) did not take a letter: {error}"
-                );
-            }
+        if let Err(error) = letter.send(mailer) {
+            let name = &letter.mailer;
+            log::warn!("email-alert: mailer '{name}' ({mailer}) did not take a letter: {error}");
         }
     }
 }
