@@ -70,7 +70,11 @@ impl World {
         let states = is_reload.then(|| States::of(&config));
         let reloaded = before.filter(|_| is_reload);
         let demoted = reloaded.map(|before| demoted::find(before, &config)).unwrap_or_default();
-        let marks = reloaded.is_some_and(|before| afresh::ends_marks(&before.config, &config));
+        let ended = reloaded.map(|before| afresh::EndedRules::between(&before.config, &config));
+        let forgotten = |name: &str, table: &StickTable| Forgotten {
+            demoted: demoted.get(name),
+            counts: ended.as_ref().is_some_and(|rules| rules.wrote_to(name, &table.settings)),
+        };
         let resolvers = before.iter().flat_map(|before| &before.config.resolvers);
         let resolvers: Vec<_> =
             resolvers.filter(|it| config.resolvers.contains(it)).map(|it| &it.name).collect();
@@ -84,8 +88,10 @@ impl World {
                     has_other_limit,
                     ..Heritage::of(proxy, before)
                 };
-                if !afresh::shares_table(&config, proxy) {
-                    heritage.forgotten = Forgotten { demoted: demoted.get(&*proxy.name), marks };
+                if let Some(table) = &proxy.stick_table
+                    && !afresh::shares_table(&config, proxy)
+                {
+                    heritage.forgotten = forgotten(&proxy.name, table);
                 }
                 let settings = pool_settings(&config.global, proxy, fullconn);
                 state(&stuck_to, settings, proxy, &heritage, states.as_ref())
@@ -109,7 +115,9 @@ impl World {
                 let name: Arc<str> = format!("{}/{name}", peers.name).into();
                 let old = before.and_then(|before| before.tables.get(&name));
                 let settings = settings_of(&stuck_to, &name, table);
-                tables.insert(name, keep_table(&settings, old, Forgotten::default()));
+                let lost =
+                    if peers.is_active() { Forgotten::default() } else { forgotten(&name, table) };
+                tables.insert(name, keep_table(&settings, old, lost));
             }
         }
         let caches = config.caches.iter().map(|settings| {
@@ -186,30 +194,31 @@ impl<'a> Heritage<'a> {
 struct Forgotten<'a> {
     /// The entries of these servers.
     demoted: Option<&'a HashSet<Arc<str>>>,
-    /// General purpose counters and tags.
-    marks: bool,
+    /// All but the servers of its clients.
+    counts: bool,
 }
 
 /// One that forgets something is another table: requests that go by the old file would enter it again.
 fn keep_table(
     settings: &balance::stick::Settings,
     old: Option<&Arc<Table>>,
-    Forgotten { demoted, marks }: Forgotten<'_>,
+    Forgotten { demoted, counts }: Forgotten<'_>,
 ) -> Arc<Table> {
-    let marks = marks && settings.store.iter().any(|store| Data::MARKS.contains(&store.data));
     match old {
-        Some(old) if old.settings() == settings && demoted.is_none() && !marks => Arc::clone(old),
+        Some(old) if old.settings() == settings && demoted.is_none() && !counts => Arc::clone(old),
         _ => {
             let table = Table::new(settings.clone());
-            if let Some(old) = old {
+            // That a key has an entry can be a ban by itself (`in_table`).
+            let has_servers = settings.store.iter().any(|store| store.data.is_server());
+            if let Some(old) = old.filter(|_| has_servers || !counts) {
                 table.inherit(
                     old,
                     |server| demoted.is_none_or(|all| !all.contains(server)),
                     time(),
                 );
             }
-            if marks {
-                table.forget_marks();
+            if counts {
+                table.forget_counts();
             }
             Arc::new(table)
         }

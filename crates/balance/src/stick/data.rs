@@ -96,6 +96,11 @@ impl Data {
         self.counter().is_some()
     }
 
+    /// It says which server a key belongs to.
+    pub const fn is_server(self) -> bool {
+        matches!(self, Self::ServerId | Self::ServerKey)
+    }
+
     /// There are several, and each has a number.
     pub const fn is_array(self) -> bool {
         matches!(self, Self::Gpt | Self::Gpc | Self::GpcRate)

@@ -275,17 +275,17 @@ impl Table {
         removed
     }
 
-    /// Sets the general purpose counters and tags of all entries to 0. Peers are not told.
-    pub fn forget_marks(&self) {
-        for (first, count, _) in
-            Data::MARKS.into_iter().filter_map(|data| self.places[data as usize])
-        {
+    /// Sets all values of all entries to 0, but their servers. Peers are not told.
+    pub fn forget_counts(&self) {
+        let counts = Data::ALL.iter().zip(&self.places).filter(|(data, _)| !data.is_server());
+        for (first, count, _) in counts.filter_map(|(_, place)| *place) {
             for shard in &self.shards {
                 let mut shard = lock(shard);
                 let places: Vec<_> = shard.from(0).map(|(place, _)| place).collect();
                 for place in places {
-                    let values = &mut shard.entry(place).values[first..][..count as usize];
-                    values.fill_with(|| Value::Number(0));
+                    for value in &mut shard.entry(place).values[first..][..count as usize] {
+                        value.set(0, Time::default());
+                    }
                 }
             }
         }
