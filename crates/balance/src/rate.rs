@@ -101,7 +101,10 @@ impl Rate {
     pub fn follow(&self, [age, current, before]: [u32; 3], now: Time) {
         self.before.store(before, Relaxed);
         self.now.store(current, Relaxed);
-        self.began.store((now.as_millis() as u32).wrapping_sub(age) & !1, Relaxed);
+        // Without events no period has begun, and the age says only what the other clock shows.
+        let is_new = current == 0 && before == 0;
+        let began = if is_new { 0 } else { (now.as_millis() as u32).wrapping_sub(age) & !1 };
+        self.began.store(began, Relaxed);
     }
 
     /// Forgets all, and counts from `value` on.
@@ -137,6 +140,18 @@ mod tests {
             assert_eq!(rate.read(day, at(first + 23)), 100, "{first}");
             assert_eq!(rate.read(day, at(first + 36)), 50, "{first}");
         }
+    }
+
+    /// HAProxy 3.0 tells of one as if it had begun when its clock is 0, which is 20 seconds after its start.
+    #[test]
+    fn a_rate_in_which_a_peer_has_counted_nothing_begins_with_the_first_event() {
+        let (rate, second) = (Rate::default(), Duration::from_secs(1));
+        let at = |seconds: u64| Time::from_millis(10_000 + 1000 * seconds);
+        rate.follow([15_000_u32.wrapping_neg(), 0, 0], at(0));
+        for now in 0..10 {
+            rate.add(5, second, at(now));
+        }
+        assert_eq!(rate.read(second, at(10)), 5);
     }
 
     #[test]
