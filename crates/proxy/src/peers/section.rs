@@ -26,8 +26,9 @@ use crate::transaction::time;
 
 /// A connection and its greeting take at most so long.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two calls of a peer that does not answer: the first pause, which doubles, and the longest.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+/// Between two calls of a peer that does not answer: the first pause, which doubles, and the longest. A
+/// HAProxy that starts waits only five seconds for somebody to learn from, and may not be able to call us.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
 /// Callers who have not said yet who they are.
 const STRANGERS: usize = 64;
 /// A connection that we began so short ago is not given up for one of the other side.
