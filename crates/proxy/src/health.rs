@@ -162,7 +162,7 @@ async fn follow_agent(mut subject: Subject, agent: Agent) {
             let before = lock(&checks.agent).replace(verdict.clone());
             if let Some((said, _link)) = said {
                 report(&subject, "Agent", &verdict, before, Event::Agent(said));
-            } else if verdict.info == "Connection refused" {
+            } else if verdict.is_refused() {
                 let Subject { world, proxy, server, .. } = &subject;
                 let reason = "its agent refuses connections after a reload";
                 tell(world, proxy, server, Event::AgentStopped, Some(reason));

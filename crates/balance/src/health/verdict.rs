@@ -118,6 +118,8 @@ impl Status {
     }
 }
 
+const REFUSED: &str = "Connection refused";
+
 /// The outcome of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
@@ -135,6 +137,16 @@ impl Verdict {
     /// A status alone. How long it took is filled in at the end of the check.
     pub fn new(status: Status) -> Self {
         Self { status, code: 0, info: String::new(), took: Duration::ZERO }
+    }
+
+    /// Nobody listens at the port.
+    pub fn refused() -> Self {
+        Self::new(Status::L4Connection).info(REFUSED)
+    }
+
+    /// Whether it is that of [`Self::refused`].
+    pub fn is_refused(&self) -> bool {
+        self.status == Status::L4Connection && self.info == REFUSED
     }
 
     /// With a code.

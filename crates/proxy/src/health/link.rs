@@ -378,7 +378,7 @@ async fn connect(
     let problem = |info: &str| Verdict::new(Status::L4Connection).info(info);
     Err(match failure.cause {
         Cause::NoAnswer { .. } => Verdict::new(Status::L4Timeout),
-        Cause::Refused => problem("Connection refused"),
+        Cause::Refused => Verdict::refused(),
         Cause::Reset => problem("Connection reset by peer"),
         Cause::Unreachable(errno) => {
             // Without a route our own system refuses; the others hear of it from the network.
