@@ -129,10 +129,8 @@ fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
                 Some((SocketAddr::new(source, from), SocketAddr::new(destination, to)));
             36
         }
-        0x11 | 0x21 => return Err(BAD),
-        // Unix sockets and unknown families: the connection's own addresses count.
-        0x31 => 216,
-        _ => rest.len(),
+        // Any other client would pass for the proxy before us, which rules may trust.
+        _ => return Err(BAD),
     };
     let mut options = rest.get(options..).unwrap_or_default();
     header.options = options.to_vec();
