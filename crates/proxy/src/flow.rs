@@ -126,6 +126,10 @@ impl Side {
 
     /// Until the other side has closed its connection. What it said before that is kept. `true`: it is broken off.
     fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        // A stream tells that without being read: its client would be allowed to send as much again.
+        if let Stream::Http2(stream) = &self.stream {
+            return stream.poll_gone(context);
+        }
         while !self.input.is_full() {
             let read = ready!(self.input.poll_fill(context, &mut self.stream));
             if !matches!(read, Ok(1..)) {

@@ -240,6 +240,32 @@ backend waits
 }
 
 #[test]
+fn abortonclose_takes_nothing_of_an_upload_that_waits_in_a_queue() {
+    if crate::subject::is_other() {
+        return;
+    }
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = server.local_addr().expect("its address").port();
+    let rest = format!("{port} maxconn 1\n  option abortonclose\n  timeout queue 60s");
+    let subject = Subject::start("queued", &CONFIG.replace("SERVER", &rest));
+    let mut first = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
+    first.say(get(1, "/first"));
+    let _served = Peer::accept(&server).expect("a request");
+
+    let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
+    let fields =
+        [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a.example")];
+    let upload = [headers(1, END_HEADERS, &fields), frame(DATA, 0, 1, [b'x'; 15_000])];
+    peer.say([upload.concat(), get(3, "/hello")].concat());
+    let deadline = Instant::now() + Duration::from_secs(10);
+    let heard = peer.until(deadline, |frame| frame.stream != 0).expect("an answer");
+    assert_eq!((heard.kind, heard.stream), (HEADERS, 3), "the upload got more window");
+    // That its client has gone is noticed all the same.
+    peer.finish();
+    assert!(peer.until(deadline, |_| false).is_none() && Instant::now() < deadline, "it waits on");
+}
+
+#[test]
 fn who_reads_nothing_is_sent_away() {
     let config = CONFIG.replace("client 20s", "client 300ms");
     let subject = Subject::start("stuck", &config.replace("SERVER", &origin().to_string()));

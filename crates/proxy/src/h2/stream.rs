@@ -164,6 +164,14 @@ impl Stream {
         Poll::Pending
     }
 
+    /// Until the other side has broken the stream off (`true`) or closed its connection.
+    pub(crate) fn poll_gone(&self, context: &Context<'_>) -> Poll<bool> {
+        match self.poll_broken(context) {
+            Poll::Pending if lock(&self.shared).connection.is_silent() => Poll::Ready(false),
+            broken => broken.map(|()| true),
+        }
+    }
+
     /// A server of HTTP/2 may still say something on it.
     pub(crate) fn is_unended(&self) -> bool {
         let Codec::Http2(connection) = &mut lock(&self.shared).connection else { return false };
