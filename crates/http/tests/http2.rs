@@ -287,6 +287,22 @@ fn more_streams_than_allowed_are_refused() {
 }
 
 #[test]
+fn streams_that_both_sides_have_ended_make_room_for_as_many() {
+    let mut server = Server::new();
+    let answer = Head::response(405, b"", http::Version::Http11);
+    // They are answered early, and nobody has taken their bodies yet.
+    for id in (1..400).step_by(2) {
+        assert_eq!(reset(&server.asks(id, END_HEADERS, &POST)), None, "stream {id}");
+        server.0.send_head(id, &answer, true, b"");
+        server.says(&match id % 4 {
+            1 => frame(DATA, END_STREAM, id, b"body"),
+            _ => frame(RST_STREAM, 0, id, &[0, 0, 0, 8]),
+        });
+    }
+    assert_eq!(reset(&server.asks(401, WHOLE, &GET)), Some(Reason::RefusedStream as u8));
+}
+
+#[test]
 fn who_floods_is_sent_away() {
     let flood = |frame: Vec<u8>| frame.repeat(10_002);
     let calm = Reason::EnhanceYourCalm;

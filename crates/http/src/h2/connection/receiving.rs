@@ -383,7 +383,7 @@ impl<W: Default> Connection<W> {
             return Err(Reason::Protocol);
         }
         self.last = id;
-        if self.streams.len() >= self.ours.streams as usize {
+        if !self.takes_request() {
             return self.refuse(id, ends, Reason::RefusedStream);
         }
         let mut head = Head::spare();
@@ -412,6 +412,14 @@ impl<W: Default> Connection<W> {
         self.streams.push(stream);
         self.fresh.push(id);
         Ok(())
+    }
+
+    /// The client keeps to our limit of streams. It cannot know that we still pass on the body of one that is answered and
+    /// closed (5.1.2): of those there may be as many again.
+    fn takes_request(&self) -> bool {
+        let (all, most) = (self.streams.len(), self.ours.streams as usize);
+        let open = self.streams.iter().filter(|it| !(it.said && (it.heard || it.left)));
+        all < most || all / 2 < most && open.count() < most
     }
 
     /// Nothing becomes of a request.
