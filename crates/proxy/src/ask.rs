@@ -267,6 +267,8 @@ impl Session {
         let mut up = Flow::message(Framing::None);
         if !headers::consume(&mut self.client.input, std::mem::take(&mut rest.body)) {
             up.abandon();
+            // Nobody knows any more where it ends.
+            rest.keep_alive = false;
         }
         let parsed = Parsed {
             length: 0,

@@ -247,6 +247,9 @@ impl Session {
                 stream.fail();
             }
         }
+        // The server takes no more of the body, but the client was told that it may ask again. One that waited for
+        // `100 Continue` may never send the body.
+        let skips = rest.keep_alive && up.is_cut() && !rest.expects;
         rest.keep_alive &= up.is_whole();
         rest.unread = up.is_cut() || !upgraded && !up.is_whole();
         // A request that was sent ahead, and that nobody will read, must not cost the end of this answer.
@@ -278,6 +281,11 @@ impl Session {
             && down.is_whole()
         {
             service.finish(&mut self.timer).await;
+        }
+        if skips {
+            let silence = self.txn.client_timeout();
+            rest.keep_alive = Box::pin(up.skip(&mut self.client, &mut self.timer, silence)).await;
+            rest.unread = !rest.keep_alive;
         }
         Ok(())
     }

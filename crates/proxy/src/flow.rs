@@ -145,6 +145,8 @@ const SHORT: usize = 1024;
 /// After so many bytes other connections have their turn. The event loop counts only calls, and would let megabytes
 /// be compressed in one go.
 const TURN: usize = 512 << 10;
+/// For so long at most the rest of a body is read that nobody wants.
+const SKIP: Millis = 30_000;
 
 /// One direction.
 #[derive(Debug)]
@@ -324,6 +326,30 @@ impl Flow {
     /// It was given up: its source may still be sending.
     pub(crate) fn is_cut(&self) -> bool {
         self.cut
+    }
+
+    /// After it [was given up](Self::is_cut): reads its body to the end, and throws that away. `false`: that end did not come
+    /// in time.
+    pub(crate) async fn skip(
+        &mut self,
+        from: &mut Side,
+        timer: &mut Timer,
+        silence: Millis,
+    ) -> bool {
+        let latest = clock::now() + SKIP;
+        from.input.consume(std::mem::take(&mut self.pass));
+        while !self.body.is_done() {
+            if from.input.is_empty() {
+                let deadline = latest.min(clock::now().saturating_add(silence));
+                let more = timer.within(deadline, from.input.fill(&mut from.stream)).await;
+                if !matches!(more, Ok(Ok(1..))) || clock::now() > latest {
+                    return false;
+                }
+            }
+            let Ok(piece) = self.body.advance(from.input.bytes()) else { return false };
+            from.input.consume(piece.consumed);
+        }
+        true
     }
 
     /// It waits for its source.
