@@ -729,3 +729,18 @@ fn a_script_that_has_root_in_keepalived_by_the_order_of_lines_is_told() {
     assert_eq!(told("startup_script /a root\nscript_user nobody"), 0);
     assert_eq!(told("startup_script /a\nscript_user root"), 0);
 }
+
+/// As Keepalived 2.2.7 sends them.
+#[test]
+fn a_backslash_at_the_end_of_a_password_belongs_to_it() {
+    let sent = |line: &str| {
+        instance(&format!("authentication {{\n auth_type PASS\n {line}\n }}")).0.auth.clone()
+    };
+    // Only eight bytes count.
+    let whole = sent(r"auth_pass 1234567\9");
+    for line in [r"auth_pass 1234567\", r"auth_pass 1234567\ # x", r"@^other auth_pass 1234567\"] {
+        assert_eq!(sent(line), whole, "{line}");
+    }
+    assert_eq!(sent(r"auth_pass 123456\\"), sent(r"auth_pass 123456\\9"));
+    assert_ne!(sent("auth_pass 1234567"), whole);
+}

@@ -282,8 +282,9 @@ impl Preprocessor<'_> {
         Some(continued)
     }
 
-    /// A backslash at the end of a line of a file counts within definitions only.
-    pub(super) fn stray_backslash(&mut self, line: &Line) {
+    /// A backslash at the end of a line of a file counts within definitions only, and as the end of a password: a node
+    /// that sent less than Keepalived would be a second MASTER.
+    pub(super) fn stray_backslash(&mut self, line: &mut Line) {
         let Some(Frame::File { id, text, at, .. }) = self.frames.last() else { return };
         if line.is_empty() || !self.continues() || define::definition(line.text()).is_some() {
             return;
@@ -292,7 +293,9 @@ impl Preprocessor<'_> {
         // The backslash of a comment is nobody's.
         let last = line.span(line.text().len()..line.text().len(), &self.sources).start;
         let between = text.get(last as usize..backslash).unwrap_or("#");
-        if between.trim_matches(is_space).is_empty() && !line.text().starts_with('@') {
+        if between.is_empty() && ends_with_password(line.text()) {
+            line.push_source("\\", *id, backslash);
+        } else if between.trim_matches(is_space).is_empty() && !line.text().starts_with('@') {
             let span = Span::new(*id, offset(backslash), offset(backslash + 1));
             Preprocess::Backslash
                 .warning("a line goes on only within a definition")
@@ -310,6 +313,12 @@ impl Preprocessor<'_> {
         let line = text.get(..*at).and_then(|read| read.lines().next_back());
         line.is_some_and(|line| line.contains('\\') && comment::strip(line).continued)
     }
+}
+
+/// Whether a line is `auth_pass` and one word, also behind a condition.
+fn ends_with_password(text: &str) -> bool {
+    let mut words = text.split_ascii_whitespace().skip_while(|word| word.starts_with('@'));
+    words.next() == Some("auth_pass") && words.count() == 1
 }
 
 /// The greatest character boundary that is not above `at`.
