@@ -460,3 +460,31 @@ fn expressions_that_cannot_be_used() {
         ["unusable-expression: real_server 198.51.100.9 80"]
     );
 }
+
+/// As Keepalived 2.2.7 advertises them.
+#[test]
+fn addresses_that_an_older_keepalived_includes_twice_are_named() {
+    let said = |main: &str| -> Vec<String> {
+        let files = MemoryFiles::new()
+            .with("/main", main)
+            .with("/lines", "192.0.2.1/32\n192.0.2.2/32\n")
+            .with("/indirect", "include lines\n")
+            .with("/block", "virtual_ipaddress {\n 192.0.2.1/32\n}\n")
+            .with("/whole", instance(""));
+        let loaded = load(&files, Path::new("/main"), &Options::default());
+        let model = lower(&loaded.tree, &BuiltinNames).model;
+        let found = checks::check(&loaded.tree, &model, &loaded.sources, &Elsewhere);
+        let twice = found.iter().filter(|it| it.code.name() == "included-twice");
+        twice.map(|it| loaded.sources.text(it.primary.as_ref().unwrap().span).to_owned()).collect()
+    };
+    let listing = |line: &str| said(&instance(&format!("virtual_ipaddress {{{line}\n}}")));
+    assert_eq!(listing("\n@^other include lines"), ["include lines"]);
+    assert_eq!(listing("\n@^other include indirect"), ["include indirect"]);
+    assert_eq!(listing(" include lines"), ["include lines"]);
+    assert_eq!(said(&instance("@^other include block")), ["include block"]);
+    assert!(listing("\n\t include indirect").is_empty());
+    assert!(listing("\n@standfast include lines").is_empty());
+    // The second instance of a name is passed over, and these addresses are not advertised.
+    assert!(said("@^other include whole\n").is_empty());
+    assert!(said(&instance("virtual_ipaddress_excluded {\n@^other include lines\n}")).is_empty());
+}

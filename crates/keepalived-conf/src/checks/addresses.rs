@@ -18,6 +18,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
             against_interface(subject, instance, address, found);
         }
         no_masks(subject.sources, instance, found);
+        included_twice(subject.sources, instance, found);
         first_link_local(instance, found);
         missing_interfaces(subject, interfaces_of(instance), found);
         peers(subject, instance, found);
@@ -157,6 +158,24 @@ fn no_masks(sources: &SourceMap, instance: &Instance, found: &mut Vec<Diagnostic
         }
     }
     diagnostic.report_to(found);
+}
+
+fn included_twice(sources: &SourceMap, instance: &Instance, found: &mut Vec<Diagnostic>) {
+    let includes = |span| sources.includes(sources.outermost(span));
+    // Of a whole instance that is read twice only the first counts.
+    let around: Vec<Span> = includes(instance.name.span).collect();
+    let is_doubled = |include: &Span| {
+        let before = &sources.file(include.file).text()[..include.start as usize];
+        let before = before.rsplit('\n').next().unwrap_or_default().trim();
+        !around.contains(include) && !matches!(before, "" | "@standfast")
+    };
+    let mut all = instance.vips.iter().flat_map(|address| includes(address.span));
+    let Some(include) = all.find(is_doubled) else { return };
+    Addresses::IncludedTwice
+        .warning(format!("a node with Keepalived 2.2.7 rejects our adverts of `{}`", instance.name))
+        .at(include, "it reads these addresses twice, and expects them twice")
+        .help("on all nodes, let `include` begin its line; an `@ID` can stand in the included file")
+        .report_to(found);
 }
 
 fn first_link_local(instance: &Instance, found: &mut Vec<Diagnostic>) {

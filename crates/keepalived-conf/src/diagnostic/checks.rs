@@ -53,6 +53,8 @@ findings::family! {
             "RFC 9568 §5.2.9 demands that the first IPv6 address of a virtual router is a link-local one, since hosts use that as the router's address.";
         SpecialAddress = "SF0610" "special-address":
             "The address is a multicast, loopback, unspecified or broadcast address, which no virtual router can hold.";
+        IncludedTwice = "SF0611" "included-twice":
+            "Keepalived 2.2.7 reads the files of an include twice if something stands before it on its line, such as @ID or a brace. It then advertises their addresses twice, and rejects adverts that have them once, as ours do: both nodes are MASTER. Mend the files of all nodes before the first one changes.";
     }
 }
 
