@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use keepalived_conf::model::vrrp::OwnDevice;
 use role::log_record;
 use status::Severity;
 use vrrp::{Announced, Cause, Event, EventKind, Notify, Output, RouterId, State, Time, Transmit};
@@ -73,6 +72,7 @@ impl Role {
             }
         }
         self.flush_kernel();
+        self.devices.hear_announcements(|router| self.engine.is_yielding(router));
         let mut forwarding = Forwarding::default();
         for (router, what, repeat) in announcements {
             self.announce(router, what, repeat, &mut forwarding);
@@ -111,9 +111,7 @@ impl Role {
         self.announcements.extra.end(router);
         // With a VMAC both would answer from the same hardware address, and switches would send everything to
         // the one that has answered last.
-        let plan = self.routers.plan(&self.plan, router);
-        let has_vmac =
-            plan.is_some_and(|plan| matches!(plan.model.own_device, Some(OwnDevice::Vmac { .. })));
+        let has_vmac = !self.devices.vmacs_of(router, &self.kernel).is_empty();
         let is_followed = |event: &Event| event.router == Some(router) && has_successor(event);
         if !has_vmac && events.iter().any(is_followed) {
             let count = self.kernel.held_addresses(Owner::Router(router)).count() as u32;
@@ -154,6 +152,9 @@ impl Role {
     }
 
     pub(crate) fn transmit(&mut self, transmits: &[Transmit]) {
+        for transmit in transmits.iter().filter(|it| self.engine.is_yielding(it.router)) {
+            self.devices.ignore_announcements(transmit.router, &self.kernel);
+        }
         let (routers, plan) = (&self.routers, &self.plan);
         let own_device = |id| routers.plan(plan, id).and_then(|router| router.transmit.as_deref());
         for (router, failure) in self.adverts.send(transmits, (&self.kernel, &self.ids), own_device)

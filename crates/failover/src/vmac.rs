@@ -4,15 +4,16 @@
 mod names;
 mod wanted;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use keepalived_conf::model::Model;
 use netlink::{AddMode, Kernel as _, Link, LinkFlags, LinkKind, Netlink, Request};
+use vrrp::RouterId;
 use wire::Family;
 
 pub(crate) use self::wanted::wanted;
 use self::wanted::{Device, Kind};
-use crate::kernel::KernelState;
+use crate::kernel::{KernelState, Owner};
 
 /// `disable_local_igmp`
 const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
@@ -31,6 +32,8 @@ pub(crate) struct Devices {
     troubles: Vec<String>,
     /// Whether `disable_local_igmp` is applied.
     is_igmp_off: bool,
+    /// The VMACs of routers that wait for a successor.
+    deaf: HashMap<RouterId, BTreeSet<String>>,
 }
 
 impl Devices {
@@ -286,6 +289,35 @@ impl Devices {
     /// Sets `promote_secondaries` on an interface; `false` if the kernel refuses.
     pub(crate) fn promote_secondaries(&mut self, interface: &str) -> bool {
         self.set(&format!("net/ipv4/conf/{interface}/promote_secondaries"), "1", true)
+    }
+
+    /// The VMACs that have addresses of a router.
+    pub(crate) fn vmacs_of(&self, router: RouterId, kernel: &KernelState) -> BTreeSet<String> {
+        let held = kernel.held_addresses(Owner::Router(router));
+        let links = held.filter_map(|address| kernel.link_at(address.ifindex));
+        let ours = links.filter(|link| link.kind == LinkKind::Macvlan && self.made(&link.name));
+        ours.map(|link| link.name.clone()).collect()
+    }
+
+    /// A router resigns, and keeps its addresses until a successor is heard. The kernel would answer the successor's
+    /// gratuitous ARP from the virtual MAC, and switches would go on sending the clients here. Only for so long: at other
+    /// times a VMAC must hear that a neighbour has moved.
+    pub(crate) fn ignore_announcements(&mut self, router: RouterId, kernel: &KernelState) {
+        let names = self.vmacs_of(router, kernel);
+        for name in &names {
+            self.set(&format!("net/ipv4/conf/{name}/drop_gratuitous_arp"), "1", false);
+        }
+        self.deaf.entry(router).or_default().extend(names);
+    }
+
+    /// Ends [`Self::ignore_announcements`] for the routers that wait no longer.
+    pub(crate) fn hear_announcements(&mut self, waits: impl Fn(RouterId) -> bool) {
+        let done = self.deaf.extract_if(|router, _| !waits(*router));
+        for name in done.flat_map(|(_, names)| names).collect::<Vec<_>>() {
+            if self.made(&name) {
+                self.set(&format!("net/ipv4/conf/{name}/drop_gratuitous_arp"), "0", false);
+            }
+        }
     }
 
     /// Names of the interfaces.

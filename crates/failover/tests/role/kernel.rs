@@ -169,6 +169,25 @@ pub(crate) fn a_virtual_mac_is_in_the_group_below() {
     assert!(String::from_utf8_lossy(&group.stdout).contains("vrrp.51"));
 }
 
+/// The kernel would answer the successor's gratuitous ARP from the virtual MAC, and switches would learn the old port.
+pub(crate) fn a_virtual_mac_lets_its_successor_speak() {
+    let is_deaf = || sys::sysctl::read("net/ipv4/conf/vrrp.51/drop_gratuitous_arp").unwrap() == "1";
+    // An owner begins at once, and waits an interval for a successor.
+    let text = instance("A", 51, "198.51.100.100/24")
+        .replace("priority 200\n advert_int 0.1", "priority 255\n advert_int 30\n use_vmac");
+    let mut ear = Ear::new();
+    let mut node = Node::start(&text);
+    node.await_address("198.51.100.100", true);
+    // It must hear that a gateway has moved.
+    assert!(!is_deaf());
+    node.order(&ToRole::Stop, &[]);
+    let deadline = Instant::now() + PATIENCE;
+    while ear.resignations() == 0 {
+        wait(ear.receiver.as_fd(), deadline);
+    }
+    assert!(node.has("198.51.100.100") && is_deaf());
+}
+
 /// A VMAC needs `all/rp_filter` to be 0, and other interfaces depend on that setting.
 pub(crate) fn others_keep_their_rp_filter() {
     let key = |name| format!("net/ipv4/conf/{name}/rp_filter");

@@ -127,6 +127,7 @@ pub(crate) fn put_ipv4(
         "arp_ignore" => 19,
         "promote_secondaries" => 20,
         "accept_local" => 23,
+        "drop_gratuitous_arp" => 31,
         _ => return Err(KernelError::Unsupported("this IPv4 setting of an interface")),
     };
     check_name(name)?;
