@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use balance::health::{Status, Verdict};
 use haproxy_cfg::model::check::{Expect, Expected, Step, StepAction, Wanted};
+use sample::inputs::Bytes;
 use sample::pattern::{Patterns, Regex};
 
 use super::script::{Run, unhex};
@@ -55,6 +56,17 @@ fn found(run: &Run<'_>, what: &Expected, bytes: &[u8]) -> bool {
     }
 }
 
+/// What is searched of an answer. HAProxy sees no more than `tune.bufsize` bytes, the head included. What must not be
+/// there may stand further on in a good answer, as in the scripts at the end of a page.
+fn searched<'a>(run: &Run<'_>, expect: &Expect, all: Bytes<'a>) -> Bytes<'a> {
+    let head: usize = run.txn.response.fields().map(|(name, value)| name.len() + value.len()).sum();
+    let most = run.subject.world.config.global.tune.buffer.saturating_sub(head).max(1);
+    match all.data.get(..most) {
+        Some(data) if expect.negated => Bytes { data, complete: true },
+        _ => all,
+    }
+}
+
 /// Judges bytes of a `tcp-check`.
 pub(super) fn tcp(
     run: &Run<'_>,
@@ -63,7 +75,8 @@ pub(super) fn tcp(
     comment: Option<&str>,
     ended: bool,
 ) -> Judged {
-    let input = run.input();
+    let all = Bytes { data: run.input(), complete: ended };
+    let Bytes { data: input, complete: ended } = searched(run, expect, all);
     let least = match (&expect.what, expect.least) {
         (Expected::Contains(wanted), Some(least)) => least.max(wanted.len()),
         (_, least) => least.unwrap_or(0),
@@ -139,7 +152,7 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
             })
         }
         what => {
-            let body = run.body();
+            let body = searched(run, expect, run.body());
             if body.data.is_empty() && !body.complete {
                 return None;
             }
