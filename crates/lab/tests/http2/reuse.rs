@@ -139,3 +139,39 @@ fn connections_that_nobody_can_use_end() {
     serve(&listener, true);
     assert_eq!(hear(&mut client), "204");
 }
+
+/// Requests keep coming, each of which is given up within 200 ms. Whether a server that says nothing to them gets a second
+/// connection.
+fn silence_is_noticed(name: &str, config: &str, greeting: &[u8]) -> bool {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    listener.set_nonblocking(true).expect("it need not wait");
+    let port = listener.local_addr().expect("its address").port();
+    let config = config.replace("EXTRA", "").replace("SERVER", &port.to_string());
+    let config = config.replace("server 10s", "server 200ms").replace("MODE", "always");
+    let proxy = Subject::start(name, &config);
+    let (mut clients, mut accepted) = (Vec::new(), Vec::new());
+    // Fewer than fill a connection.
+    while clients.len() < 80 && accepted.len() < 2 {
+        let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).expect("it listens");
+        client.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n").expect("the proxy reads");
+        clients.push(client);
+        std::thread::sleep(Duration::from_millis(50));
+        if let Ok((mut server, _)) = listener.accept() {
+            server.write_all(greeting).expect("the proxy reads");
+            accepted.push(server);
+        }
+    }
+    accepted.len() == 2
+}
+
+#[test]
+fn a_dead_connection_is_noticed_also_if_no_request_waits_long() {
+    assert!(silence_is_noticed("impatient", PROXY, &frame(SETTINGS, 0, 0, b"")));
+}
+
+#[test]
+fn a_dead_connection_of_fastcgi_is_noticed_too() {
+    let config = PROXY.replace("proto h2", "proto fcgi")
+        + "  use-fcgi-app app\nfcgi-app app\n  docroot /srv\n  option mpxs-conns\n  option max-reqs 100\n";
+    assert!(silence_is_noticed("script", &config, b""));
+}

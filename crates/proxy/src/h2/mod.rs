@@ -60,6 +60,8 @@ struct Shared {
     dropped: Option<Disconnect>,
     /// When the other side said something last.
     heard: Millis,
+    /// See [`Self::note_request`].
+    asked: Millis,
     /// When there was room for data of some stream last, or some of a full output went.
     took: Millis,
     /// The carrier reads nothing more until somebody has taken what came.
@@ -75,6 +77,15 @@ impl Shared {
     /// Somebody uses it or is about to.
     fn is_used(&self) -> bool {
         self.reserved > 0 || self.connection.streams() > 0
+    }
+
+    /// A request goes to the server. Returns when the first one went after which it has said nothing: each may be given up
+    /// too soon to show that the connection is dead.
+    fn note_request(&mut self) -> Millis {
+        if self.asked <= self.heard {
+            self.asked = clock::now();
+        }
+        self.asked
     }
 
     /// So much waits to be sent that only short answers are added.
@@ -222,6 +233,7 @@ impl Carrier {
             private: false,
             dropped: None,
             heard: clock::now(),
+            asked: 0,
             took: 0,
             held: false,
         }));

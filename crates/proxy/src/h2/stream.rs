@@ -24,8 +24,8 @@ const AROUND: usize = 20;
 /// The number of a stream that could not be opened: no other has it.
 const NOWHERE: u32 = u32::MAX;
 
-/// A server that says nothing at all for so long after a request that is given up then gets no other one on the same
-/// connection.
+/// If a request is given up when its server has said nothing at all for so long, although it was asked, the connection
+/// gets no other one.
 const SILENCE: Millis = 1000;
 
 /// Of the heads that others will follow, so many may wait for a client. No window holds them back.
@@ -48,7 +48,7 @@ pub struct Stream {
     begun: bool,
     /// Heads before it, since the client last had everything.
     told: u8,
-    /// When a server was asked.
+    /// Since when the server had left requests without a word when it got this one.
     asked: Option<Millis>,
     /// See [`Self::is_one_of_many`].
     is_one_of_many: bool,
@@ -263,7 +263,7 @@ impl Stream {
         let mut shared = lock(&self.shared);
         if self.id == 0 {
             shared.reserved -= 1;
-            self.asked = Some(clock::now());
+            self.asked = Some(shared.note_request());
             // Without it the request ends here as with a server that has gone.
             let speaks = head.method() == b"CONNECT" || framing != Framing::UntilClose;
             let opened =
@@ -285,6 +285,7 @@ impl Stream {
             // A health check may ask several times.
             before => shared.connection.leave(before),
         }
+        self.asked = Some(shared.note_request());
         self.id = shared.connection.open().unwrap_or(NOWHERE);
         if let Codec::FastCgi(connection, _) = &mut shared.connection {
             connection.begin(self.id, parameters, head_only, self.sends.is_done());
