@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,8 @@ const PIECE: usize = 16 << 10;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A connection that takes nothing for so long is replaced: another one may reach a server that reads.
 const STALLED: Duration = Duration::from_secs(12);
+/// A connection takes nothing while the system has sent a packet again so many times in vain.
+const REPEATS: u8 = 2;
 /// Time between two attempts.
 const AGAIN: Duration = Duration::from_secs(1);
 /// A server that no configuration names any more gets so many further attempts.
@@ -170,6 +173,10 @@ impl Secure {
 impl Connection {
     /// Writes all. After an error `bytes` are those that are left.
     fn write(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
+        if self.is_unheard() {
+            std::thread::sleep(AGAIN);
+            return Err(ErrorKind::WouldBlock.into());
+        }
         loop {
             let taken = match &mut self.tls {
                 Some(tls) if tls.wants_write() => tls.write_tls(&mut self.socket).map(|_| 0)?,
@@ -179,6 +186,15 @@ impl Connection {
             };
             *bytes = &bytes[taken..];
         }
+    }
+
+    /// The way to the server may be gone without a word. The system would take lines for a quarter of an hour, and lose
+    /// them all.
+    fn is_unheard(&self) -> bool {
+        let state = |cookie| sys::accept::tcp_state(self.socket.as_raw_fd(), cookie);
+        let state = sys::accept::cookie(&self.socket).ok().and_then(state);
+        // Probes count what cannot even leave: our address is gone, or our own firewall drops it.
+        state.is_some_and(|it| it.tcpi_retransmits.max(it.tcpi_probes) >= REPEATS)
     }
 
     /// The server has closed the connection: what is written now would be lost. It says nothing else, but for

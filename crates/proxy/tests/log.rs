@@ -1,0 +1,75 @@
+//! Log lines for the server of a ring, over a real socket on loopback.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use haproxy_cfg::{Memory, Options};
+use socket2::{SockFilter, SockRef};
+use standfast_proxy::listen;
+use standfast_proxy::run::{self, Proxy};
+
+const PATIENCE: Duration = Duration::from_secs(40);
+
+/// Logs the path of each request. Returns its port too.
+fn proxy(server: &TcpListener) -> (Proxy, u16) {
+    let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+    let (port, server) = (free.expect("a port").port(), server.local_addr().expect("an address"));
+    let text = format!(
+        "ring lines\n format raw\n server s {server}\n\
+         frontend f\n mode http\n timeout client 5s\n bind 127.0.0.1:{port}\n \
+         log ring@lines format raw local0 info info\n log-format %HP\n http-request return status 200\n"
+    );
+    let path = PathBuf::from("haproxy.cfg");
+    let files = Memory::new().with(&path, text.as_bytes());
+    let config = haproxy_cfg::load(&[path], &Options::default(), &files).config;
+    let config = config.expect("a configuration");
+    let listeners = listen::bind(&config).expect("the port is free");
+    let options = run::Options { maxconn: 100, quiet: true, ..run::Options::default() };
+    (Proxy::start(config, options, listeners).expect("a proxy"), port)
+}
+
+fn ask(port: u16, path: &str) {
+    let mut client = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    client.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("it reads");
+    client.read_to_end(&mut Vec::new()).expect("an answer");
+}
+
+/// The next connection, when this line has come over it.
+fn hear(server: &TcpListener, wanted: &str) -> TcpStream {
+    let (connection, _) = server.accept().expect("a connection");
+    connection.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    let mut lines = BufReader::new(&connection).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line == wanted), "{wanted} is lost");
+    connection
+}
+
+/// How often the socket at the other end of this connection has sent a packet again.
+fn repeats(connection: &TcpStream) -> u8 {
+    let sender = connection.peer_addr().expect("an address").port();
+    let all = std::fs::read_to_string("/proc/net/tcp").expect("the sockets");
+    let rows = all.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
+    let own = rows.filter(|row| row[1].ends_with(&format!(":{sender:04X}")));
+    own.filter_map(|row| u8::from_str_radix(row[6], 16).ok()).max().unwrap_or(0)
+}
+
+#[test]
+fn a_connection_that_is_gone_without_a_word_is_replaced_and_lines_wait_for_that() {
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    SockRef::from(&server).set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    let (_proxy, port) = proxy(&server);
+    ask(port, "/before");
+    let forgotten = hear(&server, "/before");
+    let take_nothing = SockFilter::new(nix::libc::BPF_RET as u16, 0, 0, 0);
+    SockRef::from(&forgotten).attach_filter(&[take_nothing]).expect("a filter");
+    ask(port, "/lost");
+    let began = Instant::now();
+    while repeats(&forgotten) < 2 {
+        assert!(began.elapsed() < PATIENCE, "nothing is sent");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    ask(port, "/after");
+    hear(&server, "/after");
+}
