@@ -336,7 +336,7 @@ impl Flow {
         timer: &mut Timer,
         silence: Millis,
     ) -> bool {
-        let latest = clock::now() + SKIP;
+        let (latest, mut came) = (clock::now() + SKIP, 0);
         from.input.consume(std::mem::take(&mut self.pass));
         while !self.body.is_done() {
             if from.input.is_empty() {
@@ -348,6 +348,13 @@ impl Flow {
             }
             let Ok(piece) = self.body.advance(from.input.bytes()) else { return false };
             from.input.consume(piece.consumed);
+            came += piece.consumed;
+            if came >= TURN {
+                came = 0;
+                if timer.within(latest, tokio::task::yield_now()).await.is_err() {
+                    return false;
+                }
+            }
         }
         true
     }

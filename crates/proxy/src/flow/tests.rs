@@ -140,6 +140,25 @@ async fn a_body_that_never_has_to_wait_leaves_turns_for_others() {
     assert!(turns >= 4, "{turns}");
 }
 
+#[test]
+fn a_body_that_is_thrown_away_leaves_turns_for_others() {
+    crate::worker::runtime().unwrap().block_on(async {
+        clock::tick();
+        let body = vec![0; 4 * TURN];
+        let (mut sender, source) = tokio::io::duplex(body.len());
+        tokio::io::AsyncWriteExt::write_all(&mut sender, &body).await.unwrap();
+        let (mut from, mut timer) = (Side::new(Stream::Plain(source.into())), Timer::default());
+        let (mut flow, mut turns) = (Flow::message(Framing::Length(body.len() as u64)), 0);
+        let mut skipping = pin!(flow.skip(&mut from, &mut timer, 5000));
+        let skipped = poll_fn(|context| {
+            turns += 1;
+            skipping.as_mut().poll(context)
+        });
+        assert!(skipped.await);
+        assert!(turns >= 4, "{turns}");
+    });
+}
+
 #[tokio::test]
 async fn a_source_is_not_silent_while_its_bytes_wait_for_room() {
     let ((mut sender, source), (sink, mut receiver)) = (tokio::io::duplex(2), tokio::io::duplex(1));
