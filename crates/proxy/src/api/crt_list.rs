@@ -11,7 +11,7 @@ use haproxy_cfg::{HaproxyLevel, Options};
 
 use super::command::{Answer, Call};
 use super::ocsp;
-use super::pem_files::{Kind, bases, library, used};
+use super::pem_files::{Kind, bases, keep_named, library, used};
 use crate::state::lock;
 
 /// The names of all lists.
@@ -197,6 +197,9 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
             "certificate '{path}' cannot be deleted, it is used as default certificate by the following \
              frontends:\n{names}"
         ));
+    }
+    if let Some((_, line)) = known.iter().find(|it| *it.0.list == *list && it.0.line == place) {
+        keep_named(line, &mut lock(&call.world.process.pem_files));
     }
     let pem = used(config, Kind::Certificate).remove(path);
     let mut left = false;

@@ -196,6 +196,17 @@ pub(super) fn keep(server: &Server, shelves: &mut Shelves) {
     }
 }
 
+/// So do those that the options of a line of a `crt-list` name: to change a line, one deletes it and adds it again.
+pub(super) fn keep_named(line: &Certificate, shelves: &mut Shelves) {
+    let Some(own) = &line.settings else { return };
+    let authorities =
+        [&own.authorities, &own.unnamed_authorities].map(|it| (Kind::Authorities, it));
+    for (kind, file) in authorities.into_iter().chain([(Kind::Revocations, &own.revoked)]) {
+        let file = file.iter().map(|it| (it.path.to_string(), Arc::clone(&it.pem)));
+        shelves.of(kind).unused.extend(file);
+    }
+}
+
 /// Gives all lines that name a file another content. Returns how many there are.
 fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8]>) -> usize {
     let file = |file: &mut Option<PemFile>| {
