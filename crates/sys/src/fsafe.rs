@@ -1,17 +1,22 @@
 //! File access that others cannot turn against us. Writing in directories where others may write too (/tmp)
 //! never follows links and never goes into files prepared by others; reading never waits for a FIFO.
 
+use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use nix::fcntl::OFlag;
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, openat, readlinkat, renameat};
 use nix::sys::stat::{Mode, umask};
+use nix::unistd::{UnlinkatFlags, geteuid, unlinkat};
 
 /// Maximum number of names to try.
 const ATTEMPTS: usize = 100;
+/// Maximum number of links in a path, as in the kernel.
+const MOST_LINKS: usize = 40;
 
 static COUNTER: AtomicU32 = AtomicU32::new(0);
 
@@ -30,6 +35,75 @@ pub fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
         let _ = std::fs::remove_file(&temporary);
     }
     result
+}
+
+/// Replaces a file with a private key as a whole: a crash leaves the old one or the new one. The owner stays, and so
+/// does the mode of a file that had a key. Any other is for its owner alone: its mode was not chosen for a secret.
+/// An administrator's link goes on leading there.
+///
+/// # Errors
+/// The system's error; `PermissionDenied` if another user's link leads to a folder that is not that user's.
+pub fn replace_key(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let (folder, name) = locate(path)?;
+    let mut beside = OsString::from(".");
+    beside.extend([&*name, ".new".as_ref()]);
+    let open = |name: &OsStr, flags: OFlag| {
+        let flags = flags | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
+        openat(&folder, name, flags, Mode::S_IRUSR | Mode::S_IWUSR).map(File::from)
+    };
+    let write = || {
+        let mut new =
+            open(&beside, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_DSYNC)?;
+        if let Ok(old) = open(&name, OFlag::O_RDONLY | OFlag::O_NONBLOCK) {
+            let was = old.metadata()?;
+            fchown(&new, Some(was.uid()), Some(was.gid()))?;
+            if io::read_to_string(old).is_ok_and(|old| old.contains("PRIVATE KEY-----")) {
+                new.set_permissions(Permissions::from_mode(was.mode() & 0o777))?;
+            }
+        }
+        new.write_all(contents)?;
+        Ok(renameat(&folder, &*beside, &folder, &*name)?)
+    };
+    let remove = || {
+        let _ = unlinkat(&folder, &*beside, UnlinkatFlags::NoRemoveDir);
+    };
+    // Of an attempt that a crash has cut short.
+    remove();
+    write().inspect_err(|_| remove())
+}
+
+/// The folder that a path leads to, and the name in it. Each step starts from an open folder, so that nobody can
+/// exchange what has been examined.
+fn locate(path: &Path) -> io::Result<(File, OsString)> {
+    const FLAGS: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
+    let steps = |path: &Path| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
+    let mut folder = File::from(nix::fcntl::open(
+        if path.has_root() { "/" } else { "." },
+        FLAGS,
+        Mode::empty(),
+    )?);
+    let (mut ahead, mut makers) = (steps(path), Vec::new());
+    while let Some(name) = ahead.pop() {
+        let found = openat(&folder, &*name, FLAGS, Mode::empty()).map(File::from);
+        let link = found.as_ref().ok().and_then(|it| Some((readlinkat(it, "").ok()?, it)));
+        match link {
+            Some(_) if makers.len() == MOST_LINKS => return Err(Errno::ELOOP.into()),
+            Some((target, link)) => {
+                makers.push(link.metadata()?.uid());
+                ahead.extend(steps(Path::new(&target)));
+            }
+            None if !ahead.is_empty() => folder = found?,
+            None => {
+                let entitled = [0, geteuid().as_raw(), folder.metadata()?.uid()];
+                let Some(user) = makers.iter().find(|it| !entitled.contains(it)) else {
+                    return Ok((folder, name));
+                };
+                let why = format!("a link of user {user} leads to a folder of somebody else");
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+            }
+        }
+    }
+    Err(io::ErrorKind::InvalidInput.into())
 }
 
 /// Creates a directory that is missing, so that all users reach the sockets in it, whatever our umask.
@@ -59,7 +133,7 @@ pub fn append(path: &Path, mode: u32) -> io::Result<File> {
 
 /// The flag of `open` by which each write waits for the disk. It takes the place of `fsync`, for which the kernel ends
 /// a process whose unit has `SystemCallFilter=~@sync`, as HAProxy's own unit proposes.
-pub const WRITE_THROUGH: i32 = OFlag::O_DSYNC.bits();
+const WRITE_THROUGH: i32 = OFlag::O_DSYNC.bits();
 
 /// As [`append`], and what is written outlasts a power failure.
 ///
@@ -123,7 +197,7 @@ fn create_beside(path: &Path) -> io::Result<(PathBuf, File)> {
     let name = path.file_name().ok_or(io::Error::from(io::ErrorKind::InvalidInput))?;
     for _ in 0..ATTEMPTS {
         let number = COUNTER.fetch_add(1, Ordering::Relaxed);
-        let mut hidden = std::ffi::OsString::from(".");
+        let mut hidden = OsString::from(".");
         hidden.push(name);
         hidden.push(format!(".{}.{number}", std::process::id()));
         let temporary = path.with_file_name(hidden);

@@ -8,10 +8,8 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::fs::OpenOptions;
-use std::io::{self, Write as _};
+use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -99,7 +97,7 @@ impl Vault {
                 Ok((file, _)) if !self.0.contains(&file) => {
                     Err("the configuration names it for no certificate".to_owned())
                 }
-                Ok((file, text)) => match write(&file, text.as_bytes()) {
+                Ok((file, text)) => match sys::fsafe::replace_key(&file, text.as_bytes()) {
                     Ok(()) => {
                         all.push(Heard::Written { file, text });
                         Ok(())
@@ -113,40 +111,6 @@ impl Vault {
         }
         true
     }
-}
-
-/// Replaces a file as a whole: a crash leaves the old one or the new one. The owner stays, and so does the mode
-/// of a file that had a key. Any other is for its owner alone: its mode was not chosen for a secret.
-fn write(file: &Path, text: &[u8]) -> io::Result<()> {
-    // An administrator's link goes on leading there.
-    let file = std::fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
-    let name = file.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut beside = std::ffi::OsString::from(".");
-    beside.push(name);
-    beside.push(".new");
-    let beside = file.with_file_name(beside);
-    // Of an attempt that a crash has cut short.
-    let _ = std::fs::remove_file(&beside);
-    let written = (|| {
-        let mut new = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .custom_flags(sys::fsafe::WRITE_THROUGH)
-            .open(&beside)?;
-        if let Ok(old) = std::fs::metadata(&file) {
-            fchown(&new, Some(old.uid()), Some(old.gid()))?;
-            if std::fs::read_to_string(&file).is_ok_and(|old| old.contains("PRIVATE KEY-----")) {
-                new.set_permissions(std::fs::Permissions::from_mode(old.mode() & 0o7777))?;
-            }
-        }
-        new.write_all(text)?;
-        std::fs::rename(&beside, &file)
-    })();
-    if written.is_err() {
-        let _ = std::fs::remove_file(&beside);
-    }
-    written
 }
 
 /// Sends an event for the journal; waits while the channel is full.
@@ -285,6 +249,8 @@ pub(crate) fn run() -> u8 {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
     use proxy::acme::Keeper as _;
 
     use super::*;
