@@ -4,6 +4,8 @@
 //! The tables exist from start to stop. An address is closed from before a router adds it until it is
 //! removed again: a BACKUP may serve it from `lo`, as a real server of direct routing does.
 
+use std::collections::BTreeSet;
+
 use keepalived_conf::model::{Family, Instance, Model};
 use netlink::KernelError;
 use netlink::nftables::{Closed, Firewall as Wanted, Nftables, NftablesOptions, Vmac, Watch};
@@ -16,6 +18,8 @@ use crate::vmac;
 #[derive(Debug, Default)]
 pub(crate) struct Firewall {
     table: Option<(NftablesOptions, Nftables)>,
+    /// The VMACs that they are for.
+    vmacs: BTreeSet<Vmac>,
     /// Reports changes by others.
     watch: Option<Watch>,
     /// The last error, so that it is logged once.
@@ -34,7 +38,13 @@ impl Firewall {
     /// Updates the rules for the configuration and the existing interfaces; returns whether this
     /// succeeded.
     pub(crate) fn sync(&mut self, model: &Model, kernel: &KernelState) -> bool {
-        let wanted = wanted(model, kernel);
+        let mut wanted = wanted(model, kernel);
+        // One that is configured no more keeps its rules until it is removed: it is about to leave its groups.
+        let configured: BTreeSet<u32> = wanted.vmacs.iter().map(|it| it.ifindex).collect();
+        let stays =
+            |it: &&Vmac| kernel.link_at(it.ifindex).is_some() && !configured.contains(&it.ifindex);
+        wanted.vmacs.extend(self.vmacs.iter().filter(stays));
+        self.vmacs.clone_from(&wanted.vmacs);
         self.closes = !wanted.prepared.is_empty();
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         if wanted == Wanted::default() {

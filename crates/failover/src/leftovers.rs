@@ -49,8 +49,8 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
     // These log their own failures.
     let mut firewall = Firewall::default();
     firewall.adopt(&model, &kernel);
-    firewall.remove();
     devices.remove(&mut kernel);
+    firewall.remove();
     if model.global.vrrp.lvs_sync_daemon.as_ref().is_some_and(|it| it.instance.is_some())
         && let Err(error) = stop_sync_daemon(model.global.ipvs_namespace())
         && !error.is_missing()

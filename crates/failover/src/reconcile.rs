@@ -89,7 +89,7 @@ impl Role {
         }
     }
 
-    /// Removes everything that is queued for removal, the firewall rules and the interfaces.
+    /// Removes everything that is queued for removal, the interfaces and the firewall rules.
     /// Refused removals are retried for a moment, because no other process will do it.
     pub(crate) fn clear_kernel(&mut self) {
         self.insist(|role| {
@@ -101,8 +101,9 @@ impl Role {
             }
             role.kernel.stuck().next().is_none()
         });
-        self.insist(|role| role.firewall.remove());
         self.insist(|role| role.devices.remove(&mut role.kernel));
+        // Last: the kernel is about to report that the VMACs have left their multicast groups.
+        self.insist(|role| role.firewall.remove());
     }
 
     fn insist(&mut self, mut done: impl FnMut(&mut Self) -> bool) {

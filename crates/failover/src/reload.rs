@@ -96,6 +96,8 @@ impl Role {
             self.repeat_states();
         }
         self.sync_devices();
+        // Without the VMACs that are gone now.
+        self.sync_firewall();
         self.keep();
         self.forget_removed_subjects();
         self.announcements.fresh.clear();

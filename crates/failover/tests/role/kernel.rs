@@ -1,13 +1,14 @@
 //! What others and the kernel itself do to addresses, routes and rules: what is wanted comes back, what
 //! stood there before stays.
 
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use netlink::Kernel as _;
 use netlink::nftables::Watch;
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, socket};
 use status::control::{FromRole, ToRole};
 use sys::channel::Incoming;
 
@@ -186,6 +187,48 @@ pub(crate) fn a_virtual_mac_lets_its_successor_speak() {
         wait(ear.receiver.as_fd(), deadline);
     }
     assert!(node.has("198.51.100.100") && is_deaf());
+}
+
+pub(crate) fn virtual_macs_are_silent_at_a_stop() {
+    virtual_macs_are_silent(|node| {
+        node.order(&ToRole::Stop, &[]);
+        node.await_end();
+    });
+}
+
+pub(crate) fn virtual_macs_are_silent_at_a_reload() {
+    virtual_macs_are_silent(|node| {
+        let text = instance("A", 50, "198.51.100.100/24");
+        let file = sys::memfd::sealed("configuration", &passed(&text)).unwrap();
+        node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+        node.await_that(|node| {
+            node.kernel.links().unwrap().iter().all(|link| !link.name.starts_with("vrrp"))
+        });
+    });
+}
+
+/// The kernel reports a moment later that it has left the multicast groups of removed addresses. If that came from a
+/// virtual MAC, switches would send the successor's clients here.
+fn virtual_macs_are_silent(remove: fn(&mut Node)) {
+    ip("address add fe80::1/64 dev near nodad");
+    let text = (51..55).map(|vrid| {
+        instance(&format!("V{vrid}"), vrid, &format!("fe80::{vrid}/64")).replace(
+            "priority 200",
+            "priority 255\n use_vmac\n vmac_xmit_base\n garp_master_delay 0",
+        )
+    });
+    let mut node = Node::start(&text.collect::<String>());
+    (51..55).for_each(|vrid| node.await_address(&format!("fe80::{vrid}"), true));
+    // The answer comes in a later turn than the announcements.
+    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
+    node.await_word(&FromRole::RefusalNoted);
+    let all = SockProtocol::EthAll;
+    let frames = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, all).unwrap();
+    remove(&mut node);
+    let mut frame = [0; 80];
+    while recv(frames.as_raw_fd(), &mut frame, MsgFlags::MSG_DONTWAIT).is_ok() {
+        assert_ne!(frame[6..11], [0, 0, 0x5e, 0, 2], "{frame:02x?}");
+    }
 }
 
 /// A VMAC needs `all/rp_filter` to be 0, and other interfaces depend on that setting.
