@@ -39,10 +39,12 @@ pub(crate) fn has_hint(response: &Head) -> bool {
 /// By method and status a cache may keep this response. With `public` it may keep any: a redirection too.
 pub(crate) fn is_usually_kept(request: &Head, response: &Head) -> bool {
     matches!(request.method(), b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE")
-        && matches!(
-            response.status(),
-            200 | 203 | 204 | 206 | 300 | 301 | 404 | 405 | 410 | 414 | 501
-        )
+        && is_lasting(response.status())
+}
+
+/// A cache may keep an answer with this status unasked (RFC 9110, section 15.1).
+pub(crate) fn is_lasting(status: u16) -> bool {
+    matches!(status, 200 | 203 | 204 | 206 | 300 | 301 | 404 | 405 | 410 | 414 | 501)
 }
 
 /// `private="…"` and `no-cache="…"` keep only the fields that they name out of caches.

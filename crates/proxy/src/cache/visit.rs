@@ -12,6 +12,7 @@ use super::policy::{self, Key, Purpose};
 use super::variant::Accepts;
 use super::{Cache, Copying, Object};
 use crate::ask::Asked;
+use crate::checkcache::is_lasting;
 use crate::clock;
 use crate::flow::Side;
 use crate::request::Rest;
@@ -69,7 +70,8 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
     let Some(cache) = txn.world.caches.get(name) else { return };
     match visit.purpose {
         Purpose::Change if matches!(txn.response.status(), 200..=399) => cache.forget(&visit.key),
-        Purpose::Read { keep: true, .. } => {
+        // `set-status 200` does not make a page for everybody of a 304, a 401 or a 503.
+        Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
             visit.copies.extend(cache.copy(visit.key, visit.accepts, &txn.response, now));
         }
