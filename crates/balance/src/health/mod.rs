@@ -224,7 +224,14 @@ impl Health {
             Event::Agent(report) => self.told_by_agent(&report, now, &mut changes),
             Event::AgentStopped => self.told_by_agent(&Report::default(), now, &mut changes),
             Event::Traffic(well) => self.saw(well, now, &mut changes),
-            Event::Order(order) => self.obey(order, &Cause::Operator, now, &mut changes),
+            Event::Order(order) => {
+                let before = self.check.number();
+                self.obey(order, &Cause::Operator, now, &mut changes);
+                if changes.is_empty() && self.check.number() != before {
+                    // Who tracks this one shows the same count.
+                    changes.push(Change::Counted);
+                }
+            }
             Event::Tracked(view) => self.follow(view, now, &mut changes),
             Event::Resolved(known) => {
                 let admin = if known {
