@@ -303,6 +303,23 @@ fn streams_that_both_sides_have_ended_make_room_for_as_many() {
 }
 
 #[test]
+fn the_end_of_an_upload_that_was_answered_early_is_followed_by_a_frame() {
+    let mut server = Server::new();
+    let answer = Head::response(200, b"", http::Version::Http11);
+    // The first data opens the connection's window in any case.
+    for (id, is_taken) in [(1, true), (3, true), (5, false)] {
+        server.asks(id, END_HEADERS, &POST);
+        server.0.send_head(id, &answer, true, b"");
+        server.says(&frame(DATA, END_STREAM, id, b"body"));
+        if is_taken {
+            server.0.read(id, &mut [0; 9]);
+        }
+        server.0.leave(id);
+        assert!(matches!(server.hears()[..], [(WINDOW_UPDATE, 0, 0, _)]), "stream {id}");
+    }
+}
+
+#[test]
 fn who_floods_is_sent_away() {
     let flood = |frame: Vec<u8>| frame.repeat(10_002);
     let calm = Reason::EnhanceYourCalm;

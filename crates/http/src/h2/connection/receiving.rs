@@ -311,10 +311,15 @@ impl<W: Default> Connection<W> {
         let is_due = length > 0 || self.allowed < i64::from(FIRST_WINDOW / 2);
         // Streams whose data nobody takes may hold so much of the window that a quarter of it never comes together.
         if is_due && i64::from(self.owed) > self.allowed.min((self.most / 4).into()) {
-            frame::number(kind::WINDOW_UPDATE, 0, self.owed, &mut self.out);
-            self.allowed += i64::from(self.owed);
-            self.owed = 0;
+            self.pay();
         }
+    }
+
+    /// Gives back what is owed of the connection's window, which must be something.
+    pub(super) fn pay(&mut self) {
+        frame::number(kind::WINDOW_UPDATE, 0, self.owed, &mut self.out);
+        self.allowed += i64::from(self.owed);
+        self.owed = 0;
     }
 
     fn headers(&mut self, id: u32, ends: bool, block: &[u8]) -> Result<(), Reason> {

@@ -117,15 +117,27 @@ impl<W: Default> Connection<W> {
         }
         stream.owed += length as u32;
         let owed = stream.owed;
+        let (is_closed, is_empty) = (stream.heard && stream.said, stream.data.is_empty());
         // No frame may follow on a stream that both sides have ended (5.1).
-        if (owed > window / 4 || stream.data.is_empty()) && !(stream.heard && stream.said) {
+        if (owed > window / 4 || is_empty) && !is_closed {
             let more = if stream.heard { owed } else { owed + stream.loan.raise(owed, growth) };
             (stream.allowed, stream.owed) = (stream.allowed + i64::from(more), 0);
             spare::make_room(&mut self.out, TURN);
             frame::number(kind::WINDOW_UPDATE, id, more, &mut self.out);
         }
         self.owe(length);
+        if is_closed && is_empty {
+            self.confirm_upload();
+        }
         Read::Data(length)
+    }
+
+    /// The last bytes of an upload that was answered early are out of the way. curl 7.88 notices that it is done only when
+    /// some frame follows them.
+    fn confirm_upload(&mut self) {
+        if self.role == Role::Server && self.owed > 0 {
+            self.pay();
+        }
     }
 
     /// Trailers came, or may still come.
@@ -271,5 +283,8 @@ impl<W: Default> Connection<W> {
         }
         spare::give_back(self.streams.remove(place).data);
         self.owe(unread);
+        if heard && said && unread > 0 {
+            self.confirm_upload();
+        }
     }
 }
