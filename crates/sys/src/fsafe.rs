@@ -4,19 +4,24 @@
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{
+    FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
+};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat, readlinkat, renameat};
+use nix::fcntl::{AtFlags, OFlag, openat, readlinkat, renameat};
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::{UnlinkatFlags, geteuid, unlinkat};
+use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, geteuid, unlinkat};
 
 /// Maximum number of names to try.
 const ATTEMPTS: usize = 100;
 /// Maximum number of links in a path, as in the kernel.
 const MOST_LINKS: usize = 40;
+/// Flags of `open` that take hold of whatever has a name, also of a link, and need no permission on it.
+const HOLD: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
 static COUNTER: AtomicU32 = AtomicU32::new(0);
 
@@ -75,16 +80,12 @@ pub fn replace_key(path: &Path, contents: &[u8]) -> io::Result<()> {
 /// The folder that a path leads to, and the name in it. Each step starts from an open folder, so that nobody can
 /// exchange what has been examined.
 fn locate(path: &Path) -> io::Result<(File, OsString)> {
-    const FLAGS: OFlag = OFlag::O_PATH.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
     let steps = |path: &Path| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
-    let mut folder = File::from(nix::fcntl::open(
-        if path.has_root() { "/" } else { "." },
-        FLAGS,
-        Mode::empty(),
-    )?);
+    let mut folder =
+        File::from(nix::fcntl::open(if path.has_root() { "/" } else { "." }, HOLD, Mode::empty())?);
     let (mut ahead, mut makers) = (steps(path), Vec::new());
     while let Some(name) = ahead.pop() {
-        let found = openat(&folder, &*name, FLAGS, Mode::empty()).map(File::from);
+        let found = openat(&folder, &*name, HOLD, Mode::empty()).map(File::from);
         let link = found.as_ref().ok().and_then(|it| Some((readlinkat(it, "").ok()?, it)));
         match link {
             Some(_) if makers.len() == MOST_LINKS => return Err(Errno::ELOOP.into()),
@@ -104,6 +105,34 @@ fn locate(path: &Path) -> io::Result<(File, OsString)> {
         }
     }
     Err(io::ErrorKind::InvalidInput.into())
+}
+
+/// Gives the file of a unix socket what is named of mode, owner and group. Who owns its folder may have put a link in
+/// its place. The mode is set even if the system refuses the owner.
+///
+/// # Errors
+/// The system's error; `InvalidInput` if it is no socket.
+pub fn set_socket_access(
+    path: &Path,
+    mode: Option<u32>,
+    uid: Option<u32>,
+    gid: Option<u32>,
+) -> io::Result<()> {
+    let file = File::from(nix::fcntl::open(path, HOLD, Mode::empty())?);
+    if !file.metadata()?.file_type().is_socket() {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "somebody has replaced its file"));
+    }
+    let owned = match (uid.map(Uid::from_raw), gid.map(Gid::from_raw)) {
+        (None, None) => Ok(()),
+        (uid, gid) => fchownat(&file, "", uid, gid, AtFlags::AT_EMPTY_PATH),
+    };
+    if let Some(mode) = mode {
+        // `fchmod` refuses such a descriptor. Without /proc there is only the path.
+        let held = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let place = if held.exists() { &held } else { path };
+        std::fs::set_permissions(place, Permissions::from_mode(mode))?;
+    }
+    Ok(owned?)
 }
 
 /// Creates a directory that is missing, so that all users reach the sockets in it, whatever our umask.
@@ -228,6 +257,17 @@ mod tests {
         let metadata = path.symlink_metadata().unwrap();
         assert!(metadata.is_file());
         assert_eq!(metadata.permissions().mode() & 0o7777, 0o600);
+    }
+
+    #[test]
+    fn a_link_in_the_place_of_a_socket_passes_no_mode_on() {
+        let directory = tempfile::tempdir().unwrap();
+        let (socket, link) = (directory.path().join("socket"), directory.path().join("link"));
+        std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        set_socket_access(&socket, Some(0o640), Some(geteuid().as_raw()), None).unwrap();
+        std::os::unix::fs::symlink(&socket, &link).unwrap();
+        assert!(set_socket_access(&link, Some(0o666), None, None).is_err());
+        assert_eq!(socket.metadata().unwrap().mode() & 0o777, 0o640);
     }
 
     #[test]

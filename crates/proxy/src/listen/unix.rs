@@ -2,17 +2,19 @@
 
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, lchown};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
 use haproxy_cfg::model::bind::{Bind, Permissions};
 use socket2::{Domain, SockAddr, Socket, Type};
+use sys::fsafe::set_socket_access;
 
 /// Binds a socket beside its place and moves it there, so that clients always find one that answers.
 pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<Socket> {
     let (socket, beside) = Beside::bind(path)?;
-    set_permissions(&beside.0, bind.permissions)?;
+    let (mode, uid, gid) = bind.permissions;
+    set_socket_access(&beside.0, mode, uid, gid)?;
     let socket = super::listening(socket, backlog)?;
     fs::rename(&beside.0, path)?;
     Ok(socket)
@@ -45,16 +47,7 @@ pub(super) fn change_permissions(
     let mode = changed(old.0, new.0, Metadata::mode)?;
     let uid = changed(old.1, new.1, Metadata::uid)?;
     let gid = changed(old.2, new.2, Metadata::gid)?;
-    set_permissions(path, (mode, uid, gid))
-}
-
-/// The mode is set even if the system refuses the owner.
-fn set_permissions(path: &Path, (mode, uid, gid): Permissions) -> io::Result<()> {
-    let owned = if uid.is_some() || gid.is_some() { lchown(path, uid, gid) } else { Ok(()) };
-    if let Some(mode) = mode {
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
-    }
-    owned
+    set_socket_access(path, mode, uid, gid)
 }
 
 /// The file of a new socket, beside its place. It is removed unless it was moved.

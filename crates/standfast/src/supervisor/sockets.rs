@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -134,10 +134,11 @@ impl Listener {
     /// Lets only root and the members of a group connect to a unix socket.
     fn admit(&self, group: Option<u32>) -> io::Result<()> {
         let Some(File { path, .. }) = &self.file else { return Ok(()) };
-        fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
-        if let Some(group) = group {
-            std::os::unix::fs::lchown(path, None, Some(group))?;
-            fs::set_permissions(path, fs::Permissions::from_mode(0o660))?;
+        sys::fsafe::set_socket_access(path, Some(0o600), None, None)?;
+        if group.is_some() {
+            // One after the other: the mode is for that group alone.
+            sys::fsafe::set_socket_access(path, None, None, group)?;
+            sys::fsafe::set_socket_access(path, Some(0o660), None, None)?;
         }
         Ok(())
     }
@@ -167,6 +168,7 @@ fn identity(path: &Path) -> io::Result<(u64, u64)> {
 mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::{SocketAddr, TcpStream};
+    use std::os::unix::fs::PermissionsExt as _;
     use std::os::unix::net::UnixStream;
 
     use role::{Frame, Order};
