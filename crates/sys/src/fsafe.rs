@@ -85,7 +85,9 @@ fn locate(path: &Path) -> io::Result<(File, OsString)> {
         File::from(nix::fcntl::open(if path.has_root() { "/" } else { "." }, HOLD, Mode::empty())?);
     let (mut ahead, mut makers) = (steps(path), Vec::new());
     while let Some(name) = ahead.pop() {
-        let found = openat(&folder, &*name, HOLD, Mode::empty()).map(File::from);
+        let hold = |flags| openat(&folder, &*name, flags, Mode::empty()).map(File::from);
+        // Only who asks for a folder has an automounter mount it.
+        let found = hold(HOLD | OFlag::O_DIRECTORY).or_else(|_| hold(HOLD));
         let link = found.as_ref().ok().and_then(|it| Some((readlinkat(it, "").ok()?, it)));
         match link {
             Some(_) if makers.len() == MOST_LINKS => return Err(Errno::ELOOP.into()),
