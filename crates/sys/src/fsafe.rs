@@ -185,17 +185,17 @@ fn append_with(path: &Path, mode: u32, more: i32) -> io::Result<File> {
     }
 }
 
-/// Opens a file for writing and empties it, or creates it. A link in its place is replaced.
+/// Opens a file for writing and empties it, or creates it. A link or FIFO in its place is replaced.
 ///
 /// # Errors
 /// The system's error.
 pub fn create(path: &Path) -> io::Result<File> {
-    if path.is_symlink() {
+    if path.symlink_metadata().is_ok_and(|it| it.is_symlink() || it.file_type().is_fifo()) {
         std::fs::remove_file(path)?;
     }
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o644);
-    options.custom_flags(OFlag::O_NOFOLLOW.bits()).open(path)
+    options.custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits()).open(path)
 }
 
 /// Opens a regular file for reading. Links are followed: the path is one that the administrator chose. It does not
