@@ -10,6 +10,7 @@
 //!        waits, passes on the exit status                        lab::enter() returns here
 //! ```
 
+use std::io::Write as _;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::Command;
@@ -73,7 +74,10 @@ pub fn enter_known_as(register: Option<&Path>) -> Result<(), LabError> {
     let again = |source| LabError::Io { what: "start the program again".into(), source };
     let mut inner = inner.spawn().map_err(again)?;
     if let Some(path) = register {
-        fs::write(path, inner.id().to_string())
+        // In /tmp somebody else may have prepared it.
+        let _ = fs::remove_file(path);
+        fs::File::create_new(path)
+            .and_then(|mut file| write!(file, "{}", inner.id()))
             .map_err(|source| LabError::Io { what: format!("write {}", path.display()), source })?;
     }
     let status = inner.wait().map_err(again)?;

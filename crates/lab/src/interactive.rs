@@ -4,11 +4,13 @@ use std::env;
 use std::fs;
 use std::io::{self, BufRead, Write};
 use std::net::IpAddr;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use nix::fcntl::OFlag;
 use nix::unistd::geteuid;
 
 use crate::cluster::{Cluster, LIMIT};
@@ -260,7 +262,7 @@ fn shell(prompt: &str) -> Command {
 #[must_use]
 pub fn join(machine: &str, command: &[String]) -> LabError {
     let register = register();
-    let lab = match fs::read_to_string(&register) {
+    let lab = match read_own(&register) {
         Ok(text) => text.trim().to_owned(),
         Err(_) => return LabError::Gone("the laboratory (`standfast lab` starts one)".into()),
     };
@@ -283,6 +285,16 @@ pub fn join(machine: &str, command: &[String]) -> LabError {
     let path = env::var("PATH").unwrap_or_default();
     let source = enter.env("PATH", format!("{path}:/run/lab:/usr/sbin:/sbin")).exec();
     LabError::Io { what: "run nsenter".into(), source }
+}
+
+/// The text of a file that this user has written. Another's would choose the machine, and so the programs that we run.
+fn read_own(path: &Path) -> io::Result<String> {
+    let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
+    let file = fs::File::options().read(true).custom_flags(flags).open(path)?;
+    if file.metadata()?.uid() != geteuid().as_raw() {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    io::read_to_string(file)
 }
 
 /// The oldest process that the thread called `name` of process `pid` has started, or the thread itself:

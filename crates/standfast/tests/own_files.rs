@@ -79,3 +79,23 @@ fn own_files_run_in_the_laboratory() {
     let _ = input.write_all(b"quit\n");
     assert!(lab.0.wait().unwrap().success());
 }
+
+/// The register may be in /tmp. Whoever has prepared it would choose the `sh` that root runs.
+#[test]
+fn a_shell_does_not_go_where_somebody_else_says() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    std::os::unix::fs::symlink("/bin/sleep", at("node-n1")).unwrap();
+    let other = Laboratory(Command::new(at("node-n1")).arg("60").spawn().unwrap());
+    std::fs::write(at("theirs"), other.0.id().to_string()).unwrap();
+    let register = at(&format!("standfast-lab-{}.pid", sys::users::own_ids().0));
+    // Only root can give a file away.
+    match std::os::unix::fs::chown(at("theirs"), Some(65534), None) {
+        Ok(()) => std::fs::rename(at("theirs"), register).unwrap(),
+        Err(_) => std::os::unix::fs::symlink(at("theirs"), register).unwrap(),
+    }
+    let mut shell = Command::new(env!("CARGO_BIN_EXE_standfast"));
+    shell.args(["lab", "shell", "n1", "true"]).env("XDG_RUNTIME_DIR", folder.path());
+    let said = shell.output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&said).contains("`standfast lab` starts one"));
+}
