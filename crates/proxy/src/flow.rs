@@ -2,143 +2,27 @@
 //! Two of them run at the same time; what was written last is never copied.
 
 mod backlog;
+mod both;
 mod gone;
+mod side;
 
-use std::future::poll_fn;
 use std::pin::pin;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 use http::h1::{Body, Framing};
 
+pub(crate) use both::{Exchange, Halt, SilenceLimits, more};
 pub(crate) use gone::{Gone, unless_gone};
+pub(crate) use side::Side;
 
 use crate::brake::Brake;
-use crate::buffer::{Buffer, Text};
+use crate::buffer::Text;
 use crate::cache::Copying;
-use crate::clock::{self, Millis, NEVER};
+use crate::clock::{self, Millis};
 use crate::compress::BodyCompressor;
 use crate::meter::Meter;
 use crate::script::filter::Sieve;
-use crate::stream::Stream;
-use crate::timer::{Elapsed, Timer};
-
-/// A connection with what came over it.
-#[derive(Debug)]
-pub(crate) struct Side {
-    /// The connection.
-    pub stream: Stream,
-    /// What came and was not used yet.
-    pub input: Buffer,
-    /// When bytes came or went last.
-    pub last: Millis,
-    /// `option independent-streams`: only what comes counts for that.
-    pub listens: bool,
-    /// With that option, when bytes went last.
-    pub took: Millis,
-    /// It broke while rules waited for more. The system tells that once: from then on it looks like a proper end.
-    pub failed: bool,
-}
-
-impl Side {
-    /// A connection that has just begun.
-    pub(crate) fn new(stream: Stream) -> Self {
-        let (input, last) = (Buffer::default(), clock::now());
-        Self { stream, input, last, listens: false, took: 0, failed: false }
-    }
-
-    /// When bytes came or went last, whatever the options say.
-    pub(crate) fn moved(&self) -> Millis {
-        self.last.max(self.took)
-    }
-
-    /// Bytes went, or have begun to wait for room.
-    fn note_write(&mut self) {
-        match self.listens {
-            true => self.took = clock::now(),
-            false => self.last = clock::now(),
-        }
-    }
-
-    /// Since when it is waited for: to say more in this flow, or else to take more of the other one.
-    fn awaited_since(&self, says: &Flow) -> Millis {
-        if says.is_reading() { self.last } else { self.moved() }
-    }
-}
-
-impl Side {
-    /// What comes from now on is an answer for this client. One with many streams can leave all of their answers
-    /// waiting, so less of each is read ahead.
-    pub(crate) fn read_for(&mut self, client: &Self) {
-        self.input.keep_small(client.is_one_of_many());
-    }
-
-    /// This client's body is read before any server takes it. One with many streams can leave all of them in a queue.
-    pub(crate) fn read_for_rules(&mut self) {
-        self.input.keep_small(self.is_one_of_many());
-    }
-
-    fn is_one_of_many(&self) -> bool {
-        matches!(&self.stream, Stream::Http2(it) if it.is_one_of_many())
-    }
-
-    /// Before a body with a length goes on to another stream. `true`: trailers may follow it, so it comes in chunks.
-    pub(crate) fn await_trailers(&mut self) -> bool {
-        let Stream::Http2(stream) = &mut self.stream else { return false };
-        let may_come = stream.await_trailers(self.input.bytes());
-        if may_come {
-            self.input.clear();
-        }
-        may_come
-    }
-
-    /// Something came that was not used. It does not wait, and asks the system only if the event loop knows of news.
-    pub(crate) async fn has_said_more(&mut self) -> bool {
-        let _ =
-            poll_fn(|context| Poll::Ready(self.input.poll_fill(context, &mut self.stream))).await;
-        !self.input.is_empty()
-    }
-
-    /// A stream gives its head apart from its body. What came with the head is to leave with it, in one packet.
-    fn take_from_stream(&mut self, context: &mut Context<'_>) {
-        if matches!(self.stream, Stream::Http2(_)) && self.input.is_empty() {
-            // It tells its end or its reset again.
-            let _ = self.input.poll_fill(context, &mut self.stream);
-        }
-    }
-
-    /// The same for rules that look at a body without waiting for it.
-    pub(crate) fn take_what_came(&mut self) {
-        self.take_from_stream(&mut Context::from_waker(Waker::noop()));
-    }
-
-    /// Until more of an answer is there. 0: nothing more will come.
-    fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
-        match &self.stream {
-            Stream::Http2(stream) => stream.poll_head(context),
-            _ => self.input.poll_fill(context, &mut self.stream),
-        }
-    }
-
-    /// The other side has given up its stream, which it is told as long as that goes on.
-    fn is_broken(&self, context: &Context<'_>) -> bool {
-        matches!(&self.stream, Stream::Http2(stream) if stream.poll_broken(context).is_ready())
-    }
-
-    /// Until the other side has closed its connection. What it said before that is kept. `true`: it is broken off.
-    fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<bool> {
-        // A stream tells that without being read: its client would be allowed to send as much again.
-        if let Stream::Http2(stream) = &self.stream {
-            return stream.poll_gone(context);
-        }
-        while !self.input.is_full() {
-            let read = ready!(self.input.poll_fill(context, &mut self.stream));
-            if !matches!(read, Ok(1..)) {
-                return Poll::Ready(read.is_err());
-            }
-        }
-        Poll::Pending
-    }
-}
+use crate::timer::Timer;
 
 /// The beginning of a body that is copied behind its head.
 const SHORT: usize = 1024;
@@ -206,23 +90,6 @@ struct Kept {
     head: usize,
     /// More is not kept.
     most: usize,
-}
-
-/// Why an exchange ended before its time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Halt {
-    /// The client closed or broke its connection.
-    Client,
-    /// The server did.
-    Server,
-    /// The client sent something that cannot be.
-    BadClient,
-    /// The server did.
-    BadServer,
-    /// The client was silent for too long.
-    ClientTimeout,
-    /// The server was.
-    ServerTimeout,
 }
 
 /// What went wrong in one direction.
@@ -538,210 +405,6 @@ impl Flow {
             }
         }
         Poll::Ready(Ok(()))
-    }
-}
-
-/// Times of silence that are allowed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SilenceLimits {
-    /// Of the client.
-    pub client: Millis,
-    /// Of the server.
-    pub server: Millis,
-    /// Of the client after its server has closed its direction.
-    pub client_fin: Millis,
-    /// Likewise, of the server.
-    pub server_fin: Millis,
-    /// A client that closes its connection does not want the answer any more.
-    pub may_leave: bool,
-    /// A client that is silent for too long may still get an answer, as if it had closed its direction.
-    pub may_listen: bool,
-}
-
-/// Waits for more of an answer, while the request goes on. 0: nothing more will come.
-///
-/// # Errors
-/// It took too long.
-pub(crate) async fn more(
-    client: &mut Side,
-    server: &mut Side,
-    up: &mut Flow,
-    (timer, deadline): (&mut Timer, Millis),
-) -> Result<usize, Elapsed> {
-    let more = poll_fn(|context| {
-        // What goes wrong with the request is found out later.
-        let _ = up.poll(context, client, server);
-        let read = ready!(server.input.poll_fill(context, &mut server.stream));
-        server.failed |= read.is_err();
-        Poll::Ready(read.unwrap_or(0))
-    });
-    timer.within(deadline, more).await
-}
-
-/// Two connections and what goes between them.
-#[derive(Debug)]
-pub(crate) struct Exchange<'a> {
-    /// The client.
-    pub client: &'a mut Side,
-    /// The server.
-    pub server: &'a mut Side,
-    /// From the client to the server.
-    pub up: &'a mut Flow,
-    /// How long it may take.
-    pub limits: SilenceLimits,
-}
-
-impl Exchange<'_> {
-    fn poll_up(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Halt>> {
-        self.up.poll(context, self.client, self.server).map_err(|fault| match fault {
-            Fault::Source => Halt::Client,
-            Fault::Broken => Halt::BadClient,
-            Fault::Sink => Halt::Server,
-        })
-    }
-
-    /// Until more of the answer is there. 0 bytes: the server has closed.
-    ///
-    /// # Errors
-    /// The request cannot go on, or somebody was silent for too long.
-    pub(crate) async fn answer(&mut self, timer: &mut Timer) -> Result<usize, Halt> {
-        poll_fn(|context| {
-            match self.poll_up(context) {
-                // The server may have answered before it closed: that counts.
-                Poll::Ready(Err(Halt::Server)) => self.up.abandon(),
-                Poll::Ready(Err(halt)) => return Poll::Ready(Err(halt)),
-                _ => {}
-            }
-            match self.server.poll_answer(context) {
-                // A few bytes of a head are no sign of life: the whole of it must be there in time.
-                Poll::Ready(Ok(length)) => return Poll::Ready(Ok(length)),
-                Poll::Ready(Err(_)) => return Poll::Ready(Err(Halt::Server)),
-                Poll::Pending => {}
-            }
-            if self.limits.may_leave
-                && self.up.is_done()
-                && self.client.poll_gone(context).is_ready()
-            {
-                return Poll::Ready(Err(Halt::Client));
-            }
-            let server = match self.up.state {
-                State::Held => NEVER,
-                _ => self.server.last.saturating_add(self.limits.server),
-            };
-            // While the server is waited for, its limit counts alone: uploads and streams of messages may pause.
-            let client = match !self.up.is_done() && self.up.is_reading() && server >= NEVER {
-                true => self.client.last.saturating_add(self.limits.client),
-                false => NEVER,
-            };
-            ready!(timer.poll(context, server.min(client)));
-            Poll::Ready(Err(if server <= client {
-                Halt::ServerTimeout
-            } else {
-                Halt::ClientTimeout
-            }))
-        })
-        .await
-    }
-
-    /// Until both directions are done.
-    ///
-    /// # Errors
-    /// It ended before that.
-    pub(crate) async fn finish(&mut self, down: &mut Flow, timer: &mut Timer) -> Result<(), Halt> {
-        // Who has waited for a queue, for rules or for the other's head was not silent.
-        (self.client.last, self.server.last) = (clock::now(), clock::now());
-        let (mut broken, mut was_half) = (false, false);
-        let ended = poll_fn(|context| {
-            let up = match self.poll_up(context) {
-                // What the server said before it closed is still to be read.
-                Poll::Ready(Err(Halt::Server)) => {
-                    broken = self.up.tunnel;
-                    self.up.abandon();
-                    Poll::Ready(())
-                }
-                up => up?,
-            };
-            // If a write is told of a reset, the read after it takes that for the proper end of the answer.
-            if !self.up.is_whole() && down.body.may_close() {
-                down.copies.clear();
-            }
-            let back =
-                down.poll(context, self.server, self.client).map_err(|fault| match fault {
-                    Fault::Source => Halt::Server,
-                    Fault::Broken => Halt::BadServer,
-                    Fault::Sink => Halt::Client,
-                })?;
-            // Who has answered may not want the rest of the request.
-            if back.is_ready() && up.is_pending() && self.server.is_broken(context) {
-                self.up.abandon();
-                return Poll::Ready(Ok(()));
-            }
-            // A server that closes a WebSocket hears nothing more: its client is not waited for.
-            if back.is_ready() && self.up.is_upgrade && self.up.is_reading() {
-                (self.up.state, self.up.cut) = (State::Ended, true);
-                context.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-            if up.is_ready() && back.is_ready() {
-                return Poll::Ready(if broken { Err(Halt::Server) } else { Ok(()) });
-            }
-            if self.limits.may_leave
-                && !self.up.tunnel
-                && up.is_ready()
-                && down.is_reading()
-                && self.client.poll_gone(context).is_ready()
-            {
-                return Poll::Ready(Err(Halt::Client));
-            }
-            // Who is waited for, and who has closed one direction already?
-            let half = self.up.tunnel && (up.is_ready() || back.is_ready());
-            let waits = |reads: &Flow, writes: &Flow| reads.is_reading() || writes.is_writing();
-            let deadline = |waits: bool, last: Millis, span: Millis| match waits {
-                true => last.saturating_add(span),
-                false => NEVER,
-            };
-            let SilenceLimits { client, server, client_fin, server_fin, .. } = self.limits;
-            if half && !std::mem::replace(&mut was_half, true) {
-                // Limits of their own begin now, however long the connection was quiet.
-                if client_fin != client {
-                    self.client.last = clock::now();
-                }
-                if server_fin != server {
-                    self.server.last = clock::now();
-                }
-            }
-            // Who has closed first keeps its usual time to take the rest.
-            let client = if half && back.is_ready() { client_fin } else { client };
-            let server = if half && up.is_ready() { server_fin } else { server };
-            let server = deadline(waits(down, self.up), self.server.awaited_since(down), server);
-            // See [`Self::answer`]. In a tunnel each side has its own limit.
-            let may_pause = !self.up.tunnel && !down.is_writing() && server < NEVER;
-            let since = self.client.awaited_since(self.up);
-            let client = deadline(waits(self.up, down) && !may_pause, since, client);
-            ready!(timer.poll(context, client.min(server)));
-            let has_moved = match client > server {
-                true => self.server.note_progress(down),
-                false => self.client.note_progress(self.up),
-            };
-            if has_moved && timer.cut().is_none() {
-                context.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-            if client > server {
-                return Poll::Ready(Err(Halt::ServerTimeout));
-            }
-            let may_listen = self.limits.may_listen && timer.cut().is_none();
-            // With `option independent-streams` it may have gone on taking bytes while it was silent.
-            let is_stuck = down.is_writing() && self.client.moved() <= since;
-            if !may_listen || !self.up.tunnel || !self.up.is_reading() || is_stuck {
-                return Poll::Ready(Err(Halt::ClientTimeout));
-            }
-            self.up.silent = true;
-            context.waker().wake_by_ref();
-            Poll::Pending
-        })
-        .await;
-        if self.up.silent { Err(Halt::ClientTimeout) } else { ended }
     }
 }
 

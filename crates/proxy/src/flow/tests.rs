@@ -1,9 +1,12 @@
 //! What goes between two connections.
 
+use std::future::poll_fn;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::clock::NEVER;
+use crate::stream::Stream;
 
 /// Both ends of a connection.
 fn pair() -> (TcpStream, TcpStream) {
@@ -114,7 +117,7 @@ async fn what_a_client_said_before_it_left_counts_where_it_wants_no_answer() {
     assert_eq!(unless_gone(Some((&mut leaves(), Gone::Anyhow)), never).await, None);
     // It is still being connected to when the client has long gone.
     let mut polls = 0;
-    let connecting = std::future::poll_fn(|context| {
+    let connecting = poll_fn(|context| {
         polls += 1;
         context.waker().wake_by_ref();
         if polls < 100 { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
