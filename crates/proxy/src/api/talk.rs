@@ -152,7 +152,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             let words: Vec<_> = words.iter().map(|word| unescape(word)).collect();
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
             let verb = words.first().map_or("", String::as_str);
-            if verb == "show" {
+            if verb == "show" || words.iter().take(2).eq(["del", "server"]) {
                 catch_up(proxy).await;
             }
             let world = proxy.world();
@@ -211,7 +211,7 @@ fn has_left(error: &io::Error) -> bool {
 }
 
 /// A thread counts a request after it has sent the answer. Whoever has that answer and asks here next is to find it
-/// counted; but a thread that hangs must not keep an operator waiting.
+/// counted, and its server free; but a thread that hangs must not keep an operator waiting.
 async fn catch_up(proxy: &dyn Running) {
     const PATIENCE: Duration = Duration::from_millis(100);
     let (token, mut dropped) = mpsc::channel(1);
