@@ -446,6 +446,14 @@ impl Message for Edited<'_> {
         Ok(true)
     }
 
+    fn set_status(&mut self, status: u16, reason: &[u8]) {
+        self.head().set_status(status, reason);
+        // `http-error` and its kin have noted theirs already.
+        if self.txn.record.status != 0 {
+            self.txn.record.status = status;
+        }
+    }
+
     fn set_strict(&mut self, strict: bool) {
         self.rewriting().lenient = !strict;
     }

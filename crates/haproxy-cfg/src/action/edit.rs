@@ -24,6 +24,8 @@ pub trait Message {
     /// # Errors
     /// It may not, and the request ends for it.
     fn has_room(&mut self, more: usize) -> Result<bool, Refused>;
+    /// Gives the response another status, also in the eyes of later rules and of the log.
+    fn set_status(&mut self, status: u16, reason: &[u8]);
     /// `strict-mode`
     fn set_strict(&mut self, strict: bool);
     /// Gives the client other addresses: where it comes from, and where it leads to.

@@ -70,7 +70,7 @@ pub(super) static ROWS: &[Row] = &[
             let reason = reason.as_deref().unwrap_or_else(|| http::reason(status)).as_bytes();
             let more = grown(message.head().reason(), reason);
             if message.has_room(more)? {
-                message.head().set_status(status, reason);
+                message.set_status(status, reason);
             }
             Ok(())
         })
