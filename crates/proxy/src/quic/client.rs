@@ -38,6 +38,10 @@ struct Exchange {
     /// Its place among those that wait for room.
     turn: u64,
     offered: Option<Millis>,
+    /// The response says that the request has not succeeded.
+    refused: bool,
+    /// The client has ended its body short after it heard that, as curl does. It still reads the response.
+    cut: bool,
     /// We have said everything.
     said: bool,
     /// It is over before its end.
@@ -297,6 +301,8 @@ impl Client {
                         out: Vec::new(),
                         turn: 0,
                         offered: None,
+                        refused: false,
+                        cut: false,
                         said: false,
                         reset: false,
                         left: false,
@@ -462,6 +468,9 @@ impl Client {
                 }
             }
             Err(Failure::Connection(code)) => self.fail(code),
+            Err(Failure::Stream(_)) if exchange.refused && exchange.request.has_ended() => {
+                exchange.cut = true;
+            }
             Err(Failure::Stream(code)) => {
                 self.nuisance += BROKEN_OFF;
                 exchange.reset = true;
@@ -535,7 +544,9 @@ impl Client {
         let Some(at) = self.place(id) else { return Read::Reset };
         let exchange = &mut self.exchanges[at];
         match there {
-            0 if exchange.reset => Read::Reset,
+            0 if exchange.reset || exchange.cut && exchange.said => Read::Reset,
+            // No server may take such a body for a whole one.
+            0 if exchange.cut => Read::Nothing,
             0 if exchange.request.has_ended() => Read::End,
             0 => Read::Nothing,
             _ => Read::Data(exchange.request.read(room)),
@@ -568,6 +579,7 @@ impl Client {
         let Some(at) = self.speaking(id) else { return };
         let mut out = Vec::with_capacity(512);
         h3::write_response(head, &mut out);
+        self.exchanges[at].refused = head.status() >= 300;
         self.say(at, &out, ends);
     }
 
@@ -594,6 +606,9 @@ impl Client {
     fn say(&mut self, at: usize, bytes: &[u8], ends: bool) {
         let exchange = &mut self.exchanges[at];
         exchange.said |= ends;
+        if ends && exchange.cut {
+            self.changed.push(exchange.id);
+        }
         let mut sent = 0;
         if exchange.out.is_empty() {
             let mut stream = self.connection.inner.send_stream(stream(exchange.id));

@@ -1,5 +1,6 @@
 //! Bodies over QUIC where one side takes them slowly, or not at all.
 
+use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -163,6 +164,38 @@ fn an_upload_is_not_stopped_by_an_early_answer() {
         // More than the windows hold.
         let data = super::frame(0, &[0; 10_000]).repeat(200);
         sending.write_all(&data).await.expect("it reads");
+    });
+}
+
+/// curl ends an upload short as soon as it is refused, and reads on.
+#[test]
+fn a_refusal_outlasts_the_end_of_its_upload() {
+    if is_other() {
+        return;
+    }
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let config = CONFIG.replace("SERVER proto h2", "SERVER");
+    let subject = start_with("http3-cut", &config, listener.local_addr().expect("a port").port());
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().expect("the proxy");
+        stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a limit");
+        stream.read_exact(&mut [0]).expect("a request");
+        let head = b"HTTP/1.1 413 Too Large\r\ncontent-length: 1000000\r\n\r\n";
+        stream.write_all(&[&head[..], &vec![b'x'; 1_000_000]].concat()).expect("it reads");
+        let end = stream.read_to_end(&mut Vec::new()).expect_err("a reset");
+        assert_eq!(end.kind(), std::io::ErrorKind::ConnectionReset);
+    });
+    run(async {
+        let endpoint = narrow_endpoint(16384);
+        let connection = connect(&endpoint, subject.port).await;
+        let (mut sending, mut hearing) = connection.open_bi().await.expect("a stream");
+        let post = [(":method", "POST"), GET[1], (":path", "/1"), GET[3], ("content-length", "9")];
+        let upload = [fields(&post), super::frame(0, b"part")].concat();
+        sending.write_all(&upload).await.expect("it reads");
+        hearing.read_exact(&mut [0]).await.expect("an answer");
+        sending.finish().expect("it is open");
+        assert!(hearing.read_to_end(usize::MAX).await.expect("its rest").len() > 1_000_000);
+        server.join().expect("the server knows that the upload is broken off");
     });
 }
 
