@@ -100,6 +100,9 @@ impl Authorities {
         running: Arc<dyn Running>,
         keeper: Option<Arc<dyn Keeper>>,
     ) -> io::Result<Self> {
+        // The runtime API may be asked about them before the thread runs.
+        let world = running.world();
+        world.process.acme.arrange(&world);
         let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
             tokio::task::spawn_local(stapling::tend(Arc::clone(&running)));
             let renewer = Rc::new(Renewer::new(running, keeper));
