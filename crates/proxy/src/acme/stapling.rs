@@ -319,12 +319,12 @@ impl Stapling {
         lock(&self.known).retain(|_, it| !it.as_ref().is_ok_and(is_done));
     }
 
-    /// The answer that a certificate does not have, unless an operator has brought a later one.
+    /// The answer that a certificate does not have, unless an operator has brought a later one that clients get.
     fn news(&self, certificate: &Certificate) -> Option<Arc<[u8]>> {
         let new = lock(&self.known).get(&certificate.pem)?.as_ref().ok()?.response.clone()?;
         let since = |der: &[u8]| x509::seconds(ocsp::Response::parse(der)?.since);
         let is_behind = |old: &Arc<[u8]>| {
-            *old != new && (since(old) <= since(&new) || !api::ocsp::is_for(old, certificate))
+            *old != new && (since(old) <= since(&new) || !api::ocsp::serves(old, certificate))
         };
         certificate.response.as_ref().is_none_or(is_behind).then_some(new)
     }

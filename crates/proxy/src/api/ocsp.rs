@@ -31,15 +31,17 @@ pub(super) fn key(der: &[u8]) -> String {
     Response::parse(der).map_or_else(String::new, |it| digits(it.id).to_lowercase())
 }
 
-/// Whether a response means this certificate.
-fn means(response: &Response<'_>, certificate: &Certificate) -> bool {
-    let Ok(der) = CertificateDer::from_pem_slice(&certificate.pem) else { return false };
+/// Whether a response means the certificate of this file.
+fn means(response: &Response<'_>, pem: &[u8]) -> bool {
+    let Ok(der) = CertificateDer::from_pem_slice(pem) else { return false };
     x509::Certificate::parse(&der).is_some_and(|it| response.is_for(&it))
 }
 
-/// The same of a response that is not read yet.
-pub(crate) fn is_for(der: &[u8], certificate: &Certificate) -> bool {
-    Response::parse(der).is_some_and(|response| means(&response, certificate))
+/// Whether clients of this certificate would get that response now.
+pub(crate) fn serves(der: &[u8], certificate: &Certificate) -> bool {
+    let now = sys::clock::unix_now().as_secs().cast_signed();
+    let counts = |it: &Response<'_>| it.counts().is_some_and(|counts| counts.contains(&now));
+    Response::parse(der).is_some_and(|it| counts(&it) && means(&it, &certificate.pem))
 }
 
 /// Reads a response that a client sends as base64.
@@ -89,7 +91,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         return Err("Unable to parse OCSP response.\n".to_owned());
     };
     let shared = der.as_slice().into();
-    let is_it = |it: &Certificate| means(&response, it);
+    let is_it = |it: &Certificate| means(&response, &it.pem);
     if !certificates(&call.world.config).any(is_it) {
         return Err(
             "OCSP single response: Certificate ID does not match any certificate or issuer.\n"
