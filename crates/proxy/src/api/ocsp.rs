@@ -12,8 +12,10 @@ use sample::ocsp::Response;
 use sample::x509;
 
 use super::command::{Answer, Call};
+use super::pem_files::Kind;
 use super::pem_texts::{date, digits};
 use crate::acme::stapling::{self, Outcome, Record, Update};
+use crate::state::lock;
 
 /// Those of all `bind` lines of proxies.
 pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
@@ -92,7 +94,13 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     };
     let shared = der.as_slice().into();
     let is_it = |it: &Certificate| means(&response, &it.pem);
-    if !certificates(&call.world.config).any(is_it) {
+    // One that is in no line now takes its response along when it is added to a list.
+    let mut shelves = lock(&call.world.process.pem_files);
+    let shelf = shelves.of(Kind::Certificate);
+    let unused = shelf.unused.iter().filter(|(_, pem)| means(&response, pem));
+    let unused: Vec<_> =
+        unused.map(|(path, _)| (path.clone(), Some(Arc::clone(&shared)))).collect();
+    if unused.is_empty() && !certificates(&call.world.config).any(is_it) {
         return Err(
             "OCSP single response: Certificate ID does not match any certificate or issuer.\n"
                 .to_owned(),
@@ -110,6 +118,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     }
     let changed = call.proxy.amend(&mut |config| replace(config, Some(&shared), is_it));
     changed.map_err(|error| error + "\n")?;
+    shelf.responses.extend(unused);
     Ok("OCSP Response updated!\n".to_owned())
 }
 
