@@ -21,7 +21,8 @@ use crate::cache::Cache;
 use crate::edit::Edit;
 use crate::spoe::EngineState;
 use crate::state::{
-    Access, Counters, Listening, Process, ProxyState, ServerState, Servers, Waiters, World, lock,
+    Access, Counters, Label, Listening, Process, ProxyState, ServerState, Servers, Waiters, World,
+    lock,
 };
 use crate::transaction::time;
 
@@ -296,6 +297,7 @@ fn state(
         None => own_pool(settings, offered.iter().map(|it| (member(it, None), Arc::clone(it)))),
     };
     Arc::new(ProxyState {
+        label: Arc::new(Label { name: Arc::clone(&proxy.name), id: proxy.id, mode: proxy.mode }),
         outages: old.map_or_else(Arc::default, |old| Arc::clone(&old.outages)),
         errors: front.or(old).map_or_else(Arc::default, |old| Arc::clone(&old.errors)),
         front: front.map_or_else(new_counters, |old| Arc::clone(&old.front)),

@@ -11,7 +11,7 @@ use std::task::{Context, Waker};
 use rustc_hash::FxHashSet;
 
 use crate::clock::{self, Millis};
-use crate::state::{Counters, Process, ProxyState, ServerState, lock};
+use crate::state::{Counters, Label, Process, ProxyState, ServerState, lock};
 
 /// Connections by their numbers, in several parts, so that threads rarely wait for each other.
 #[derive(Debug, Default)]
@@ -53,8 +53,8 @@ pub struct Served {
     pub since: Millis,
     /// See [`Self::client`].
     client: (Ipv6Addr, u16),
-    /// The frontend.
-    pub front: Arc<ProxyState>,
+    /// The frontend that has accepted it. Not all of that: it may stay over many reloads.
+    pub front: Arc<Label>,
     /// What its socket counts (`option socket-stats`).
     pub socket: Option<Arc<Counters>>,
     /// [`ServerState::identity`] of its server; before it has one [`ProxyState::identity`] of its backend, or
@@ -92,7 +92,7 @@ impl ClientList {
     pub fn enter(
         &self,
         generation: u64,
-        front: &Arc<ProxyState>,
+        front: &ProxyState,
         socket: Option<Arc<Counters>>,
         client: Option<SocketAddr>,
         thread: u32,
@@ -105,7 +105,7 @@ impl ClientList {
                 Some(SocketAddr::V6(client)) => (*client.ip(), client.port()),
                 None => (Ipv6Addr::UNSPECIFIED, 0),
             },
-            front: Arc::clone(front),
+            front: Arc::clone(&front.label),
             socket,
             at: AtomicUsize::new(UNDECIDED),
             generation: AtomicU16::new(generation as u16),

@@ -17,6 +17,7 @@ use balance::hash::avalanche;
 use balance::health::Health;
 use balance::select::{Pool, Ticket};
 use balance::stick::Table;
+use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Cookie, HashKey, Host, Server};
 use haproxy_cfg::model::{Config, Proxy};
 use sample::{xxh32, xxh64};
@@ -271,11 +272,24 @@ pub type Seat = (usize, Arc<ServerState>);
 /// Those who wait for a server, and are told which it is.
 pub type Waiters = HashMap<Ticket, Waiter>;
 
+/// What `show sess` calls a frontend.
+#[derive(Debug)]
+pub struct Label {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its number.
+    pub id: u32,
+    /// Its mode.
+    pub mode: Mode,
+}
+
 /// A proxy as it runs.
 #[derive(Debug)]
 pub struct ProxyState {
     /// What the file says.
     pub config: Arc<Proxy>,
+    /// A little of that, for who must not keep its lists and certificates in memory.
+    pub(crate) label: Arc<Label>,
     /// When its backend had no server. A reload keeps it.
     pub outages: Arc<crate::health::record::Outages>,
     /// The last messages that were refused.

@@ -1,11 +1,14 @@
-//! Clients that come in the middle of a reload.
+//! Clients that come in the middle of a reload, and those that stay over it.
 
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
 use standfast_proxy::listen;
-use standfast_proxy::run::{self, Proxy};
+use standfast_proxy::run::{self, Cause, Proxy};
 use standfast_proxy::state::World;
 
 /// What a command prints.
@@ -41,4 +44,49 @@ fn who_is_let_in_without_a_certificate_by_the_old_bind_line_does_not_stay() {
 
     let answer = output(&format!("curl -ski -m 20 --abstract-unix-socket {name} https://a/"));
     assert!(answer.contains("connection: close"), "{answer}");
+}
+
+/// A client says this, hears an answer that ends with `done`, and stays. Nothing is to be left of the frontends that
+/// so many reloads replace meanwhile: each has its own lists and certificates.
+fn stays_over_reloads(request: &[u8], reloads: usize) {
+    const PATIENCE: Duration = Duration::from_secs(30);
+    let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port");
+    let load = || {
+        let text = format!(
+            "global\n nbthread 1\nfrontend f\n mode http\n timeout client 10m\n bind {free}\n \
+             http-request return status 200 content-type text/plain string done\n"
+        );
+        let files = Memory::new().with("/cfg", text);
+        let loaded = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files);
+        loaded.config.expect("a configuration")
+    };
+    let listeners = listen::bind(&load()).expect("the port is free");
+    let options = run::Options { maxconn: 10, quiet: true, ..run::Options::default() };
+    let proxy = Proxy::start(load(), options, listeners.clone()).expect("a proxy");
+    let mut client = TcpStream::connect(free).expect("it listens");
+    client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    client.write_all(request).expect("it reads");
+    let mut answer = Vec::new();
+    while !answer.ends_with(b"done") {
+        let mut byte = [0];
+        client.read_exact(&mut byte).expect("an answer");
+        answer.extend(byte);
+    }
+
+    for reload in 1..=reloads {
+        let before = Arc::downgrade(&proxy.world().proxies[0].config);
+        proxy.reload(load(), listeners.clone(), None, Cause::Reload).expect("a reload");
+        let began = Instant::now();
+        while before.strong_count() > 0 {
+            assert!(began.elapsed() < PATIENCE, "the frontend before reload {reload} is kept");
+            std::thread::sleep(Duration::from_millis(20));
+            proxy.retire();
+        }
+    }
+    assert_eq!(proxy.world().process.clients.all().len(), 1, "the client has stayed");
+}
+
+#[test]
+fn a_client_that_stays_does_not_keep_the_frontend_that_accepted_it() {
+    stays_over_reloads(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n", 1);
 }

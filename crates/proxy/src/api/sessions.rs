@@ -32,8 +32,8 @@ fn place<'a>(
     (proxy.map(|proxy| &**proxy), server)
 }
 
-fn mode(proxy: &ProxyState) -> &'static str {
-    match proxy.config.mode {
+fn word(mode: Mode) -> &'static str {
+    match mode {
         Mode::Http => "http",
         Mode::Tcp => "tcp",
         Mode::Udp => "udp",
@@ -51,7 +51,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let mut out = String::new();
     for served in all {
         let (back, server) = place(&call.world, &served);
-        let protocol = match (served.front.config.mode, served.client().map(|it| it.ip())) {
+        let protocol = match (served.front.mode, served.client().map(|it| it.ip())) {
             (Mode::Udp, Some(IpAddr::V4(_))) => "udp4",
             (Mode::Udp, Some(IpAddr::V6(_))) => "udp6",
             (_, Some(IpAddr::V4(_))) => "tcpv4",
@@ -72,12 +72,12 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
                 "{number:#x}: [{}] proto={protocol} source={client}\n  frontend={} (id={} mode={})\n  \
                  backend={} (id={} mode={})\n  server={} (id={}) addr={}\n  age={age}s\n",
                 accept_date(clock::date(served.since)),
-                front.config.name,
-                front.config.id,
-                mode(front),
+                front.name,
+                front.id,
+                word(front.mode),
                 back.map_or_else(|| "<NONE>".into(), name),
                 back.map_or(-1, |back| i64::from(back.config.id)),
-                back.map_or("-", mode),
+                back.map_or("-", |back| word(back.config.mode)),
                 server.map_or("<none>", |server| &server.config.name),
                 server.map_or(-1, |server| i64::from(server.config.id)),
                 server.map_or_else(|| "?".to_owned(), address),
@@ -88,10 +88,10 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
                 out,
                 "{number:#x}: proto={protocol} src={client} fe={} be={} srv={} ts=00 epoch=0 age={age}s calls=0 \
                  rate=0 cpu=0 lat=0 mode={}",
-                front.config.name,
+                front.name,
                 back.map_or_else(|| "<NONE>".into(), name),
                 server.map_or("<none>", |server| &server.config.name),
-                mode(front),
+                word(front.mode),
             )
         };
     }
