@@ -90,3 +90,10 @@ fn stays_over_reloads(request: &[u8], reloads: usize) {
 fn a_client_that_stays_does_not_keep_the_frontend_that_accepted_it() {
     stays_over_reloads(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n", 1);
 }
+
+#[test]
+fn an_idle_client_of_http2_hears_of_each_reload() {
+    let settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let get = b"\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a";
+    stays_over_reloads(&[&settings[..], get].concat(), 2);
+}
