@@ -1,7 +1,8 @@
-//! Log lines for the server of a ring, over a real socket on loopback.
+//! Log lines for the server of a ring and for a syslog daemon, over real sockets.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -12,14 +13,13 @@ use standfast_proxy::run::{self, Proxy};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// Logs the path of each request. Returns its port too.
-fn proxy(server: &TcpListener) -> (Proxy, u16) {
+/// Logs the path of each request to `target`, for which `sections` may be needed. Returns its port too.
+fn proxy(sections: &str, target: &str) -> (Proxy, u16) {
     let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-    let (port, server) = (free.expect("a port").port(), server.local_addr().expect("an address"));
+    let port = free.expect("a port").port();
     let text = format!(
-        "ring lines\n format raw\n server s {server}\n\
-         frontend f\n mode http\n timeout client 5s\n bind 127.0.0.1:{port}\n \
-         log ring@lines format raw local0 info info\n log-format %HP\n http-request return status 200\n"
+        "{sections}frontend f\n mode http\n timeout client 5s\n bind 127.0.0.1:{port}\n \
+         log {target} format raw local0 info info\n log-format %HP\n http-request return status 200\n"
     );
     let path = PathBuf::from("haproxy.cfg");
     let files = Memory::new().with(&path, text.as_bytes());
@@ -59,7 +59,9 @@ fn repeats(connection: &TcpStream) -> u8 {
 fn a_connection_that_is_gone_without_a_word_is_replaced_and_lines_wait_for_that() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     SockRef::from(&server).set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    let (_proxy, port) = proxy(&server);
+    let address = server.local_addr().expect("an address");
+    let ring = format!("ring lines\n format raw\n server s {address}\n");
+    let (_proxy, port) = proxy(&ring, "ring@lines");
     ask(port, "/before");
     let forgotten = hear(&server, "/before");
     let take_nothing = SockFilter::new(nix::libc::BPF_RET as u16, 0, 0, 0);
@@ -72,4 +74,20 @@ fn a_connection_that_is_gone_without_a_word_is_replaced_and_lines_wait_for_that(
     }
     ask(port, "/after");
     hear(&server, "/after");
+}
+
+#[test]
+fn lines_go_to_the_socket_that_has_the_path_now_although_the_one_before_is_open() {
+    let path = std::env::temp_dir().join(format!("standfast-syslog-{}", std::process::id()));
+    let (_proxy, port) = proxy("", &path.to_string_lossy());
+    let _daemons = ["/first", "/second"].map(|wanted| {
+        let daemon = UnixDatagram::bind(&path).expect("a socket");
+        daemon.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+        ask(port, wanted);
+        let mut line = [0; 100];
+        let length = daemon.recv(&mut line);
+        std::fs::remove_file(&path).expect("its file");
+        assert_eq!(line[..length.expect("a line")].trim_ascii_end(), wanted.as_bytes());
+        daemon
+    });
 }

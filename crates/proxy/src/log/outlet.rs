@@ -273,6 +273,8 @@ impl Way {
                 lost
             }
             Self::Unix(socket, to) => {
+                // The path may lead to another daemon by now, although somebody keeps the last one's socket open.
+                *socket = unix(to).ok().or_else(|| socket.take());
                 let mut sent = 0;
                 for line in batch.lines() {
                     let outcome = socket.as_ref().map(|socket| socket.send(line));
