@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use crate::cli::{haproxy, keepalived};
 use crate::machine;
 
-const FOLDERS: [&str; 2] = ["/etc/default", "/etc/sysconfig"];
+/// Where the originals and we find the options of their services.
+pub(crate) const FOLDERS: [&str; 2] = ["/etc/default", "/etc/sysconfig"];
 const UNITS: &str = "/etc/systemd/system";
 const QUOTES: [char; 2] = ['"', '\''];
 const FAILOVER_OPTIONS: &str = "$KEEPALIVED_OPTIONS $DAEMON_ARGS";
@@ -66,6 +67,11 @@ fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
+/// The administrator's own unit of a service, as `systemctl edit --full` writes it; mostly there is none.
+pub(crate) fn unit(service: &str) -> String {
+    fs::read_to_string(format!("{UNITS}/{service}.service")).unwrap_or_default()
+}
+
 /// What `systemctl edit` has added to a service.
 pub(crate) fn added(service: &str) -> String {
     let folder = fs::read_dir(format!("{UNITS}/{service}.service.d"));
@@ -89,7 +95,7 @@ fn settings(own: &str, original: &str) -> String {
 /// counts more.
 fn settings_of(services: &[&str], original: &str) -> String {
     let read = |path: String| fs::read_to_string(path).unwrap_or_default();
-    let units = services.iter().flat_map(|it| [read(format!("{UNITS}/{it}.service")), added(it)]);
+    let units = services.iter().flat_map(|it| [unit(it), added(it)]);
     let shared = FOLDERS.map(|folder| read(format!("{folder}/{original}")));
     units.chain(shared).collect::<Vec<_>>().join("\n").replace("\\\n", " ")
 }

@@ -148,6 +148,32 @@ fn settings(text: &str) -> BTreeSet<String> {
     names.filter(|it| it != "Environment=MORE").collect()
 }
 
+/// What a whole unit sets that those of the packages, of which it is mostly a copy, do not: variables, limits, the user.
+fn own_settings(unit: &str) -> BTreeSet<String> {
+    const USUAL: [&str; 7] = [
+        "CONFIG",
+        "PIDFILE",
+        "EXTRAOPTS",
+        "OPTIONS",
+        "CFGDIR",
+        "KEEPALIVED_OPTIONS",
+        "DAEMON_ARGS",
+    ];
+    let is_shared = |file: &str| {
+        let name =
+            services::FOLDERS.iter().find_map(|it| file.trim_start_matches('-').strip_prefix(it));
+        matches!(name, Some("/haproxy" | "/keepalived"))
+    };
+    let has_file =
+        assignments(unit).any(|(name, file)| name == "EnvironmentFile" && !is_shared(file));
+    let is_own = |name: &String| match name.split_once('=') {
+        Some((_, variable)) => !USUAL.contains(&variable),
+        None if name == "EnvironmentFile" => has_file,
+        None => name.starts_with("Limit") || name == "User",
+    };
+    settings(unit).into_iter().filter(is_own).collect()
+}
+
 /// The original program that a line of a unit runs.
 fn called(name: &str, value: &str) -> Option<&'static str> {
     let is_it =
@@ -160,7 +186,8 @@ pub(super) fn edited() -> Vec<&'static str> {
     let mut edited = Vec::new();
     for (original, own) in PAIRS {
         for (service, other) in [(original, own), (own, original)] {
-            let [set, known] = [service, other].map(|it| settings(&services::added(it)));
+            let [set, known] = [service, other]
+                .map(|it| &settings(&services::added(it)) | &own_settings(&services::unit(it)));
             let [files, read] = [service, other].map(|it| services::files(&[it], original));
             let usual = services::files(&[], original);
             let is_lost = |file: &PathBuf| !read.contains(file) && !usual.contains(file);
