@@ -41,21 +41,25 @@ pub(crate) fn files(services: &[&str], original: &str) -> Vec<PathBuf> {
     if original == "haproxy" { of_proxy(&settings) } else { vec![of_failover(&settings)] }
 }
 
-/// Services that start with the machine. In a container nothing does, whatever is installed.
+/// Those of our services and the originals' that start with the machine.
 pub(crate) fn enabled() -> BTreeSet<String> {
+    let names = ["keepalived", "standfast", "haproxy", "standfast-proxy"];
+    all_enabled().into_iter().filter(|it| names.contains(&it.as_str())).collect()
+}
+
+/// Services that start with the machine. In a container nothing does, whatever is installed.
+pub(crate) fn all_enabled() -> BTreeSet<String> {
     if !has_systemd() {
         return BTreeSet::new();
     }
     let folders = fs::read_dir(UNITS).into_iter().flatten().flatten();
     let is_target =
         |folder: &PathBuf| folder.extension().is_some_and(|it| it == "wants" || it == "requires");
-    let targets: Vec<PathBuf> = folders.map(|it| it.path()).filter(is_target).collect();
-    let names = ["keepalived", "standfast", "haproxy", "standfast-proxy"];
-    let is_there = |name: &&str| {
-        let file = format!("{name}.service");
-        targets.iter().any(|folder| folder.join(&file).symlink_metadata().is_ok())
-    };
-    names.iter().filter(|name| is_there(name)).map(|it| (*it).to_owned()).collect()
+    let targets = folders.map(|it| it.path()).filter(is_target);
+    let links = targets.flat_map(fs::read_dir).flatten().flatten();
+    links
+        .filter_map(|it| Some(it.file_name().to_str()?.strip_suffix(".service")?.to_owned()))
+        .collect()
 }
 
 /// Whether the proxy's service makes this folder when it starts.

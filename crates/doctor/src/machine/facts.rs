@@ -68,7 +68,7 @@ pub struct Facts {
     pub enabled: BTreeSet<String>,
     /// Of these four those with settings or files by `systemctl edit` that the service in their place lacks.
     pub edited: Vec<&'static str>,
-    /// Enabled ones, each with one of the four that it needs since `systemctl edit`: the service or its program.
+    /// Enabled services of any name, each with one of the four that its administrator has made it need: the service or its program.
     pub tied: Vec<(String, &'static str)>,
     /// HAProxy itself is installed.
     pub has_haproxy: bool,

@@ -216,10 +216,16 @@ fn needs(text: &str) -> Vec<&'static str> {
 
 /// Services that start with the machine, each with one that its administrator has made it need.
 pub(super) fn tied() -> Vec<(String, &'static str)> {
+    let ours = enabled();
     let of = |service: String| {
-        needs(&services::added(&service)).into_iter().map(move |it| (service.clone(), it))
+        let text = [services::unit(&service), services::added(&service)].join("\n");
+        // Another service may be meant to run the original program.
+        let counts =
+            |line: &&str| ours.contains(&service) || !line.trim_start().starts_with("Exec");
+        let lines: Vec<&str> = text.lines().filter(counts).collect();
+        needs(&lines.join("\n")).into_iter().map(move |it| (service.clone(), it))
     };
-    enabled().into_iter().flat_map(of).collect()
+    services::all_enabled().into_iter().flat_map(of).collect()
 }
 
 /// Whether Standfast's proxy serves here, or will after the next start of the machine: HAProxy may be
