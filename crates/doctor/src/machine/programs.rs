@@ -113,6 +113,18 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 )
                 .mend(format!("systemctl disable {original}")),
             );
+        } else if facts.enabled.contains(own)
+            && running(false).is_some_and(|it| it.service.as_deref() == Some(original))
+        {
+            found.push(
+                Complaint::warning(
+                    "original-is-back",
+                    format!("{original}.service runs, though {own}.service is enabled in its place"),
+                    "Who starts it by the old name, as a hook, a playbook or another unit may, ends ours. After the next start of the machine ours runs again.",
+                )
+                .mend(format!("journalctl -u {original} -n 50     # since when; see migrate.md, step 3"))
+                .mend(format!("systemctl start {own}")),
+            );
         } else if let Some(service) = running(true).and_then(|it| it.service.as_deref())
             && [original, own].contains(&service)
             && ![original, own].iter().any(|it| facts.enabled.contains(*it))
