@@ -95,13 +95,17 @@ fn settings(own: &str, original: &str) -> String {
     }
 }
 
-/// What the administrator has written for these services, and the file that they share with the original one: that
-/// counts more.
+/// What the administrator has written for these services, the file that they share with the original one, and those
+/// of `EnvironmentFile=`: the later counts more.
 fn settings_of(services: &[&str], original: &str) -> String {
     let read = |path: String| fs::read_to_string(path).unwrap_or_default();
-    let units = services.iter().flat_map(|it| [unit(it), added(it)]);
-    let shared = FOLDERS.map(|folder| read(format!("{folder}/{original}")));
-    units.chain(shared).collect::<Vec<_>>().join("\n").replace("\\\n", " ")
+    let units: Vec<String> = services.iter().flat_map(|it| [unit(it), added(it)]).collect();
+    let shared = FOLDERS.map(|folder| format!("{folder}/{original}"));
+    let lines = units.iter().flat_map(|it| it.lines());
+    let named = lines.filter_map(|it| it.trim().strip_prefix("EnvironmentFile="));
+    let named = named.map(|it| it.trim_start_matches('-').to_owned());
+    let files: Vec<String> = shared.into_iter().chain(named).map(read).collect();
+    [units, files].concat().join("\n").replace("\\\n", " ")
 }
 
 fn of_failover(settings: &str) -> PathBuf {
