@@ -9,9 +9,11 @@ use std::path::PathBuf;
 
 pub(crate) use system::{full_folders, idle_proxy_service, runs_original_proxy, runs_own_proxy};
 
+use console::problems::PROXY;
 use doctor::machine::{self, Complaint, Examination, Severity, Subject};
 
 use findings::files::ReadError;
+use haproxy_cfg::model::Config;
 use keepalived_conf::model::{Instance, Model};
 use serde::Serialize;
 use status::overview::{Kind, Problem, Weight};
@@ -69,7 +71,10 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
         }
         _ => of_daemon(it),
     };
-    let news: Vec<_> = problems.iter().filter(|it| !known(it)).filter_map(complaint).collect();
+    let news = problems.iter().filter(|it| !known(it));
+    let (areas, news): (Vec<_>, Vec<_>) =
+        news.filter_map(|it| Some((area(it, proxy), complaint(it)?))).unzip();
+    examination.fine.retain(|it| !areas.contains(&Some(*it)));
     examination.complaints.splice(..0, news);
     examination.complaints.extend(checked.iter().flat_map(errors));
     examination.complaints.sort_by_key(|it| std::cmp::Reverse(it.severity));
@@ -82,6 +87,17 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
         Some(Severity::Error) => FOUND,
         Some(Severity::Warning) if options.strict => WARNED,
         _ => 0,
+    }
+}
+
+/// The area of the examination that a problem of the running programs belongs to.
+fn area(problem: &Problem, proxy: Option<&Config>) -> Option<&'static str> {
+    // A server is `backend/name`.
+    let section = problem.subject.split('/').next().unwrap_or_default();
+    let is_section = proxy.is_some_and(|it| it.proxies.iter().any(|it| &*it.name == section));
+    match section {
+        "IPVS" => Some("IPVS"),
+        _ => (section == PROXY || is_section).then_some("proxy"),
     }
 }
 

@@ -111,6 +111,10 @@ fn hanging(stage: &mut Stage) {
         let output = stage.run("standfast", words);
         let said = text(&output.stdout) + &text(&output.stderr);
         assert!(said.contains("does not answer"), "{words:?}: {said}");
+        assert!(
+            said.split_once("fine: ").is_none_or(|(_, fine)| !fine.contains("proxy")),
+            "{said}"
+        );
     }
 }
 
