@@ -240,6 +240,12 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
                     "it does not answer, so nobody knows what it runs",
                 )]
             }
+            None if crate::doctor::runs_original_proxy() => {
+                vec![Change::unjudged(
+                    "the proxy",
+                    "HAProxy itself runs, and does not tell what it has read",
+                )]
+            }
             None => {
                 vec![Change::added("the proxy", "none runs: this is what it would start with")]
             }

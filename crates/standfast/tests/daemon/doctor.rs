@@ -133,6 +133,8 @@ fn missing(stage: &mut Stage) {
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
     let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
     assert!(wait_until(LIMIT, || errors(stage).is_empty().then_some(())).is_some());
+    let plan = text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stdout);
+    assert!(plan.contains("HAProxy itself runs") && !plan.contains("nothing is"), "{plan}");
     assert!(!status().contains("! haproxy"), "{}", status());
 }
 
