@@ -171,7 +171,8 @@ pub(super) fn run(
         failed: None,
         outlives_programs: false,
         vault: Vault::new(&config),
-        watched: WatchSocket::listen(),
+        // The worker of the program before answers on a socket of its own, and goes on if ours cannot serve.
+        watched: if is_upgrade { WatchSocket::hidden() } else { WatchSocket::listen() },
         states,
     };
     master.start_programs(&config, is_upgrade);
@@ -455,6 +456,13 @@ impl Master {
         let is_reloaded = self.before.take().is_some();
         let undone = self.undone.take().filter(|_| !is_reloaded);
         self.history.serves(is_reloaded);
+        // Before the former worker hears that it is to stop.
+        if let Some(watched) =
+            self.watched.as_mut().filter(|_| !self.is_behind && self.relief.is_none())
+            && let Err(error) = watched.show()
+        {
+            log::error!("nobody can track this proxy: {error}");
+        }
         if !self.has_served {
             match start::write_pid(&self.options) {
                 // The file of the program before has the same number.

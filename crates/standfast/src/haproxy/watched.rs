@@ -29,19 +29,29 @@ impl WatchSocket {
         Self::hidden_in(Path::new(DIRECTORY)).ok()
     }
 
-    /// Gives its name to a hidden one, and becomes that.
+    /// Becomes a hidden one, and shows that.
     pub(super) fn replace(&mut self, mut hidden: Self) -> io::Result<()> {
-        fs::rename(&hidden.path, &self.path)?;
-        std::mem::swap(&mut self.listener, &mut hidden.listener);
+        hidden.show()?;
+        // The file is no longer ours to remove.
+        self.path.clear();
+        *self = hidden;
+        Ok(())
+    }
+
+    /// Takes the name under which it is found, also from another socket.
+    pub(super) fn show(&mut self) -> io::Result<()> {
+        let path = self.path.with_file_name(socket_name(std::process::id()));
+        if path != self.path {
+            fs::rename(&self.path, &path)?;
+            self.path = path;
+        }
         Ok(())
     }
 
     fn listen_in(directory: &Path) -> io::Result<Self> {
         // It appears under its name only when it listens.
         let mut socket = Self::hidden_in(directory)?;
-        let path = directory.join(socket_name(std::process::id()));
-        fs::rename(&socket.path, &path)?;
-        socket.path = path;
+        socket.show()?;
         Ok(socket)
     }
 
