@@ -277,8 +277,12 @@ impl Session {
                         // For the log line, if nobody answers there.
                         self.txn.record.server_address = spec.to.ip();
                         let gone = if self.txn.record.http { Gone::Anyhow } else { Gone::Wordless };
-                        let client =
-                            config.options.abort_on_close.then_some((&mut self.client, gone));
+                        // The first try is made for all: who closes its direction at once may still want a greeting.
+                        let may_leave = config.options.abort_on_close
+                            || config.mode == Mode::Tcp
+                                && self.txn.record.retries > 0
+                                && self.is_silent().await;
+                        let client = may_leave.then_some((&mut self.client, gone));
                         let server = server.map(Arc::as_ref);
                         if let Some(server) = server {
                             server.idle.make_way(&spec);
