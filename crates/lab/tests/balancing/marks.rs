@@ -16,6 +16,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new("serve_groups", served),
         Scenario::new("outlive_failures", failures).standfast_only(),
+        Scenario::new("leave_checks_their_marks", checks_by_mark),
     ]
 }
 
@@ -120,4 +121,26 @@ fn failures(play: &mut Play) {
     works(play);
     play.stop();
     assert_eq!(play.run("nft list tables"), "");
+}
+
+/// Each server is checked at the group's address, through a service by mark that has only this server.
+fn checks_by_mark(play: &mut Play) {
+    play.build(2);
+    let _server = greeters(play, 1, 80);
+    let (mut text, mut reals) = (GLOBAL.to_owned(), String::new());
+    for mark in 1..=2 {
+        let address = format!("203.0.113.1{mark} 80");
+        text += &server(&format!("fwmark {mark}"), "lb_kind NAT", &real(&address, ""));
+        let check = format!(
+            "TCP_CHECK {{\n connect_ip {VIP}\n connect_port 80\n bindto 203.0.113.1\n \
+             fwmark {mark}\n}}"
+        );
+        reals += &real(&address, &check);
+    }
+    text += &format!("virtual_server_group W {{\n  {VIP} 80\n}}\n");
+    play.start(&(text + &server("group W", "protocol TCP\n  alpha\n  delay_loop 1", &reals)));
+    play.has("-f 1000 -r 203.0.113.11");
+    let names: Vec<String> = (0..4).map(|_| ask(play, &format!("{VIP}:80"), None)).collect();
+    assert_eq!(tally(&names), "r1 x4");
+    play.stop();
 }

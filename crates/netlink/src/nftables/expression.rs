@@ -19,6 +19,7 @@ const REG32_01: u32 = 9;
 /// The register that a verdict goes to.
 const REG_VERDICT: u32 = 0;
 
+const NFT_META_MARK: u32 = 3;
 const NFT_META_L4PROTO: u32 = 16;
 
 /// An expression of a rule.
@@ -40,6 +41,8 @@ pub(super) enum Expression<'a> {
     /// Continues if the layer 4 protocol together with this part of the network header, and with the
     /// destination `port`, is in the map, and gives the packet the mark in the map.
     Mark { offset: u32, len: u32, port: bool, map: &'a str },
+    /// Continues if the packet has no mark.
+    Unmarked,
     /// Counts.
     Counter,
     /// Ends with "drop".
@@ -105,7 +108,6 @@ impl Expression<'_> {
                 });
             }
             Self::Mark { offset, len, port, map } => {
-                const NFT_META_MARK: u32 = 3;
                 meta(writer, REG32_00, NFT_META_L4PROTO);
                 payload(writer, REG32_01, Base::Network, offset, len);
                 if port {
@@ -117,6 +119,10 @@ impl Expression<'_> {
                     be32(data, 2, NFT_META_MARK);
                     be32(data, 3, REG32_00);
                 });
+            }
+            Self::Unmarked => {
+                meta(writer, REG_1, NFT_META_MARK);
+                compare_bytes(writer, REG_1, Comparison::Equal, &[0; 4]);
             }
             Self::Counter => element(writer, "counter", |_| {}),
             Self::Drop => verdict(writer, 0),
@@ -162,10 +168,14 @@ fn meta(writer: &mut Writer, register: u32, key: u32) {
 }
 
 fn compare(writer: &mut Writer, register: u32, how: Comparison, value: u8) {
+    compare_bytes(writer, register, how, &[value]);
+}
+
+fn compare_bytes(writer: &mut Writer, register: u32, how: Comparison, value: &[u8]) {
     element(writer, "cmp", |data| {
         be32(data, 1, register);
         be32(data, 2, how as u32);
-        data.nest(3, |inner| inner.attr_u8(NFTA_DATA_VALUE, value));
+        data.nest(3, |inner| inner.attr(NFTA_DATA_VALUE, value));
     });
 }
 

@@ -7,7 +7,7 @@
 //!   chain input   { hook input;
 //!     meta mark set meta l4proto . ip daddr . th dport map @ports return
 //!     meta mark set meta l4proto . ip daddr map @addresses return }
-//!   chain output  { hook output; the same, for clients on this machine }
+//!   chain output  { hook output; the same, for clients on this machine, if meta mark 0 }
 //! }
 //! ```
 
@@ -89,13 +89,16 @@ impl Rules for Marks {
         for (id, name, fields) in [(1, PORTS, &ports[..]), (2, ADDRESSES, &ports[..2])] {
             messages.push(table.ranges(id, name, fields, Map { kind: TYPE_MARK, len: 4 }));
         }
-        for (chain, hook, priority) in
-            [("input", Hook::Input, None), ("output", Hook::Output, Some(OUTPUT_PRIORITY))]
-        {
+        // A check with `fwmark` goes to a group's address, and its mark chooses the server.
+        for (chain, hook, priority, condition) in [
+            ("input", Hook::Input, None, None),
+            ("output", Hook::Output, Some(OUTPUT_PRIORITY), Some(Expression::Unmarked)),
+        ] {
             messages.push(table.chain(chain, hook, priority));
             for (map, port) in [(PORTS, true), (ADDRESSES, false)] {
                 let mark = Expression::Mark { offset, len: ip_len, port, map };
                 let rule = [mark, Expression::Counter, Expression::Return];
+                let rule: Vec<_> = condition.into_iter().chain(rule).collect();
                 messages.push(table.rule(chain, &rule));
             }
         }
