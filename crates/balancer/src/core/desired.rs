@@ -59,6 +59,7 @@ impl Core {
         let (before, now) = (self.desired.get(&key), entry.as_ref());
         if before == now
             && before.map(Entry::excluded) == now.map(Entry::excluded)
+            && before.map(|it| it.exclusive) == now.map(|it| it.exclusive)
             && before.map(Entry::undecided) == now.map(Entry::undecided)
         {
             return false;
@@ -82,6 +83,8 @@ impl Core {
         let first = self.virtual_servers.get(*owners.first()?)?;
         let (_, service) = first.plan.services.iter().find(|(candidate, _)| candidate == key)?;
         let mut entry = Entry::with_capacity(service.clone(), first.servers.len());
+        // Another group may have had this mark before the start, and its servers may still be there.
+        entry.exclusive = first.plan.marking.is_some() && !self.awaits_results(first);
         for vs in owners.iter().filter_map(|v| self.virtual_servers.get(*v)) {
             // A sorry server that is unreachable for this service does not replace the servers that
             // are up.
@@ -92,19 +95,14 @@ impl Core {
             for server in &vs.servers {
                 // It starts down (`alpha`): what is there stays until its first result.
                 let undecided = !server.alive && !server.told_down && server.order.is_none();
+                let forwarding = vs.plan_of(server).settings.model.forwarding;
                 match vs.destination(server, active) {
-                    Some(wanted) => {
-                        add(&mut entry, key, server.address, wanted);
-                        let address = destination(key, server.address, wanted.forwarding);
-                        if let Some(address) = address.filter(|_| undecided) {
-                            entry.leave_undecided(address);
-                        }
-                    }
+                    Some(wanted) => add(&mut entry, key, server.address, wanted),
                     None if undecided => {}
-                    None => {
-                        let forwarding = vs.plan_of(server).settings.model.forwarding;
-                        leave_out(&mut entry, key, server.address, forwarding);
-                    }
+                    None => leave_out(&mut entry, key, server.address, forwarding),
+                }
+                if undecided && let Some(address) = destination(key, server.address, forwarding) {
+                    entry.leave_undecided(address);
                 }
             }
             for (address, leaving) in &vs.leaving {

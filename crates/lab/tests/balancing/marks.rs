@@ -17,6 +17,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         Scenario::new("serve_groups", served),
         Scenario::new("outlive_failures", failures).standfast_only(),
         Scenario::new("leave_checks_their_marks", checks_by_mark),
+        Scenario::new("change_hands_at_a_start", renumbered).standfast_only(),
     ]
 }
 
@@ -142,5 +143,24 @@ fn checks_by_mark(play: &mut Play) {
     play.has("-f 1000 -r 203.0.113.11");
     let names: Vec<String> = (0..4).map(|_| ask(play, &format!("{VIP}:80"), None)).collect();
     assert_eq!(tally(&names), "r1 x4");
+    play.stop();
+}
+
+/// A daemon that was killed, or told to, leaves its table. The next one may number the groups otherwise.
+fn renumbered(play: &mut Play) {
+    play.director_only();
+    let first = group("A", "TCP", "198.51.100.151 80", &["203.0.113.11 80"]);
+    let second = group("B", "TCP", "198.51.100.152 80", &["203.0.113.12 80"]);
+    play.start_with(&format!("{GLOBAL}{second}"), &["-D", "-C", "-I"]);
+    play.has("-f 1000 -r 203.0.113.12");
+    let both = format!("{GLOBAL}{first}{second}");
+    play.reload(&both);
+    play.has("-f 1001 -r 203.0.113.11");
+    play.stop();
+    play.start(&both);
+    play.has("-f 1000 -r 203.0.113.11");
+    play.has("-f 1001 -r 203.0.113.12");
+    play.has_no("-f 1000 -r 203.0.113.12");
+    play.has_no("-f 1001 -r 203.0.113.11");
     play.stop();
 }

@@ -25,6 +25,8 @@ pub struct Entry {
     destinations: Vec<(SocketAddr, Destination)>,
     /// See [`Entry::exclude`].
     excluded: Vec<SocketAddr>,
+    /// All destinations are excluded that are neither wanted nor undecided.
+    pub exclusive: bool,
     /// See [`Entry::leave_undecided`].
     undecided: Vec<SocketAddr>,
     /// See [`Entry::put_next`].
@@ -52,6 +54,7 @@ impl Entry {
             service,
             destinations,
             excluded: Vec::new(),
+            exclusive: false,
             undecided: Vec::new(),
             order: Vec::new(),
         }
@@ -69,14 +72,16 @@ impl Entry {
         &self.excluded
     }
 
-    /// Whether a destination is known and not wanted.
+    /// Whether a destination must not stay.
     #[must_use]
     pub fn excludes(&self, address: &SocketAddr) -> bool {
-        self.excluded.contains(&plain(*address)) && self.get(address).is_none()
+        let address = &plain(*address);
+        let foreign = self.exclusive && !self.undecided.contains(address);
+        (foreign || self.excluded.contains(address)) && self.get(address).is_none()
     }
 
-    /// Registers a destination that has weight 0 only because nothing is known of it yet. If the kernel has
-    /// it with another weight, that stays.
+    /// Registers a destination that is missing or has weight 0 only because nothing is known of it yet. If the
+    /// kernel has it with another weight, that stays.
     pub fn leave_undecided(&mut self, address: SocketAddr) {
         self.undecided.push(plain(address));
     }
