@@ -1,10 +1,12 @@
 //! `nftables_ipvs`: keeps the rules of nftables that mark packets to groups' addresses for their services.
 
 use std::io;
+use std::num::NonZeroU16;
 
 use keepalived_conf::model::Global;
 use netlink::KernelError;
-use netlink::nftables::{Marks, Nftables, NftablesOptions, Watch};
+use netlink::ipvs::ServiceKey;
+use netlink::nftables::{Marked, Marks, Nftables, NftablesOptions, Watch};
 use status::Severity;
 
 use crate::balancer::Balancer;
@@ -81,7 +83,9 @@ impl Balancer {
     /// Marks the packets that the current configuration wants to be marked.
     pub(crate) fn set_marks(&mut self) {
         let plans = self.core.plans().filter_map(|plan| plan.marking.as_ref());
-        let wanted = Marks { packets: plans.flat_map(|it| &it.packets).copied().collect() };
+        let mut wanted = Marks { packets: plans.flat_map(|it| &it.packets).copied().collect() };
+        let services = self.core.plans().flat_map(|plan| &plan.services);
+        spare_ports(&mut wanted, services.map(|(key, _)| key));
         self.tell_marking(|rules, global| rules.set(&wanted, global));
     }
 
@@ -114,6 +118,28 @@ impl Balancer {
             self.frame.note(Severity::Error, None, "kernel-refused", text.clone(), None);
         }
         self.marking.complaint = complaint;
+    }
+}
+
+/// A service with a port comes before one for all ports of its address. But IPVS looks at the mark first, so its
+/// packets must get none.
+fn spare_ports<'a>(marks: &mut Marks, services: impl Iterator<Item = &'a ServiceKey>) {
+    let (portless, others): (Vec<Marked>, Vec<Marked>) =
+        marks.packets.iter().partition(|it| it.port.is_none());
+    if portless.is_empty() {
+        return;
+    }
+    for service in services {
+        let ServiceKey::Address { protocol, address } = service else { continue };
+        let (protocol, ip, port) =
+            (protocol.number(), address.ip(), NonZeroU16::new(address.port()));
+        let covers = |it: &Marked| it.protocol == protocol && (it.first..=it.last).contains(&ip);
+        if port.is_some()
+            && portless.iter().any(covers)
+            && !others.iter().any(|it| it.port == port && covers(it))
+        {
+            marks.packets.insert(Marked { protocol, first: ip, last: ip, port, mark: 0 });
+        }
     }
 }
 

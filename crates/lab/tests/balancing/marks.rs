@@ -18,6 +18,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         Scenario::new("outlive_failures", failures).standfast_only(),
         Scenario::new("leave_checks_their_marks", checks_by_mark),
         Scenario::new("change_hands_at_a_start", renumbered).standfast_only(),
+        Scenario::new("spare_a_service_with_a_port", spared),
     ]
 }
 
@@ -162,5 +163,20 @@ fn renumbered(play: &mut Play) {
     play.has("-f 1001 -r 203.0.113.12");
     play.has_no("-f 1000 -r 203.0.113.12");
     play.has_no("-f 1001 -r 203.0.113.11");
+    play.stop();
+}
+
+fn spared(play: &mut Play) {
+    play.build(2);
+    let _servers = greeters(play, 2, 80);
+    let all_ports = group("A", "TCP", VIP, &["203.0.113.11"]);
+    let one = server(&format!("{VIP} 81"), "protocol TCP", &real("203.0.113.12 80", ""));
+    play.start(&format!("{GLOBAL}{all_ports}{one}"));
+    play.has("203.0.113.12");
+    play.until("the rules", || play.run("nft list ruleset").contains(VIP).then_some(()));
+    assert_eq!(ask(play, &format!("{VIP}:81"), None), "r2");
+    if play.standfast() {
+        assert_eq!(ask(play, &format!("{VIP}:80"), None), "r1");
+    }
     play.stop();
 }

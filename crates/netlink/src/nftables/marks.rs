@@ -48,7 +48,7 @@ pub struct Marked {
     pub last: IpAddr,
     /// `None`: every port that no other one of [`Marks::packets`] names.
     pub port: Option<NonZeroU16>,
-    /// The mark.
+    /// The mark; 0 is none.
     pub mark: u32,
 }
 
