@@ -279,11 +279,26 @@ fn more_streams_than_allowed_are_refused() {
         assert_eq!(server.asks(stream * 2 + 1, WHOLE, &GET), []);
     }
     assert_eq!(reset(&server.asks(201, WHOLE, &GET)), Some(Reason::RefusedStream as u8));
-    // It counts until nobody works for it any more, whatever the client says of it.
-    server.says(&frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]));
-    assert_eq!(reset(&server.asks(203, WHOLE, &GET)), Some(Reason::RefusedStream as u8));
+}
+
+#[test]
+fn a_stream_in_place_of_one_that_was_given_up_waits_for_its_end() {
+    let mut server = Server::new();
+    for id in (1..200).step_by(2) {
+        server.asks(id, WHOLE, &GET);
+        assert_eq!(server.0.accept(), Some(id));
+    }
+    // Each counts until nobody works for it any more, whatever the client says of it.
+    for id in (1..200).step_by(2) {
+        server.says(&frame(RST_STREAM, 0, id, &[0, 0, 0, 8]));
+        assert_eq!(server.asks(id + 200, WHOLE, &GET), []);
+        assert_eq!(server.0.accept(), None);
+    }
+    // No more than as many again are kept.
+    server.says(&frame(RST_STREAM, 0, 201, &[0, 0, 0, 8]));
+    assert_eq!(reset(&server.asks(401, WHOLE, &GET)), Some(Reason::RefusedStream as u8));
     server.0.leave(1);
-    assert_eq!(server.asks(205, WHOLE, &GET), []);
+    assert_eq!([server.0.accept(), server.0.accept()], [Some(203), None]);
 }
 
 #[test]

@@ -419,11 +419,11 @@ impl<W: Default> Connection<W> {
         Ok(())
     }
 
-    /// The client keeps to our limit of streams. It cannot know that we still pass on the body of one that is answered and
-    /// closed (5.1.2): of those there may be as many again.
+    /// The client keeps to our limit of streams. It cannot know that we still work for one that is closed (5.1.2): of
+    /// those there may be as many again.
     fn takes_request(&self) -> bool {
         let (all, most) = (self.streams.len(), self.ours.streams as usize);
-        let open = self.streams.iter().filter(|it| !(it.said && (it.heard || it.left)));
+        let open = self.streams.iter().filter(|it| !(it.said && it.heard || it.left));
         all < most || all / 2 < most && open.count() < most
     }
 

@@ -27,8 +27,10 @@ impl<W: Default> Connection<W> {
 
     /// A stream that the other side has opened, to be served. Its head is there.
     pub fn accept(&mut self) -> Option<u32> {
-        while !self.fresh.is_empty() {
-            let id = self.fresh.remove(0);
+        while let Some(&id) = self.fresh.first()
+            && !self.must_wait(id)
+        {
+            self.fresh.remove(0);
             if self.find(id).is_some_and(|stream| !stream.left) {
                 return Some(id);
             }
@@ -36,6 +38,15 @@ impl<W: Default> Connection<W> {
             self.leave(id);
         }
         None
+    }
+
+    /// As many streams as allowed are served before this one. Those that were given up count until nobody works for
+    /// them any more: or a client could make any amount of work.
+    fn must_wait(&self, id: u32) -> bool {
+        let most = self.ours.streams as usize;
+        let served = self.streams.iter().take_while(|it| it.id < id);
+        let unanswered = served.filter(|it| !(it.said && (it.heard || it.left)));
+        self.streams.len() > most && unanswered.count() >= most
     }
 
     /// Opens a stream, if there [is room](Self::room_for_streams). Its head must be sent before the next one
