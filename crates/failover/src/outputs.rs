@@ -112,8 +112,9 @@ impl Role {
         // With a VMAC both would answer from the same hardware address, and switches would send everything to
         // the one that has answered last.
         let has_vmac = !self.devices.vmacs_of(router, &self.kernel).is_empty();
+        let is_exclusive = self.engine.config(router).is_some_and(|it| it.is_exclusive);
         let is_followed = |event: &Event| event.router == Some(router) && has_successor(event);
-        if !has_vmac && events.iter().any(is_followed) {
+        if !has_vmac && !is_exclusive && events.iter().any(is_followed) {
             let count = self.kernel.held_addresses(Owner::Router(router)).count() as u32;
             let linger = (LINGER + LINGER_EACH * count).min(LINGER_MOST);
             self.timers.lingering.push((self.now().mono + linger, router));

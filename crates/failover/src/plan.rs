@@ -294,7 +294,18 @@ fn router_config(
         source: source(instance, machine),
         tracks: tracks(model, instance, ids, usable_script, interfaces),
         mtu: name.and_then(|name| machine.mtu(name)).unwrap_or(1500),
+        is_exclusive: instance.all_addresses().any(|address| is_exclusive(instance, address)),
     }
+}
+
+/// Whether it does lasting harm if two nodes have an address for a moment. Duplicate address detection fails on the second
+/// node. On a VMAC both speak from the same hardware address, and switches send everything to the one that spoke last: the
+/// successor's next advert mends that, but only if it comes from that VMAC.
+fn is_exclusive(instance: &Instance, address: &Address) -> bool {
+    let is_checked = !address.kernel.flags.contains(netlink::AddressFlags::NODAD);
+    let speaking = instance.own_device.as_ref().filter(|_| !instance.vmac_xmit_base);
+    let is_silent = |vmac: &str| speaking.is_none_or(|device| device.name() != vmac);
+    address.vmac.as_deref().is_some_and(is_silent) || address.ip().is_ipv6() && is_checked
 }
 
 /// The source address for an instance's adverts, if it exists.

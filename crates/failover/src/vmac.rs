@@ -320,6 +320,15 @@ impl Devices {
         }
     }
 
+    /// Ends [`Self::ignore_announcements`] of an earlier process, which was killed while it waited.
+    pub(crate) fn hear_announcements_anew(&mut self, kernel: &KernelState) {
+        for name in self.names() {
+            if kernel.link(&name).is_some_and(|link| link.kind == LinkKind::Macvlan) {
+                self.set(&format!("net/ipv4/conf/{name}/drop_gratuitous_arp"), "0", false);
+            }
+        }
+    }
+
     /// Names of the interfaces.
     pub(crate) fn names(&self) -> Vec<String> {
         self.created.iter().cloned().collect()

@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 41] = [
+    let tests: [(&str, fn()); 42] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -69,6 +69,7 @@ fn main() -> ExitCode {
         ("a_virtual_mac_of_ipv4_ignores_routers", kernel::a_virtual_mac_of_ipv4_ignores_routers),
         ("a_virtual_mac_is_in_the_group_below", kernel::a_virtual_mac_is_in_the_group_below),
         ("a_virtual_mac_lets_its_successor_speak", kernel::a_virtual_mac_lets_its_successor_speak),
+        ("exclusive_addresses_go_at_once", kernel::exclusive_addresses_go_at_once),
         ("virtual_macs_are_silent_at_a_stop", kernel::virtual_macs_are_silent_at_a_stop),
         ("virtual_macs_are_silent_at_a_reload", kernel::virtual_macs_are_silent_at_a_reload),
         ("a_vip_is_on_no_foreign_interface", kernel::a_vip_is_on_no_foreign_interface),

@@ -143,7 +143,7 @@ pub struct Instance {
     pub barriers: Vec<Barrier>,
     /// Whether it was handed over and does not take part in elections until it is told to reclaim.
     pub handed_over: bool,
-    /// Whether it has resigned and still answers until a successor takes over.
+    /// Whether it has resigned and waits until a successor takes over.
     pub yielding: bool,
     /// Addresses, advertised and excluded.
     pub addresses: Vec<Item>,

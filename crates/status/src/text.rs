@@ -188,7 +188,7 @@ pub fn explain(
         row("group", &format!("{group}: its members change state together"));
     }
     if i.yielding {
-        row("yielding", "its end is announced; it answers until the successor is heard");
+        row("yielding", "its end is announced; it waits until the successor is heard");
     }
     if i.handed_over {
         row("handed over", "by an operator: it stays BACKUP until the master fails");

@@ -95,6 +95,9 @@ pub struct RouterConfig {
     pub tracks: Vec<Track>,
     /// MTU of the interface: limits the addresses in an advert.
     pub mtu: u32,
+    /// Two nodes that have its addresses at once harm each other: they go when it resigns, not when a successor is heard.
+    #[serde(default)]
+    pub is_exclusive: bool,
 }
 
 impl RouterConfig {
@@ -115,6 +118,7 @@ impl RouterConfig {
             source: None,
             tracks: Vec::new(),
             mtu: 1500,
+            is_exclusive: false,
         }
     }
 }

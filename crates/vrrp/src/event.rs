@@ -283,7 +283,7 @@ pub enum EventKind {
     },
     /// An equal or higher priority was heard, so there is nothing to preempt.
     PreemptDelayStopped,
-    /// It resigned (sent priority 0), but keeps the addresses until a successor is heard.
+    /// It resigned (sent priority 0), and waits until a successor is heard.
     Yielding {
         /// Why.
         why: YieldReason,

@@ -363,6 +363,7 @@ impl Engine {
     /// MASTER → BACKUP. Sends nothing.
     pub(crate) fn become_backup(&mut self, id: RouterId, cause: Cause) {
         let now = self.now.mono;
+        let held = self.routers[id].holds();
         self.leave_master(id);
         let router = &mut self.routers[id];
         router.silent_since = now;
@@ -372,7 +373,9 @@ impl Engine {
         let wait = router.down_time();
         self.transition(id, State::Backup, cause);
         self.arm(id, Timer::MasterDown, Some(now + wait));
-        self.out(Output::Withdraw { router: id });
+        if held {
+            self.out(Output::Withdraw { router: id });
+        }
         self.notify(id, NotifyKind::Backup);
     }
 
@@ -391,11 +394,11 @@ impl Engine {
     /// Anything → FAULT or INIT. A MASTER resigns and withdraws at once.
     pub(crate) fn become_idle(&mut self, id: RouterId, to: State, cause: Cause) {
         let router = &self.routers[id];
-        let held = router.holds();
-        if held && router.yielding.is_none() {
+        let (was_master, held) = (router.state == State::Master, router.holds());
+        if was_master && router.yielding.is_none() {
             self.resign(id);
         }
-        if held {
+        if was_master {
             self.leave_master(id);
         }
         self.disarm_all(id);

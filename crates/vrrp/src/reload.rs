@@ -64,7 +64,7 @@ impl Engine {
         self.align_joined(&joined);
         for id in self.order.clone() {
             let router = &self.routers[id];
-            if router.state == State::Master {
+            if router.holds() {
                 let yielding = router.yielding.is_some();
                 let repeat = self.routers[id].config.garp.repeat;
                 self.announce(id, Announced::New, repeat);

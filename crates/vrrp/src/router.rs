@@ -101,6 +101,8 @@ pub(crate) struct Router {
 pub(crate) struct Yielding {
     pub(crate) why: YieldReason,
     pub(crate) since: Time,
+    /// Its addresses are withdrawn already.
+    pub(crate) has_let_go: bool,
 }
 
 /// A second master that must yield to us.
@@ -216,7 +218,7 @@ impl Router {
 
     /// Whether it must have its addresses.
     pub(crate) fn holds(&self) -> bool {
-        self.state == State::Master
+        self.state == State::Master && !self.yielding.is_some_and(|it| it.has_let_go)
     }
 
     /// Whether it is the address owner and has priority 255.

@@ -91,7 +91,7 @@ impl Engine {
     /// [`Input::Start`](crate::Input::Start), which is not needed any more. Report tracker states
     /// as they become known; until then the saved ones apply.
     ///
-    /// A MASTER that had resigned does so again and keeps its addresses: a successor answers at once.
+    /// A MASTER that had resigned does so again: a successor answers at once.
     /// A caller that sends this advert later gives [`Input::Start`](crate::Input::Start) then.
     ///
     /// A MASTER with `nopreempt` whose last advert is so old that another router has taken over
@@ -131,6 +131,8 @@ impl Engine {
         engine.step_down_late_masters();
         for id in engine.order.clone() {
             match engine.routers[id].state {
+                // Withdrawn when it resigned.
+                State::Master if !engine.holds(id) => {}
                 State::Master if engine.is_yielding(id) => engine.out(Output::Hold { router: id }),
                 State::Master => {
                     engine.advertise(id);

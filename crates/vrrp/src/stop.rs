@@ -1,5 +1,5 @@
 //! Planned ends: stop, handover and removal. Make before break: a MASTER resigns, but keeps its
-//! addresses until its successor has sent an advert or must have taken over.
+//! addresses until its successor has sent an advert or must have taken over. Exclusive addresses go at once.
 
 use std::net::IpAddr;
 
@@ -53,6 +53,7 @@ impl Engine {
 
     /// [`Input::Reclaim`](crate::Input::Reclaim): the whole unit.
     pub(crate) fn reclaim(&mut self, lead: RouterId) {
+        self.hold_again(lead);
         for id in self.unit_led_by(lead) {
             let router = &mut self.routers[id];
             if router.yielding.is_some_and(|yielding| yielding.why == YieldReason::Handover) {
@@ -85,9 +86,13 @@ impl Engine {
             yielding.why = why;
             return;
         }
-        router.yielding = Some(Yielding { why, since: now });
+        let has_let_go = router.config.is_exclusive;
+        router.yielding = Some(Yielding { why, since: now, has_let_go });
         let longest = router.yield_time();
         self.resign(id);
+        if has_let_go {
+            self.out(Output::Withdraw { router: id });
+        }
         self.disarm_all(id);
         self.arm(id, Timer::Yield, Some(now + longest));
         self.event(id, EventKind::Yielding { why, longest });
@@ -129,12 +134,30 @@ impl Engine {
         if yielding.why == YieldReason::Handover && !partners_gone {
             // No successor: keep the addresses, so that they stay reachable.
             let waited = self.now.mono.since(yielding.since);
+            self.hold_again(id);
             for member in self.unit_led_by(id) {
                 self.event(member, EventKind::HandoverFailed { waited });
                 self.master_again(member);
             }
         } else {
             self.yielded(id, None);
+        }
+    }
+
+    /// A handover comes to nothing: what the unit has let go comes back. Scripts are told, because routes that they have
+    /// added went with the addresses.
+    fn hold_again(&mut self, lead: RouterId) {
+        let mut members = self.unit_led_by(lead);
+        members.retain(|&id| {
+            let yielding = self.routers[id].yielding;
+            yielding.is_some_and(|it| it.has_let_go && it.why == YieldReason::Handover)
+        });
+        for &id in &members {
+            self.out(Output::Hold { router: id });
+            self.notify(id, NotifyKind::Master);
+        }
+        if let Some(group) = members.first().and_then(|&id| self.routers[id].group) {
+            self.notify_group(group, NotifyKind::Master);
         }
     }
 

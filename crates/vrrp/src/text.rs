@@ -394,11 +394,9 @@ impl fmt::Display for EventKind {
                 write!(f, "start preempt delay ({}.{:06})", delay.as_secs(), delay.subsec_micros())
             }
             Self::PreemptDelayStopped => write!(f, "stop preempt delay"),
-            Self::Yielding { longest, .. } => write!(
-                f,
-                "sent 0 priority; addresses stay until a successor is heard, {} at most",
-                secs(*longest)
-            ),
+            Self::Yielding { longest, .. } => {
+                write!(f, "sent 0 priority; waiting for a successor, {} at most", secs(*longest))
+            }
             Self::Yielded { successor: Some(successor), after } => {
                 write!(f, "{successor} has taken over after {}", secs(*after))
             }

@@ -187,6 +187,39 @@ pub(crate) fn a_virtual_mac_lets_its_successor_speak() {
         wait(ear.receiver.as_fd(), deadline);
     }
     assert!(node.has("198.51.100.100") && is_deaf());
+    // The next process finds the interface as a killed one has left it.
+    drop(node);
+    assert!(is_deaf());
+    let mut node = Node::start(&text);
+    node.await_that(|_| !is_deaf());
+}
+
+/// The node would go on speaking from a virtual MAC that no advert comes from, and switches would learn the old port. Or it
+/// would answer the successor's duplicate address detection.
+pub(crate) fn exclusive_addresses_go_at_once() {
+    // An owner begins at once, and waits an interval for a successor.
+    let owner = |name, vrid, vips| {
+        instance(name, vrid, vips)
+            .replace("priority 200\n advert_int 0.1", "priority 255\n advert_int 40")
+    };
+    ip("address add fe80::1/64 dev near nodad");
+    let text = owner("A", 51, "198.51.100.101/24 use_vmac")
+        + &owner("B", 52, "2001:db8::102/64 -nodad")
+        + &owner("C", 53, "2001:db8::103/64")
+        + &owner("D", 54, "198.51.100.104/24")
+            .replace("int 40", "int 40\n use_vmac\n vmac_xmit_base")
+        + &owner("E", 55, "198.51.100.105/24").replace("int 40", "int 40\n use_vmac");
+    let mut node = Node::start(&format!("child_wait_time 60\n{text}"));
+    let exclusive = ["198.51.100.101", "2001:db8::102", "198.51.100.104"];
+    let ordinary = ["2001:db8::103", "198.51.100.105"];
+    for address in exclusive.iter().chain(&ordinary) {
+        node.await_address(address, true);
+    }
+    node.order(&ToRole::Stop, &[]);
+    for address in exclusive {
+        node.await_address(address, false);
+    }
+    assert!(ordinary.iter().all(|address| node.has(address)));
 }
 
 pub(crate) fn virtual_macs_are_silent_at_a_stop() {

@@ -46,6 +46,34 @@ fn a_planned_stop_ends_if_nobody_answers() {
 }
 
 #[test]
+fn exclusive_addresses_go_at_once_and_come_back_if_nobody_takes_them() {
+    let mut config = router(V, 0, Version::V2, Family::V4, 150);
+    config.is_exclusive = true;
+    let mut lan = lan(vec![config]);
+    lan.boot(0);
+    lan.run(ms(5000));
+    fifo(&mut lan, 0);
+    let router = lan.id(0, V);
+    for is_called_off in [false, true] {
+        lan.input(0, Input::Handover { router });
+        assert_eq!(lan.holders(V), Vec::<usize>::new());
+        lan.check_held();
+        if is_called_off {
+            lan.input(0, Input::Reclaim { router });
+        } else {
+            lan.run(ms(1050));
+        }
+        assert_eq!(lan.holders(V), [0]);
+        assert_eq!(fifo(&mut lan, 0), ["INSTANCE V MASTER 150"], "its routes are gone");
+    }
+    lan.input(0, Input::Stop);
+    lan.input(0, Input::Reclaim { router });
+    assert_eq!(lan.holders(V), Vec::<usize>::new());
+    until(&mut lan, |lan| lan.nodes[0].stopped);
+    assert_eq!(lan.broken, None);
+}
+
+#[test]
 fn a_release_withdraws_at_once() {
     let mut lan = settled(pair(150, 100));
     let sent = lan.nodes[0].sent;

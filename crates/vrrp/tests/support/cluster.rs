@@ -5,8 +5,8 @@
 //!
 //! - always: Hold and Withdraw alternate, the kernel has what the engine says, no flood of packets;
 //! - in the calm: one master for each virtual router, and the right one; nothing changes any more;
-//! - after the calm: a planned stop or a handover leaves no gap, nor does the end of a partition, and
-//!   a death is made up for in time.
+//! - after the calm: a planned stop or a handover leaves no gap (but in exclusive addresses), nor does the end of a
+//!   partition, and a death is made up for in time.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -129,6 +129,8 @@ impl Story {
                         config.higher_prio_send_advert = higher_advert;
                         config.down_timer_adverts = down_adverts;
                         config.owner_ignore_adverts = owner && node == 0 && equal;
+                        // All routers of some clusters, and in others the first one beside ordinary ones.
+                        config.is_exclusive = seed % 8 == 6 || seed % 8 == 7 && n == 0;
                         if is_unicast {
                             unicast(&mut config, node, segment, nodes);
                         }
@@ -503,9 +505,12 @@ impl Story {
         } else {
             self.names.iter().filter(|name| self.lan.holders(name) == [master]).cloned().collect()
         };
+        let configs = self.lan.nodes[master].config.routers.iter();
+        let overlapping = configs.filter(|it| !it.is_exclusive && routers.contains(&it.name));
+        let overlapping: Vec<String> = overlapping.map(|it| it.name.clone()).collect();
         match self.rng.u8(0..4) {
             0 => {
-                self.lan.no_gap.clone_from(&routers);
+                self.lan.no_gap = overlapping;
                 self.lan.input(master, Input::Stop);
                 let longest = self.down_time();
                 if !self.lan.run_until(longest, |lan| lan.nodes[master].stopped) {
@@ -524,7 +529,7 @@ impl Story {
                 }
             }
             1 => {
-                self.lan.no_gap.clone_from(&routers);
+                self.lan.no_gap = overlapping;
                 let router = self.lan.id(master, &self.names[0]);
                 self.lan.input(master, Input::Handover { router });
                 let time = self.down_time();
