@@ -39,6 +39,8 @@ pub(super) const SIGKILL: i32 = 9;
 const PAUSE: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
 const PATIENCE: u64 = 1_500_000_000 + RELEASE_WITHIN.as_nanos() as u64;
+/// What came of an upgrade whose worker has ended before it served.
+const BEHIND: &str = "the new program cannot serve: the worker of the old one goes on";
 
 pub(super) struct Master {
     pub(super) options: Options,
@@ -310,17 +312,17 @@ impl Master {
             }
             return None;
         }
-        self.history.died(&programs::said(status));
-        if !self.has_served {
-            self.is_behind = self.return_to_former();
-            if !self.is_behind {
-                return Some(1);
-            }
-            crate::systemd::status(
-                "the new program cannot serve: the worker of the old one goes on",
-            );
+        if !self.has_served && self.return_to_former() {
+            self.is_behind = true;
+            orders::lock(&self.overview).reloads.1 += 1;
+            self.tell_refusal(format!("{BEHIND}; the log says why"));
+            crate::systemd::status(BEHIND);
             crate::systemd::ready();
             return None;
+        }
+        self.history.died(&programs::said(status));
+        if !self.has_served {
+            return Some(1);
         }
         if code == 0 {
             // The worker was stopped by somebody else.

@@ -149,11 +149,16 @@ impl Master {
 
     /// A reload was refused: the journal, the worker, whom people ask, and the service manager are told.
     pub(super) fn stays(&mut self, reason: String) {
+        self.tell_refusal(reason);
+        tell_of_failure();
+    }
+
+    /// The same without the service manager.
+    pub(super) fn tell_refusal(&mut self, reason: String) {
         if let Some(worker) = &self.worker {
             passing::tell_refusal(&reason, &worker.channel);
         }
         self.history.refused(reason);
-        tell_of_failure();
     }
 
     fn renew(&mut self) -> Result<(), String> {
