@@ -37,6 +37,8 @@ pub enum Capability {
     IpcLock = 14,
     /// Load kernel modules (ip_vs).
     SysModule = 16,
+    /// Change the root of the file system.
+    SysChroot = 18,
     /// Read files in /proc of other users' processes.
     SysPtrace = 19,
     /// Change the network namespace.

@@ -17,13 +17,14 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
 use super::child::{END, FILES, Worker};
+use super::confinement::{Confinement, confines};
 use super::history::History;
 use super::keeper::{Heard, Vault};
 use super::orders::{self, Present, Shared};
 use super::passing::Generation;
 use super::programs::{self, Programs};
 use super::record::Record;
-use super::relief::{self, Relief};
+use super::relief::Relief;
 use super::reload::{Upgrading, tell_of_failure};
 use super::serve::{self, HANGING, REFUSED, SERVING};
 use super::start::{self, Paused};
@@ -59,6 +60,8 @@ pub(super) struct Master {
     pub(super) relief: Option<Relief>,
     /// A configuration has had `chroot`, `user` or `group`.
     pub(super) is_confined: bool,
+    /// Those of the configuration that we began with.
+    pub(super) confinement: Confinement,
     /// When to start a worker, if none is running.
     start_at: u64,
     /// The signal that stops us, and when the worker is killed.
@@ -149,7 +152,8 @@ pub(super) fn run(
         directory,
         former,
         relief: None,
-        is_confined: relief::confines(&config),
+        is_confined: confines(&config),
+        confinement: Confinement::of(&config),
         generation: Generation::new(options.clone(), record, &listeners),
         start_at: events.now(),
         worker: None,

@@ -18,6 +18,7 @@
 //! | the socket by which `track_proxy` depends on it | `watched` |
 //! | the master and its worker | `master`, `child`, `worker` |
 //! | its reloads; another worker or version takes over | `reload`, `relief`, `upgrade` |
+//! | whether the next worker could have its `chroot`, `user` and `group` | `confinement` |
 //! | the journal | `history` |
 //! | files of certificates that authorities make | `keeper` |
 //! | sections `program`: what the master starts besides | `programs` |
@@ -25,6 +26,7 @@
 //! | what goes from one to the other | `passing`, `record` |
 
 mod child;
+mod confinement;
 mod entrance;
 mod history;
 mod inherit;

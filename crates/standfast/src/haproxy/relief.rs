@@ -7,6 +7,7 @@ use sys::channel::Incoming;
 use sys::signals::Signal;
 
 use super::child::Worker;
+use super::confinement::confines;
 use super::master::{Master, SIGKILL};
 use super::watched::WatchSocket;
 
@@ -45,12 +46,6 @@ pub(super) struct Relief {
     pid: u32,
     /// Where the new one is to be watched. Who tracks the proxy must hear both, or it takes the old one's end for a stop.
     pub(super) watched: Option<WatchSocket>,
-}
-
-/// Whether a worker that begins with this configuration gives up something that the master has.
-pub(super) fn confines(config: &Config) -> bool {
-    let global = &config.global;
-    global.chroot.is_some() || global.uid.is_some() || global.gid.is_some()
 }
 
 impl Master {

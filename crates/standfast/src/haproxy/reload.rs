@@ -8,6 +8,7 @@ use haproxy_cfg::Environment;
 use proxy::listen::{self, Listeners};
 use sys::signals::Signal;
 
+use super::confinement::Confinement;
 use super::master::{Master, TRIED};
 use super::passing::{self, Generation};
 use super::record::{Record, Recorder, Renewed};
@@ -163,6 +164,16 @@ impl Master {
 
     fn renew(&mut self) -> Result<(), String> {
         let prepared = self.read_again(Recorder::default())?;
+        let confinement = Confinement::of(&prepared.0.config);
+        if let Some(obstacle) = confinement.obstacle() {
+            let text = format!("no new worker could start: {obstacle}");
+            if confinement != self.confinement {
+                prepared.2.restore_permissions(&self.listeners);
+                return Err(text);
+            }
+            // The file that is in force is no better, and certificates may be waiting.
+            log::warn!("{text}");
+        }
         let read = self.go_over(prepared, false)?;
         self.programs.retire(Signal::DumpData.number());
         self.start_programs(&read.config, true);

@@ -1,0 +1,44 @@
+//! What a worker gives up when it begins: `chroot`, `user` and `group`. A reload does not apply them, so a wrong one would
+//! show only when the next worker is needed.
+
+use std::path::PathBuf;
+
+use haproxy_cfg::model::Config;
+use sys::caps::{self, Capability};
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Confinement {
+    root: Option<PathBuf>,
+    uid: Option<u32>,
+    gid: Option<u32>,
+}
+
+impl Confinement {
+    pub(super) fn of(config: &Config) -> Self {
+        let global = &config.global;
+        Self { root: global.chroot.clone(), uid: global.uid, gid: global.gid }
+    }
+
+    /// Why a child of this process could not begin with it.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        if let Some(root) = self.root.as_ref().filter(|it| !it.is_dir()) {
+            return Some(format!("the folder {} of `chroot` does not exist", root.display()));
+        }
+        let (uid, gid) = sys::users::own_ids();
+        // Who is not root stays what it is, where the file says root.
+        let changes = |id: Option<u32>, own| id.is_some_and(|id| id != own && id != 0);
+        let needs = [
+            ("chroot", self.root.is_some(), Capability::SysChroot),
+            ("user", changes(self.uid, uid), Capability::Setuid),
+            ("group", changes(self.gid, gid), Capability::Setgid),
+        ];
+        let (keyword, ..) =
+            needs.into_iter().find(|(_, is_needed, it)| *is_needed && !caps::has(*it))?;
+        Some(format!("this process lacks the privilege for `{keyword}`"))
+    }
+}
+
+/// Whether a worker that begins with this configuration gives up something that the master has.
+pub(super) fn confines(config: &Config) -> bool {
+    Confinement::of(config) != Confinement::default()
+}
