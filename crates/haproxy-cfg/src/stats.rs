@@ -72,6 +72,9 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             args.rest();
             (&word.text, "")
         });
+        if password.is_empty() && word.text.ends_with(':') {
+            args.warnings.push(crate::users::empty_password(word));
+        }
         let users = &mut stats(draft).users;
         if users.iter().any(|(known, _)| known == user) {
             let message = "'stats auth' : this user has a password already, the line is ignored";

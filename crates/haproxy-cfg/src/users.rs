@@ -4,8 +4,9 @@ use sample::users::{Password, User, UserList};
 
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
-use crate::diagnostics::{Consistency, Finding, Usage};
+use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{Keyword, key, listed, place::ANY, similar};
+use crate::lexer::Word;
 use crate::reader::Section;
 use crate::small_sections;
 
@@ -62,8 +63,11 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
             }
             // It may be empty, as a variable that is not set.
             "insecure-password" => {
-                let password = args.word().map(|word| word.text.clone());
-                user.password = Password::Plain(password.unwrap_or_default());
+                let password = args.word().map_or("", |word| word.text.as_str());
+                if password.is_empty() {
+                    args.warnings.push(empty_password(word));
+                }
+                user.password = Password::Plain(password.to_owned());
             }
             "groups" => user.groups = parts(args),
             _ => {
@@ -79,6 +83,14 @@ fn user(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
         it.list.users.push(user);
     }
     Ok(())
+}
+
+/// HAProxy says nothing of it, so `zero-warning` must not count it.
+pub(crate) fn empty_password(word: &Word) -> Finding {
+    Finding::warning(Usage::Value, "the password is empty: whoever knows this user's name gets in")
+        .class(HaproxyLevel::Notice)
+        .at(word.place, "")
+        .help("is it a variable that is not set?")
 }
 
 /// Reads a section, and those of the same name that follow it before any other list: HAProxy ignores only their heads.
