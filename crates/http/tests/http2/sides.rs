@@ -1,0 +1,206 @@
+//! Both sides of a connection are ours.
+
+use http::Head;
+use http::h1::{Framing, Limits};
+use http::h2::{Connection, Read, Role, Settings};
+
+use crate::{CONTINUATION, HEADERS, PING, frame, frames};
+
+/// Both sides of a connection, which know each other's settings.
+fn sides() -> [Connection<()>; 2] {
+    let mut sides =
+        [Role::Client, Role::Server].map(|role| Connection::new(role, Settings::default()));
+    let [client, server] = &mut sides;
+    exchange(client, server);
+    sides
+}
+
+/// Lets each side hear what the other one says, until there is nothing left.
+fn exchange(client: &mut Connection<()>, server: &mut Connection<()>) {
+    while !(client.output().is_empty() && server.output().is_empty()) {
+        let taken = server.receive(client.output());
+        client.sent(taken);
+        let taken = client.receive(server.output());
+        server.sent(taken);
+    }
+}
+
+/// Opens a stream whose request has a body.
+fn post(client: &mut Connection<()>) -> Option<u32> {
+    let id = client.open()?;
+    client.send_head(id, &Head::request(b"POST", b"/", http::Version::Http11), false, b"https");
+    Some(id)
+}
+
+/// Sends as much as the windows allow.
+fn upload(client: &mut Connection<()>, server: &mut Connection<()>, id: u32) {
+    exchange(client, server);
+    while let Some(room @ 1..) = client.room(id) {
+        client.send(id, &vec![0; room], false);
+        exchange(client, server);
+    }
+}
+
+#[test]
+fn one_upload_goes_on_while_all_others_wait() {
+    let [mut client, mut server] = sides();
+    while let Some(id) = post(&mut client) {
+        upload(&mut client, &mut server, id);
+    }
+    assert_eq!(server.streams(), 100);
+    for _ in 0..3 {
+        assert_eq!(server.read(1, &mut vec![0; 65_535]), Read::Data(65_535));
+        upload(&mut client, &mut server, 1);
+    }
+}
+
+#[test]
+fn the_window_of_an_upload_grows_as_it_is_taken() {
+    let mut client = Connection::new(Role::Client, Settings::default());
+    let settings = Settings { growth: 1_000_000, streams: 2, ..Settings::default() };
+    let mut server = Connection::new(Role::Server, settings);
+    // The first one ends with a full window, which must not hold up the second.
+    for _ in 0..2 {
+        let id = post(&mut client).unwrap();
+        for window in [65_535, 131_070, 262_140, 524_280, 1_048_560, 1_065_535, 1_065_535] {
+            server.read(id, &mut vec![0; window]);
+            upload(&mut client, &mut server, id);
+            assert_eq!(server.unread(id), window);
+        }
+    }
+}
+
+#[test]
+fn sides_that_both_have_much_to_say_do_not_wait_for_each_other() {
+    let [mut client, mut server] = sides();
+    let id = post(&mut client).unwrap();
+    exchange(&mut client, &mut server);
+    server.send_head(id, &Head::response(200, b"", http::Version::Http11), false, b"");
+    for side in [&mut client, &mut server] {
+        while let Some(room @ 1..) = side.room(id) {
+            side.send(id, &vec![0; room], false);
+        }
+    }
+    assert_eq!(server.receive(client.output()), client.output().len());
+    assert_eq!(client.receive(server.output()), server.output().len());
+    let pings = frame(PING, 0, 0, &[0; 8]).repeat(9000);
+    assert!(server.receive(&pings) < 70_000 && server.is_full(), "answers still have a limit");
+}
+
+#[test]
+fn a_server_is_not_told_to_go_away_while_it_has_streams() {
+    let [mut client, mut server] = sides();
+    post(&mut client);
+    exchange(&mut client, &mut server);
+    client.part();
+    assert_eq!(frames(client.output()), []);
+    assert_eq!(client.open(), None);
+}
+
+#[test]
+fn trailers_come_whole_or_not_at_all() {
+    for (length, is_whole) in [(16_000, true), (17_000, false)] {
+        let head = Limits { head: 15_360, ..Limits::default() };
+        let mut server = Connection::new(Role::Server, Settings { head, ..Settings::default() });
+        let mut client = Connection::new(Role::Client, Settings::default());
+        let id = post(&mut client).unwrap();
+        let lines = format!("grpc-message: {}\r\ngrpc-status: 3\r\n", "m".repeat(length));
+        client.send_trailers(id, lines.as_bytes());
+        exchange(&mut client, &mut server);
+        assert_eq!(server.read(id, &mut []), if is_whole { Read::End } else { Read::Reset });
+        assert!(!is_whole || server.trailers(id) == lines.as_bytes());
+    }
+}
+
+#[test]
+fn a_hundred_announcements_at_once_do_not_cost_the_answer() {
+    let [mut client, mut server] = sides();
+    let id = client.open().unwrap();
+    let mut request = Head::request(b"GET", b"/", http::Version::Http11);
+    // Without `Connection: upgrade` it asks for nothing.
+    request.add(b"upgrade", b"websocket");
+    client.send_head(id, &request, true, b"https");
+    exchange(&mut client, &mut server);
+    for _ in 0..100 {
+        server.send_head(id, &Head::response(103, b"", http::Version::Http11), false, b"");
+    }
+    server.send_head(id, &Head::response(200, b"", http::Version::Http11), true, b"");
+    exchange(&mut client, &mut server);
+    let heads = std::iter::from_fn(|| client.take_head(id)).map(|(head, _)| head.status());
+    let heads: Vec<u16> = heads.collect();
+    assert_eq!((heads[0], heads.last()), (103, Some(&200)));
+}
+
+#[test]
+fn an_answer_that_ends_the_connection_is_told_from_none() {
+    let [mut client, _] = sides();
+    let [answered, other] = [(); 2].map(|()| client.open().unwrap());
+    // A head that is far too large.
+    client.receive(&frame(HEADERS, 0, answered, b""));
+    client.receive(&frame(CONTINUATION, 0, answered, &[0; 16_000]).repeat(8));
+    assert!(!client.is_open() && client.is_reset(other));
+    assert_eq!((client.is_broken(answered), client.is_broken(other)), (true, false));
+}
+
+#[test]
+fn both_sides_of_ours_understand_each_other() {
+    let [mut client, mut server] = sides();
+    let id = client.open().unwrap();
+    let mut request = Head::request(b"POST", b"/x", http::Version::Http11);
+    request.add(b"host", b"a.example");
+    // More than a frame.
+    let long = vec![b'x'; 14_000];
+    request.add(b"x-long", &long);
+    client.send_head(id, &request, false, b"https");
+    client.send(id, b"body", false);
+    client.send_trailers(id, b"x-end: 1\r\n");
+    exchange(&mut client, &mut server);
+    assert_eq!(server.accept(), Some(id));
+    let (head, parsed) = server.take_head(id).unwrap();
+    assert_eq!((head.target(), parsed.framing), (&b"/x"[..], Framing::Chunked));
+    assert_eq!(head.get(b"host"), Some(&b"a.example"[..]));
+    assert_eq!(head.get(b"x-long"), Some(&long[..]));
+    let mut room = [0; 9];
+    assert_eq!(server.read(id, &mut room), Read::Data(4));
+    assert_eq!(server.read(id, &mut room), Read::End);
+    assert_eq!(server.trailers(id), b"x-end: 1\r\n");
+    server.send_head(id, &Head::response(103, b"", http::Version::Http11), false, b"");
+    server.send_head(id, &Head::response(204, b"", http::Version::Http11), true, b"");
+    exchange(&mut client, &mut server);
+    assert_eq!(client.take_head(id).unwrap().0.status(), 103);
+    assert_eq!(client.take_head(id).unwrap().0.status(), 204);
+    assert_eq!(client.read(id, &mut room), Read::End);
+    client.leave(id);
+    server.leave(id);
+    server.part();
+    exchange(&mut client, &mut server);
+    assert!(client.room_for_streams() == 0 && client.is_open());
+}
+
+#[test]
+fn a_closed_stream_gets_no_more_window() {
+    let [mut client, mut server] = sides();
+    let id = post(&mut client).unwrap();
+    client.send(id, b"", true);
+    exchange(&mut client, &mut server);
+    server.send_head(id, &Head::response(200, b"", http::Version::Http11), false, b"");
+    server.send(id, b"answer", true);
+    exchange(&mut client, &mut server);
+    assert_eq!(client.read(id, &mut [0; 10]), Read::Data(6));
+    assert!(frames(client.output()).iter().all(|(_, _, stream, _)| *stream == 0));
+}
+
+#[test]
+fn values_go_without_the_space_that_rules_leave_around_them() {
+    let [mut client, mut server] = sides();
+    let mut request = Head::request(b"GET", b"/", http::Version::Http11);
+    let mut answer = Head::response(200, b"", http::Version::Http11);
+    request.add(b"x", b" a; b; ");
+    answer.add(b"x", b"a; b;\t");
+    let id = client.open().unwrap();
+    client.send_head(id, &request, true, b"https");
+    assert!(client.output().ends_with(b"x\x05a; b;"));
+    exchange(&mut client, &mut server);
+    server.send_head(id, &answer, true, b"");
+    assert!(server.output().ends_with(b"x\x05a; b;"));
+}
