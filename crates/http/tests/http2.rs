@@ -7,7 +7,7 @@ mod sides;
 
 use http::Head;
 use http::h1::{Framing, write_head};
-use http::h2::{Connection, PREFACE, Read, Reason, Role, Settings};
+use http::h2::{Connection, PREFACE, Read, Reason, Role, Settings, WAITED};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -375,6 +375,34 @@ fn who_floods_is_sent_away() {
     let mut endless = frame(HEADERS, 0, 1, b"");
     endless.extend(frame(CONTINUATION, 0, 1, b"").repeat(100));
     Server::new().ends_with(&endless, calm);
+}
+
+/// Whether a client may stay that gives up 2,000 uploads, each after so many milliseconds and a head with this status.
+fn may_give_up(after: u64, status: u16) -> bool {
+    let mut server = Server::new();
+    for id in (1..4000).step_by(2) {
+        let now = u64::from(id) * 1000;
+        server.0.set_time(now);
+        server.asks(id, END_HEADERS, &POST);
+        server.0.accept();
+        server.0.send_head(id, &Head::response(status, b"", http::Version::Http11), false, b"");
+        server.0.set_time(now + after);
+        server.says(&frame(RST_STREAM, 0, id, &[0, 0, 0, 8]));
+        server.0.leave(id);
+    }
+    server.0.is_open()
+}
+
+#[test]
+fn what_was_waited_for_or_answered_may_be_given_up() {
+    assert!(may_give_up(WAITED, 100) && may_give_up(0, 413));
+    assert!(!may_give_up(WAITED - 1, 100));
+    // But only once.
+    let mut server = Server::new();
+    server.asks(1, WHOLE, &GET);
+    server.0.set_time(WAITED);
+    let resets = frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]).repeat(10_002);
+    server.ends_with(&resets, Reason::EnhanceYourCalm);
 }
 
 #[test]

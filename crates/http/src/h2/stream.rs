@@ -35,6 +35,8 @@ pub(super) struct Stream<W> {
     pub(super) reset: Option<Reason>,
     /// By the other side.
     pub(super) left: bool,
+    /// From this time on a client may give it up: see [`super::WAITED`].
+    pub(super) due: u64,
     /// By us, because of fields that are wrong or too many, or of a frame that has ended the connection.
     pub(super) broken: bool,
     /// So many bytes we may send. Settings can make it negative.
@@ -88,6 +90,7 @@ impl<W: Default> Stream<W> {
             said: false,
             reset: None,
             left: false,
+            due: 0,
             broken: false,
             window,
             allowed,

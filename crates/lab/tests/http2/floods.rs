@@ -154,6 +154,28 @@ fn floods_harm_nobody_else() {
     assert!(idle < Duration::from_millis(200), "{idle:?} of work for nobody");
 }
 
+/// As calls of gRPC do that run into their deadlines.
+#[test]
+fn who_gives_up_what_he_has_waited_for_may_stay() {
+    let waits = "  http-request wait-for-body time 10s if METH_POST\n  default_backend";
+    let config = CONFIG.replace("SERVER", "1").replace("  default_backend", waits);
+    let subject = Subject::start("deadlines", &config);
+    let mut peer = Peer::client(subject.port, &frame(SETTINGS, 0, 0, b""));
+    let post =
+        [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a.example")];
+    let deadline = Instant::now() + Duration::from_secs(30);
+    for round in 0..15 {
+        let ids = (0..90).map(|at| round * 200 + at * 2 + 1);
+        peer.say(ids.clone().flat_map(|id| headers(id, END_HEADERS, &post)).collect::<Vec<_>>());
+        let last = round * 200 + 199;
+        peer.say(get(last, "/hello"));
+        let answer = peer.until(deadline, |frame| frame.kind == HEADERS && frame.stream == last);
+        assert!(answer.is_some(), "round {round}");
+        thread::sleep(Duration::from_millis(60));
+        peer.say(ids.flat_map(|id| number(RST_STREAM, id, 8)).collect::<Vec<_>>());
+    }
+}
+
 /// CVE-2025-8671, "MadeYouReset".
 #[test]
 fn a_stream_that_is_made_to_fail_at_once_reaches_no_server() {

@@ -520,6 +520,42 @@ fn whoever_gives_up_all_he_asks_for_is_sent_away() {
     assert_eq!(ended.as_deref(), Ok("EXCESSIVE_LOAD"));
 }
 
+#[test]
+fn whoever_gives_up_what_he_has_waited_for_may_stay() {
+    if is_other() {
+        return;
+    }
+    let subject = start("http3-deadlines", NOWHERE);
+    let post = [
+        (":method", "POST"),
+        (":scheme", "https"),
+        (":path", "/body"),
+        (":authority", "a.example"),
+    ];
+    let ended = run(async {
+        let endpoint = endpoint();
+        let connection = connect(&endpoint, subject.port).await;
+        let asking = async {
+            for _ in 0..15 {
+                let mut streams = Vec::new();
+                for _ in 0..90 {
+                    let Ok((mut sending, hearing)) = connection.open_bi().await else { return };
+                    let _ = sending.write_all(&fields(&post)).await;
+                    streams.push((sending, hearing));
+                }
+                tokio::time::sleep(Duration::from_millis(150)).await;
+                for (mut sending, mut hearing) in streams {
+                    let _ = sending.reset(VarInt::from_u32(0x10c));
+                    let _ = hearing.stop(VarInt::from_u32(0x10c));
+                }
+            }
+        };
+        timeout(Duration::from_secs(30), asking).await.expect("room for streams");
+        connection.close_reason().map(|error| ending(&error))
+    });
+    assert_eq!(ended, None);
+}
+
 /// How many of 50 new clients another process hears that listens at the same port.
 fn others_hear(port: u16) -> usize {
     let address: SocketAddr = ([127, 0, 0, 1], port).into();

@@ -164,7 +164,10 @@ impl Codec {
     /// Takes what came from the socket; returns how many bytes that were.
     pub(super) fn receive(&mut self, input: &[u8]) -> usize {
         match self {
-            Self::Http2(it) => it.receive(input),
+            Self::Http2(it) => {
+                it.set_time(crate::clock::now());
+                it.receive(input)
+            }
             Self::FastCgi(it, listener) => {
                 let taken = it.receive(input);
                 let errors = it.take_errors();

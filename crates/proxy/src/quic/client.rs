@@ -7,7 +7,7 @@ use std::task::Context;
 
 use http::Head;
 use http::h1::Parsed;
-use http::h2::{Read, Reason, Settings};
+use http::h2::{Read, Reason, Settings, WAITED};
 use http::h3::{self, Code, Failure, Peer, Reader, Request, Seen};
 use quinn_proto::{Dir, Event, ReadError, Side, StreamEvent, StreamId, VarInt, WriteError};
 
@@ -48,6 +48,8 @@ struct Exchange {
     reset: bool,
     /// Nobody uses it any more: only `out` is to go.
     left: bool,
+    /// From this time on the client may give it up: see [`WAITED`].
+    due: Millis,
     /// It came a while ago.
     old: bool,
 }
@@ -306,6 +308,7 @@ impl Client {
                         said: false,
                         reset: false,
                         left: false,
+                        due: clock::now() + WAITED,
                         old: false,
                     });
                     self.take_in(self.exchanges.len() - 1);
@@ -407,8 +410,14 @@ impl Client {
 
     /// The client has given it up.
     fn give_up(&mut self, at: usize) {
-        self.nuisance += BROKEN_OFF;
         let exchange = &mut self.exchanges[at];
+        // It says so for each direction.
+        if !exchange.reset {
+            self.nuisance = match clock::now() < exchange.due {
+                true => self.nuisance + BROKEN_OFF,
+                false => self.nuisance.saturating_sub(BROKEN_OFF),
+            };
+        }
         (exchange.reset, exchange.out) = (true, Vec::new());
         let (id, nobody) = (exchange.id, !exchange.begun || exchange.left);
         self.changed.push(id);
@@ -577,6 +586,9 @@ impl Client {
 
     pub(crate) fn send_head(&mut self, id: u32, head: &Head, ends: bool) {
         let Some(at) = self.speaking(id) else { return };
+        if head.status() >= 200 {
+            self.exchanges[at].due = 0;
+        }
         let mut out = Vec::with_capacity(512);
         h3::write_response(head, &mut out);
         self.exchanges[at].refused = head.status() >= 300;

@@ -38,6 +38,9 @@ const MOST_OUTPUT_TO_SERVERS: usize = 4 * MOST_OUTPUT;
 const PATIENCE: u32 = 10_000;
 /// A stream that is broken off counts as so many of them, and one that ends as it should makes up for that.
 const BROKEN_OFF: u32 = 10;
+/// A stream that its client gives up after so many milliseconds, or after the head of its answer, has ended as it should:
+/// it has held its place as long as others do. Calls with a deadline of 50 ms are to be among these.
+pub const WAITED: u64 = 40;
 /// Heads of a response that may wait. Of those that announce another one no more are kept.
 const MOST_HEADS: usize = 32;
 /// No window can be larger.
@@ -165,6 +168,8 @@ pub struct Connection<W> {
     silent: bool,
     ended: bool,
     nuisance: u32,
+    /// See [`Self::set_time`].
+    now: u64,
     /// See [`Self::take_malformed`].
     malformed: u32,
 }
@@ -228,6 +233,7 @@ impl<W: Default> Connection<W> {
             silent: false,
             ended: false,
             nuisance: 0,
+            now: 0,
             malformed: 0,
         }
     }
@@ -367,6 +373,11 @@ impl<W: Default> Connection<W> {
     /// How many requests were reset since the last call because they were none: nobody serves these.
     pub fn take_malformed(&mut self) -> u32 {
         std::mem::take(&mut self.malformed)
+    }
+
+    /// What is [received](Self::receive) from now on came at this time, in milliseconds since any moment.
+    pub fn set_time(&mut self, now: u64) {
+        self.now = now;
     }
 
     /// Some time has passed: what was a nuisance is forgotten.

@@ -3,7 +3,9 @@
 use super::super::frame::{self, PREFACE, Reason, flag, kind, setting};
 use super::super::message::{self, Flaw};
 use super::super::stream::Stream;
-use super::{BROKEN_OFF, Block, Connection, FIRST_WINDOW, LARGEST, MOST_HEADS, PATIENCE, Role};
+use super::{
+    BROKEN_OFF, Block, Connection, FIRST_WINDOW, LARGEST, MOST_HEADS, PATIENCE, Role, WAITED,
+};
 use crate::h1::{self, Framing, Limits, Parsed};
 use crate::{Head, Version};
 
@@ -112,11 +114,18 @@ impl<W: Default> Connection<W> {
                 size(4)?;
                 self.is_known(head.stream)?;
                 self.abandoned.expects(head.stream, true);
-                let Some(stream) = self.find(head.stream) else { return self.annoy(1) };
+                let now = self.now;
+                let stream = self.find(head.stream).filter(|it| !it.left);
+                let Some(stream) = stream else { return self.annoy(1) };
+                let is_hasty = now < stream.due;
                 stream.reset.get_or_insert(Reason::Cancel);
                 stream.left = true;
                 self.tell(head.stream);
-                self.annoy(BROKEN_OFF)
+                if is_hasty {
+                    return self.annoy(BROKEN_OFF);
+                }
+                self.nuisance = self.nuisance.saturating_sub(BROKEN_OFF);
+                Ok(())
             }
             kind::SETTINGS if head.has(flag::ACK) => size(0),
             kind::SETTINGS => {
@@ -409,6 +418,7 @@ impl<W: Default> Connection<W> {
         let allowed = self.ours.window.max(FIRST_WINDOW);
         let mut stream = Box::new(Stream::new(id, self.theirs.window, allowed.into()));
         stream.begun = true;
+        stream.due = self.now + WAITED;
         stream.heard = ends;
         if let Framing::Length(length) = parsed.framing {
             stream.expected = Some(length);

@@ -169,6 +169,9 @@ impl<W: Default> Connection<W> {
             return;
         }
         stream.said = ends;
+        if head.status() >= 200 {
+            stream.due = 0;
+        }
         let asks = head.status() == 0;
         if asks {
             stream.asked = Asked {
