@@ -110,22 +110,26 @@ pub async fn run(
 }
 
 /// Runs a command like [`run`], and returns how it ended without interpreting it.
+///
+/// # Errors
+/// There are no descriptors, processes or memory for it, which is not the fault of the command.
 pub async fn outcome(
     command: &ScriptCommand,
     within: Duration,
     owner: u64,
     reaper: &ChildReaper,
-) -> Outcome {
+) -> Result<Outcome, NotStarted> {
     let began = Instant::now();
     if let Some(count) = reaper.living.unkillable(owner, began) {
-        return Outcome::NotStarted(ScriptFailure::Unkillable { count }.to_string());
+        return Ok(Outcome::NotStarted(ScriptFailure::Unkillable { count }.to_string()));
     }
     match reaper.start(command, owner) {
         Ok(script) => {
             let mut deadline = Deadline::since(began, within);
-            deadline.wait(script.outcome()).await.unwrap_or(Outcome::TimedOut)
+            Ok(deadline.wait(script.outcome()).await.unwrap_or(Outcome::TimedOut))
         }
-        Err(not_started) => Outcome::NotStarted(not_started.reason),
+        Err(not_started) if not_started.is_shortage => Err(not_started),
+        Err(not_started) => Ok(Outcome::NotStarted(not_started.reason)),
     }
 }
 

@@ -306,7 +306,8 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
     }
 }
 
-fn is_exhausted(error: &io::Error) -> bool {
+/// We have no descriptors or no memory left.
+pub(crate) fn is_exhausted(error: &io::Error) -> bool {
     use nix::libc::{EMFILE, ENFILE, ENOBUFS, ENOMEM};
     matches!(error.raw_os_error(), Some(EMFILE | ENFILE | ENOBUFS | ENOMEM))
 }

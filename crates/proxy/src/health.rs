@@ -51,6 +51,7 @@ use subject::Subject;
 
 use crate::background::Background;
 use crate::clock;
+use crate::log::level;
 use crate::state::{ServerState, World, lock};
 
 /// How often servers in a slow start get more.
@@ -137,7 +138,17 @@ async fn wait_for_check(server: &ServerState, next: Instant) {
 /// A check ended.
 fn checked(subject: &Subject, verdict: Verdict) {
     let server = &*subject.server;
-    let Some(outcome) = verdict.status.outcome() else { return };
+    let was_put_off =
+        server.checks.put_off.swap(verdict.status.outcome().is_none(), Ordering::Relaxed);
+    let Some(outcome) = verdict.status.outcome() else {
+        if !was_put_off {
+            let text =
+                format!("Server {} cannot be checked for now: {}.", subject.name(), verdict.info);
+            log::warn!("{text}");
+            subject.world.logger().event(&subject.proxy.config.logs, level::WARNING, &text);
+        }
+        return;
+    };
     if outcome == Outcome::Failed && lock(&server.health).check().is_up() {
         server.checks.failures.fetch_add(1, Ordering::Relaxed);
     }

@@ -14,7 +14,7 @@ pub(super) use probe::command::ChildReaper;
 use sys::process::in_path;
 use sys::script::{Outcome, ScriptCommand};
 
-use super::subject::Subject;
+use super::subject::{Subject, put_off};
 
 /// Where programs are searched for that have no path, unless `external-check path` says so.
 const PATH: &str = "/bin:/usr/bin";
@@ -30,7 +30,11 @@ pub(super) async fn run(
     let program = in_path(command, OsStr::new(path.unwrap_or(PATH)));
     let command = prepared(ScriptCommand::new(program), subject, path);
     let owner = std::sync::Arc::as_ptr(&subject.server).addr() as u64;
-    match probe::command::outcome(&command, within, owner, reaper).await {
+    let outcome = match probe::command::outcome(&command, within, owner, reaper).await {
+        Ok(outcome) => outcome,
+        Err(shortage) => return put_off(shortage.reason),
+    };
+    match outcome {
         Outcome::Exited(0) => Verdict::new(Status::ProcessOk),
         Outcome::Exited(status) => Verdict::new(Status::ProcessError).code(status.into()),
         Outcome::Signalled(_) => Verdict::new(Status::ProcessError).code(-1),

@@ -15,11 +15,12 @@ use haproxy_cfg::model::server::Source;
 use http::Head;
 use http::h1::{self, Limits};
 use http::h2::Settings;
-use probe::{AfterConnect, Cause, Target};
+use probe::{AfterConnect, Cause, Errno, Target};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, timeout_at};
 
-use super::subject::{Subject, no_address};
+use super::subject::{Subject, no_address, put_off};
+use crate::accept::is_exhausted;
 use crate::buffer::Buffer;
 use crate::connect_spec::{Protocol, To, proxy_values};
 use crate::fcgi;
@@ -223,6 +224,7 @@ impl Link {
     ) -> Result<Self, Verdict> {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::TimedOut => Verdict::new(Status::L4Timeout),
+            _ if is_exhausted(&error) => put_off(Errno::of(&error).to_string()),
             _ => Verdict::error(Status::L4Connection, &error),
         };
         deadline.connecting();
@@ -386,6 +388,11 @@ async fn connect(
                 nix::libc::ENETUNREACH => problem(&format!("General socket error ({errno})")),
                 _ => problem(&errno.to_string()),
             }
+        }
+        cause @ Cause::Socket { error, .. }
+            if is_exhausted(&io::Error::from_raw_os_error(error.0)) =>
+        {
+            put_off(cause.to_string())
         }
         cause => Verdict::new(Status::SocketError).info(cause.to_string()),
     })

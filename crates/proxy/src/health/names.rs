@@ -132,6 +132,8 @@ pub(super) enum Trouble {
     NoRecord,
     Refused,
     Timeout,
+    /// We have no descriptor or no memory for the question.
+    Unasked,
     Other,
 }
 
@@ -147,6 +149,7 @@ impl Trouble {
             Self::NoName => hold.nx,
             Self::Refused => hold.refused,
             Self::Timeout => hold.timeout,
+            Self::Unasked => Duration::from_millis(clock::NEVER),
             Self::NoRecord | Self::Other => hold.other,
         }
     }
@@ -157,7 +160,7 @@ impl Trouble {
             Self::NoName => "DNS NX status",
             Self::Refused => "DNS refused status",
             Self::Timeout => "DNS timeout status",
-            Self::NoRecord | Self::Other => "unspecified DNS error",
+            Self::NoRecord | Self::Unasked | Self::Other => "unspecified DNS error",
         }
     }
 }
@@ -501,7 +504,9 @@ async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<
     };
     match ask(other).await {
         // The name server may have come back between the two questions.
-        Ok(others) if why == Trouble::Timeout => Ok(ask(order[0]).await.unwrap_or(others)),
+        Ok(others) if matches!(why, Trouble::Timeout | Trouble::Unasked) => {
+            Ok(ask(order[0]).await.unwrap_or(others))
+        }
         // That one family does not exist says nothing if the other was not answered.
         Err(_) if !why.is_denial() => Err(why),
         second => second,
@@ -559,6 +564,7 @@ async fn first_answer<T: 'static>(
             Ok(found) => return Ok(found),
             // What another one has answered says more.
             Err(Trouble::Timeout) => {}
+            Err(Trouble::Unasked) if trouble != Trouble::Timeout => {}
             Err(why) => trouble = why,
         }
         if trouble.is_denial() {

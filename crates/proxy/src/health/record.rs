@@ -29,6 +29,8 @@ pub struct Record {
     pub outages: Outages,
     /// The number of the configuration of the last reload, until a check has passed since; else 0.
     pub(crate) untried: AtomicU64,
+    /// The last check could not be made, and that has been told.
+    pub(super) put_off: AtomicBool,
     /// The next check is to come early: there were errors in traffic.
     pub(super) soon: Notify,
     /// Checks that were begun since the last one came to its end.

@@ -160,6 +160,11 @@ impl Subject {
     }
 }
 
+/// We lack descriptors or the like for a check: that says nothing of the server, which stays as it is.
+pub(super) fn put_off(reason: impl Into<String>) -> Verdict {
+    Verdict::new(Status::Checked).info(reason.into())
+}
+
 /// A server whose name is not known yet.
 pub(super) fn no_address() -> Verdict {
     Verdict::new(Status::SocketError).info("the server has no address yet")

@@ -36,7 +36,7 @@ impl Tally {
             Some(Trouble::NoName) => &self.missing,
             Some(Trouble::Timeout) => &self.timeouts,
             Some(Trouble::Refused) => &self.refused,
-            Some(Trouble::NoRecord | Trouble::Other) => &self.other,
+            Some(Trouble::NoRecord | Trouble::Unasked | Trouble::Other) => &self.other,
         });
     }
 }

@@ -3,6 +3,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use super::Trouble;
+use crate::accept::is_exhausted;
 
 /// Answers of this length by UDP are asked for at least: every network carries them.
 const LEAST_PAYLOAD: u16 = 1232;
@@ -102,8 +104,7 @@ impl Client {
         question.metadata.recursion_desired = true;
         question.add_query(query).set_edns(edns);
         let part = match self.by_udp {
-            // Who cannot be reached does not answer.
-            Some(to) => match self.datagrams(to, &question).await.map_err(|_| Trouble::Timeout)? {
+            Some(to) => match self.datagrams(to, &question).await.map_err(|it| unsent(&it))? {
                 Some(answer) if !answer.truncation => return Ok(answer),
                 part => part,
             },
@@ -193,12 +194,19 @@ async fn receive(socket: &UdpSocket, buffer: &mut [u8], question: &Message) -> O
 
 fn trouble(error: &NetError) -> Trouble {
     match error {
-        // Who cannot be reached does not answer.
-        NetError::Timeout | NetError::Io(_) | NetError::NoConnections => Trouble::Timeout,
+        // The library does not pass on why it has no connection: so we try to make a socket ourselves.
+        NetError::Timeout | NetError::Io(_) | NetError::NoConnections => {
+            UnixDatagram::unbound().map_or_else(|error| unsent(&error), |_| Trouble::Timeout)
+        }
         NetError::Dns(DnsError::ResponseCode(code)) => refusal(*code),
         NetError::Dns(DnsError::NoRecordsFound(none)) => refusal(none.response_code),
         _ => Trouble::Other,
     }
+}
+
+/// Who cannot be reached does not answer, unless the fault is ours.
+fn unsent(error: &io::Error) -> Trouble {
+    if is_exhausted(error) { Trouble::Unasked } else { Trouble::Timeout }
 }
 
 /// What the code of an answer without records says.
