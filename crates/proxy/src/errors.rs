@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use http::h1::Malformed;
 
 use crate::log::accept_date;
-use crate::state::{ProxyState, lock};
+use crate::state::{Label, ProxyState, lock};
 use crate::transaction::Transaction;
 
 /// Of all proxies, since the start.
@@ -29,7 +29,7 @@ struct Refused {
     number: u64,
     client: Option<SocketAddr>,
     /// The other side's proxy, and the server.
-    other: Option<Arc<ProxyState>>,
+    other: Option<Arc<Label>>,
     server: Option<(Arc<str>, u32)>,
     why: Malformed,
     bytes: Vec<u8>,
@@ -43,7 +43,7 @@ impl Errors {
             when: SystemTime::now(),
             number: TOTAL.fetch_add(1, Ordering::Relaxed),
             client: txn.client.source,
-            other: other.cloned(),
+            other: other.map(|it| Arc::clone(&it.label)),
             server: txn.server.as_ref().map(|it| (Arc::clone(&it.config.name), it.config.id)),
             why,
             bytes: bytes[..bytes.len().min(MOST)].to_vec(),
@@ -78,7 +78,7 @@ fn describe(out: &mut String, proxy: &ProxyState, refused: &Refused, response: b
     let what = if response { "response" } else { "request" };
     let named = |name: &str, id: i64| format!("{name} (#{id})");
     let config = &proxy.config;
-    let there = refused.other.as_ref().map(|it| named(&it.config.name, it.config.id.into()));
+    let there = refused.other.as_ref().map(|it| named(&it.name, it.id.into()));
     let server = refused.server.as_ref().map(|(name, id)| named(name, (*id).into()));
     let none = || named("<NONE>", -1);
     let client = refused.client.map_or_else(|| "unix:1".to_owned(), |it| it.to_string());

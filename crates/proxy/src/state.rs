@@ -272,7 +272,7 @@ pub type Seat = (usize, Arc<ServerState>);
 /// Those who wait for a server, and are told which it is.
 pub type Waiters = HashMap<Ticket, Waiter>;
 
-/// What `show sess` calls a frontend.
+/// What `show sess` and `show errors` call a proxy.
 #[derive(Debug)]
 pub struct Label {
     /// Its name.

@@ -1,7 +1,7 @@
 //! Clients that come in the middle of a reload, and those that stay over it.
 
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,43 +46,66 @@ fn who_is_let_in_without_a_certificate_by_the_old_bind_line_does_not_stay() {
     assert!(answer.contains("connection: close"), "{answer}");
 }
 
-/// A client says this, hears an answer that ends with `done`, and stays. Nothing is to be left of the frontends that
-/// so many reloads replace meanwhile: each has its own lists and certificates.
-fn stays_over_reloads(request: &[u8], reloads: usize) {
-    const PATIENCE: Duration = Duration::from_secs(30);
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port");
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The file `/lua`.
+const SCRIPT: &str =
+    "core.register_fetches('mapped', function(txn) return txn.c:map('a', '/none', 'done') end)";
+
+fn free_address() -> SocketAddr {
+    TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port")
+}
+
+/// Says this and hears an answer that ends so.
+fn ask(to: SocketAddr, request: &[u8], end: &[u8]) -> TcpStream {
+    let mut client = TcpStream::connect(to).expect("it listens");
+    client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    client.write_all(request).expect("it reads");
+    let mut answer = Vec::new();
+    while !answer.ends_with(end) {
+        let mut byte = [0];
+        client.read_exact(&mut byte).expect("an answer");
+        answer.extend(byte);
+    }
+    client
+}
+
+/// Nothing is to be left of the first proxy of this file after each of so many reloads: it has its own lists and
+/// certificates. What `before` returns stays meanwhile.
+fn is_forgotten<T>(text: &str, reloads: usize, before: impl FnOnce() -> T) -> (Proxy, T) {
     let load = || {
-        let text = format!(
-            "global\n nbthread 1\nfrontend f\n mode http\n timeout client 10m\n bind {free}\n \
-             http-request return status 200 content-type text/plain string done\n"
-        );
-        let files = Memory::new().with("/cfg", text);
+        let files = Memory::new()
+            .with("/cfg", format!("global\n nbthread 1\n{text}"))
+            .with("/none", "")
+            .with("/lua", SCRIPT);
         let loaded = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files);
         loaded.config.expect("a configuration")
     };
     let listeners = listen::bind(&load()).expect("the port is free");
     let options = run::Options { maxconn: 10, quiet: true, ..run::Options::default() };
     let proxy = Proxy::start(load(), options, listeners.clone()).expect("a proxy");
-    let mut client = TcpStream::connect(free).expect("it listens");
-    client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    client.write_all(request).expect("it reads");
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"done") {
-        let mut byte = [0];
-        client.read_exact(&mut byte).expect("an answer");
-        answer.extend(byte);
-    }
-
+    let stays = before();
     for reload in 1..=reloads {
         let before = Arc::downgrade(&proxy.world().proxies[0].config);
+        let lists: Vec<_> = proxy.world().config.lists.iter().map(Arc::downgrade).collect();
         proxy.reload(load(), listeners.clone(), None, Cause::Reload).expect("a reload");
         let began = Instant::now();
-        while before.strong_count() > 0 {
+        while before.strong_count() > 0 || lists.iter().any(|it| it.strong_count() > 0) {
             assert!(began.elapsed() < PATIENCE, "the frontend before reload {reload} is kept");
             std::thread::sleep(Duration::from_millis(20));
             proxy.retire();
         }
     }
+    (proxy, stays)
+}
+
+/// A client says this, hears an answer, and stays over so many reloads.
+fn stays_over_reloads(request: &[u8], reloads: usize) {
+    let free = free_address();
+    let text = format!(
+        "frontend f\n mode http\n timeout client 10m\n bind {free}\n \
+         http-request return status 200 content-type text/plain string done\n"
+    );
+    let (proxy, _client) = is_forgotten(&text, reloads, || ask(free, request, b"done"));
     assert_eq!(proxy.world().process.clients.all().len(), 1, "the client has stayed");
 }
 
@@ -96,4 +119,18 @@ fn an_idle_client_of_http2_hears_of_each_reload() {
     let settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let get = b"\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a";
     stays_over_reloads(&[&settings[..], get].concat(), 2);
+}
+
+#[test]
+fn a_response_that_was_refused_does_not_keep_its_frontend() {
+    let (free, server) = (free_address(), TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let address = server.local_addr().expect("an address");
+    let text = format!("listen l\n mode http\n bind {free}\n server s {address}\n");
+    let answering = std::thread::spawn(move || {
+        let (mut link, _) = server.accept().expect("the proxy");
+        link.write_all(b"HTTP/1.1 200 OK\r\nno field\r\n\r\n").expect("it reads");
+        link
+    });
+    is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 502")));
+    drop(answering);
 }
