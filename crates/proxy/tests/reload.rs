@@ -134,3 +134,16 @@ fn a_response_that_was_refused_does_not_keep_its_frontend() {
     is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 502")));
     drop(answering);
 }
+
+#[test]
+fn who_follows_a_ring_does_not_keep_the_configuration() {
+    let (free, api) = (free_address(), free_address());
+    let text = format!(
+        " stats socket ipv4@{api}\nring r\nfrontend f\n mode http\n bind {free}\n log ring@r local0\n \
+         log-format done\n http-request return status 200\n"
+    );
+    is_forgotten(&text, 1, || {
+        ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 200");
+        ask(api, b"show events r -w\n", b"done")
+    });
+}

@@ -2,6 +2,7 @@
 //! separated by `;`; payloads after `<<`; an empty line after each answer.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Level};
@@ -155,21 +156,20 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             if verb == "show" || words.iter().take(2).eq(["del", "server"]) {
                 catch_up(proxy).await;
             }
-            let world = proxy.world();
+            // Who follows a ring or waits is not to keep a configuration alive that a reload replaces meanwhile.
             let mut answer = match words.as_slice() {
                 [] if session.interactive => String::new(),
                 words if follows(one) => {
-                    show::follow(stream, world.logger(), words, session.timeout).await?;
+                    let process = Arc::clone(&proxy.world().process);
+                    show::follow(stream, &process.logger, words, session.timeout).await?;
                     String::new()
                 }
-                words if let Some(name) = script::command::find(&world, words) => {
-                    script::command::run(&world, &name, words).await
+                words if let Some(name) = script::command::find(&proxy.world(), words) => {
+                    script::command::run(&proxy.world(), &name, words).await
                 }
                 words => command::run(words, payload, &mut session, proxy),
             };
             if let Some(wait) = session.wait.take() {
-                // A configuration that a reload replaces meanwhile is not to be kept alive.
-                drop(world);
                 answer = wait.end(&mut session, proxy).await;
             }
             if session.over {
