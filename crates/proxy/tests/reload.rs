@@ -147,3 +147,15 @@ fn who_follows_a_ring_does_not_keep_the_configuration() {
         ask(api, b"show events r -w\n", b"done")
     });
 }
+
+#[cfg(feature = "http3")]
+#[test]
+fn a_socket_of_quic_without_clients_does_not_keep_the_configuration() {
+    let (free, quic) = (free_address(), free_address());
+    let text = format!(
+        "frontend f\n mode http\n bind {free}\n bind quic4@{quic} ssl strict-sni crt-list /none\n \
+         http-request return status 200\n"
+    );
+    // Once that is answered, the only thread has begun with both sockets.
+    is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 200")));
+}

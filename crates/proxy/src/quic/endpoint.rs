@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -76,7 +76,8 @@ pub(crate) async fn receive(shared: SharedContext, closing: Closing) {
         Err(error) => return log::error!("cannot listen: {error}"),
     };
     let (sender, mut told) = mpsc::unbounded_channel();
-    let mut socket = Socket::new(shared, context, gate, sender);
+    let mut socket = Socket::new(shared, &context, gate, sender);
+    drop(context);
     socket.serve(&waiting, &mut told, &closing).await;
     // Whoever listens there now is to get all that is not for our clients.
     drop(waiting);
@@ -204,8 +205,8 @@ async fn read_own(ways: Rc<RefCell<Ways>>, waiting: tokio::net::UdpSocket, gate:
 
 struct Socket {
     shared: SharedContext,
-    /// What `config` was made for.
-    context: Rc<ListenerContext>,
+    /// What `config` was made for. Clients may stay away for long: it is not to keep a former configuration.
+    context: Weak<ListenerContext>,
     config: Option<Arc<ServerConfig>>,
     gate: Arc<Gate>,
     handshakes: Arc<AtomicU32>,
@@ -261,14 +262,14 @@ fn config(context: &ListenerContext) -> Option<Arc<ServerConfig>> {
 impl Socket {
     fn new(
         shared: SharedContext,
-        context: Rc<ListenerContext>,
+        context: &Rc<ListenerContext>,
         gate: Arc<Gate>,
         sender: mpsc::UnboundedSender<Told>,
     ) -> Self {
         let own = |what: &[u8]| {
             let mut own = [0; 32];
             // The length is that of the algorithm.
-            let _ = key(&context).expand(&[what], HKDF_SHA256).and_then(|key| key.fill(&mut own));
+            let _ = key(context).expand(&[what], HKDF_SHA256).and_then(|key| key.fill(&mut own));
             own
         };
         let mut settings =
@@ -279,7 +280,7 @@ impl Socket {
             .cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(numbers)))
             .min_reset_interval(Duration::ZERO)
             .supported_versions(vec![VERSION]);
-        let config = config(&context);
+        let (config, context) = (config(context), Rc::downgrade(context));
         let finds_sizes = !gate.state.may_fragment();
         let endpoint = Endpoint::new(Arc::new(settings), config.clone(), finds_sizes, None);
         let (paths, out, since) = (HashMap::new(), Vec::new(), Instant::now());
@@ -288,13 +289,14 @@ impl Socket {
     }
 
     /// What counts now.
-    fn renew(&mut self) {
+    fn renew(&mut self) -> Rc<ListenerContext> {
         let context = current(&self.shared);
-        if !Rc::ptr_eq(&context, &self.context) {
+        if Rc::as_ptr(&context) != self.context.as_ptr() {
             self.config = config(&context);
             self.ways.endpoint.set_server_config(self.config.clone());
-            self.context = context;
+            self.context = Rc::downgrade(&context);
         }
+        context
     }
 
     /// Takes datagrams until others may listen at the address.
@@ -352,7 +354,8 @@ impl Socket {
 
     /// Gives each connection a socket of its own, and closes this one. Connections that can have none end.
     fn part(self) -> Rc<RefCell<Ways>> {
-        let Self { gate, ways, context, .. } = self;
+        let Self { gate, ways, shared, .. } = self;
+        let context = current(&shared);
         let may_part = datagrams::may_part(&gate.socket);
         let namespace = context.bound.bind_state.bind.network.namespace.as_deref();
         let own = |(client, asked)| {
@@ -381,21 +384,20 @@ impl Socket {
     }
 
     fn begin(&mut self, incoming: Incoming) {
-        self.renew();
+        let context = self.renew();
         // Nobody waits in a queue: who gets no answer asks again.
-        let room = free_places(&self.context);
+        let room = free_places(&context);
         if room == 0 {
             return self.ways.endpoint.ignore(incoming);
         }
-        let (bind, tune) =
-            (&self.context.bound.bind_state.bind, &self.context.world.config.global.tune);
-        let Address::Datagram(own) = self.context.bound.listening.endpoint else {
+        let (bind, tune) = (&context.bound.bind_state.bind, &context.world.config.global.tune);
+        let Address::Datagram(own) = context.bound.listening.endpoint else {
             return self.ways.endpoint.ignore(incoming);
         };
         let from = (incoming.remote_address(), incoming.local_ip());
         let asked = incoming.local_ip().map_or(own, |ip| SocketAddr::new(ip, own.port()));
         let ends = (Some(incoming.remote_address()), Some(asked));
-        let must_prove = match admission(&self.context, ends) {
+        let must_prove = match admission(&context, ends) {
             None | Some(Admission::Accept) => false,
             Some(Admission::Retry) => true,
             Some(Admission::Drop) => return self.ways.endpoint.ignore(incoming),
@@ -426,7 +428,7 @@ impl Socket {
                 if let Some(answer) = error.response {
                     let _ = self.gate.send(&answer, &self.ways.out);
                 }
-                return refuse(&self.context, ends, &error.cause.into());
+                return refuse(&context, ends, &error.cause.into());
             }
         };
         let (sender, incoming) = mpsc::unbounded_channel();
@@ -456,6 +458,6 @@ impl Socket {
             mute: AtomicBool::new(false),
             _secured: Secured::begin(),
         };
-        admit(&self.context, connection.into(), ends, None);
+        admit(&context, connection.into(), ends, None);
     }
 }
