@@ -36,6 +36,7 @@ use crate::state::World;
 use crate::transaction::Transaction;
 use crate::worker::here;
 pub(crate) use client::configure;
+pub(crate) use host::forget_former;
 use host::{About, Stage};
 
 /// How scripts give orders to the runtime API, once the proxy runs.

@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 use crate::accept::{self, Admitted, Arrival, ListenerContext, SharedContext};
 use crate::session::BindState;
 use crate::state::{Listening, ProxyState, World};
-use crate::{background, clock, datagrams, idle, outbox, profile, spoe};
+use crate::{background, clock, datagrams, idle, outbox, profile, script, spoe};
 
 /// A thread as others see it.
 #[derive(Debug)]
@@ -171,6 +171,7 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                 Some(Order::Listen(world, sockets, workers)) => {
                     work.listen(&world, sockets, &workers);
                     spoe::end_former(&world);
+                    script::forget_former(&world);
                     work.world = Some(world);
                 }
                 Some(Order::Part) => work.part(),

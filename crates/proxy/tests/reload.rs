@@ -159,3 +159,14 @@ fn a_socket_of_quic_without_clients_does_not_keep_the_configuration() {
     // Once that is answered, the only thread has begun with both sockets.
     is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 200")));
 }
+
+#[cfg(feature = "lua")]
+#[test]
+fn what_a_script_has_looked_up_does_not_keep_the_map() {
+    let free = free_address();
+    let text = format!(
+        " lua-load /lua\nfrontend f\n mode http\n bind {free}\n \
+         http-request return status 200 hdr a %[path,map(/none)] hdr b %[lua.mapped]\n"
+    );
+    is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b"done")));
+}

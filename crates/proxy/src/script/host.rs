@@ -322,6 +322,7 @@ fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, Stri
         Compiler::new(&variables, config.users.clone()).with_lists(config.lists.clone());
     compiler.begin(proxy);
     let made = compiler.expression(&key.2).map_err(|error| error.message)?;
+    forget_former(world);
     COMPILED.with_borrow_mut(|all| {
         if all.len() >= KEPT {
             all.clear();
@@ -329,6 +330,12 @@ fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, Stri
         all.insert(key, made.clone());
     });
     Ok(made)
+}
+
+/// Forgets this thread's expressions of earlier configurations: they hold their maps and lists.
+pub(crate) fn forget_former(world: &World) {
+    COMPILED
+        .with_borrow_mut(|all| all.retain(|(generation, ..), _| *generation >= world.generation));
 }
 
 /// Questions about a connection.
