@@ -5,9 +5,9 @@
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -62,8 +62,15 @@ enum Wish {
     /// clients at once that takes longer than BFD waits.
     Records {
         answer: SyncSender<Records>,
-        follower: Option<SyncSender<Reply>>,
+        follower: Option<Follower>,
     },
+}
+
+/// A client of the event stream.
+struct Follower {
+    events: SyncSender<Reply>,
+    /// Ends with the client's thread. The queue tells that only to who sends, and events may be weeks apart.
+    presence: Weak<()>,
 }
 
 /// All clients.
@@ -71,7 +78,7 @@ pub(crate) struct Clients {
     /// To the thread that starts the clients' threads.
     arrivals: Sender<UnixStream>,
     calls: queue::Receiver<Wish>,
-    streams: Vec<SyncSender<Reply>>,
+    streams: Vec<Follower>,
 }
 
 impl Clients {
@@ -104,6 +111,7 @@ impl Clients {
             let Call { asked, by, answer } = match self.calls.try_recv().ok()? {
                 Wish::Call(call) => call,
                 Wish::Records { answer, follower } => {
+                    self.streams.retain(|it| it.presence.strong_count() > 0);
                     if answer.try_send(records.clone()).is_ok() {
                         self.streams.extend(follower);
                     }
@@ -127,7 +135,7 @@ impl Clients {
 
     /// Sends a record to the clients of the event stream; slow ones are disconnected.
     pub(crate) fn publish(&mut self, record: &Record) {
-        self.streams.retain(|client| client.try_send(Reply::Event(record.clone())).is_ok());
+        self.streams.retain(|it| it.events.try_send(Reply::Event(record.clone())).is_ok());
     }
 }
 
@@ -175,6 +183,7 @@ fn serve(
     stream.set_write_timeout(Some(CLIENT_TIMEOUT))?;
     stream.set_read_timeout(Some(CLIENT_TIMEOUT))?;
     let mut reader = BufReader::new(stream.try_clone()?);
+    let presence = Arc::new(());
     loop {
         let mut line = Vec::new();
         reader.by_ref().take(MAX_REQUEST as u64).read_until(b'\n', &mut line)?;
@@ -207,7 +216,8 @@ fn serve(
                 // A follower that has gone is noticed late: it must not keep out who asks for the state.
                 let Some(other) = Place::take(following, &mut stream) else { return Ok(()) };
                 drop(std::mem::replace(&mut place, other));
-                let (follower, events) = sync_channel(STREAM_QUEUE);
+                let (sender, events) = sync_channel(STREAM_QUEUE);
+                let follower = Follower { events: sender, presence: Arc::downgrade(&presence) };
                 (stored(after, Some(follower)), Some(events))
             }
             Asked::Common(Request::History { subject: None }) => (stored(0, None), None),
@@ -365,7 +375,8 @@ mod tests {
     fn the_event_stream_goes_on_and_a_slow_client_is_cut_off() {
         let mut clients = clients();
         let (full, _kept) = sync_channel(0);
-        clients.streams.push(full);
+        let presence = Arc::new(());
+        clients.streams.push(Follower { events: full, presence: Arc::downgrade(&presence) });
         let mut client = connect(&clients);
         client.write_all(b"{\"request\":\"events\"}\n").unwrap();
         let mut records = Records::default();
@@ -376,6 +387,24 @@ mod tests {
         let mut lines = lines(&client);
         assert_eq!(read(&mut lines), Reply::Records(vec![record()]));
         assert_eq!(read(&mut lines), Reply::Event(record()));
+    }
+
+    #[test]
+    fn followers_that_have_gone_are_forgotten_without_an_event() {
+        let mut clients = clients();
+        for _ in 0..3 {
+            let mut client = connect(&clients);
+            client.write_all(b"{\"request\":\"events\"}\n").unwrap();
+            let is_there = |it: &Follower| it.presence.strong_count() > 0;
+            let has_come = || {
+                assert!(clients.next_call::<Value>(&Records::default()).is_none());
+                clients.streams.iter().any(is_there).then_some(())
+            };
+            within(CLIENT_TIMEOUT, has_come).unwrap();
+            assert_eq!(clients.streams.len(), 1);
+            drop(client);
+            within(CLIENT_TIMEOUT, || (!is_there(&clients.streams[0])).then_some(())).unwrap();
+        }
     }
 
     #[test]
