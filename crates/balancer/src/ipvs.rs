@@ -188,7 +188,7 @@ impl Balancer {
         if first {
             // From now on a failure is probably short.
             self.ipvs.retry = Retry::new(FIRST_REOPEN, REOPEN_INTERVAL);
-            if !self.store.resumed && self.global.lvs.flush {
+            if !self.store.resumed && self.global.lvs.flush && self.may_flush() {
                 let outcome = self.kernel.flush();
                 self.tell_outcome(outcome);
             }
@@ -204,6 +204,11 @@ impl Balancer {
             self.upkeep.begin();
             self.ipvs.retry.reset();
         }
+    }
+
+    /// Without virtual servers the table is somebody else's, whatever `global_defs` says.
+    pub(crate) fn may_flush(&self) -> bool {
+        self.core.count() > 0
     }
 
     /// The table cannot be read: IPVS is closed and opened again later.

@@ -253,7 +253,7 @@ impl Balancer {
             // Removes leftovers of an earlier process, and what could not be removed before.
             cleared = self.clear_table();
             self.clear_marks();
-            if self.global.lvs.flush_on_stop == Some(FlushOnStop::All) {
+            if self.global.lvs.flush_on_stop == Some(FlushOnStop::All) && self.may_flush() {
                 let outcome = self.kernel.flush();
                 self.tell_outcome(outcome);
             }

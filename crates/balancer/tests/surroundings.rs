@@ -193,6 +193,19 @@ fn flushing_takes_everything_with_it_at_start_and_stop_only() {
 }
 
 #[test]
+fn without_virtual_servers_nothing_is_flushed() {
+    let global = "global_defs {\n lvs_flush\n lvs_flush_on_stop\n lvs_sync_daemon lo\n}\n";
+    let scene = Scene::new(global);
+    let foreign = Request::NewService("TCP 198.51.100.99:80".parse().unwrap(), Service::new("wlc"));
+    assert_eq!(scene.kernel.lock().apply(&[foreign]), [Ok(())]);
+    let stage = scene.start();
+    assert_eq!(stage.kernel.lock().contents().len(), 1);
+    stage.reload(&(global.to_owned() + &web("198.51.100.1", "", "")), 2);
+    stage.reload(global, 3);
+    assert_eq!(stage.stop().lock().contents().len(), 1);
+}
+
+#[test]
 fn orders_outlive_a_reload_and_a_conflict_is_told() {
     let text = |weight: u32| web("198.51.100.1", "", &format!("weight {weight}"));
     let stage = Scene::new(&text(3)).start();
