@@ -416,6 +416,21 @@ fn a_tunnel_to_the_other_family_does_not_decide_that_of_a_mark() {
 }
 
 #[test]
+fn the_granularity_tells_the_family_of_a_mark_with_tunnels() {
+    for (granularity, server, family) in [
+        ("64", "192.0.2.2", Family::V6),
+        ("24", "192.0.2.2", Family::V4),
+        ("255.255.255.0", "2001:db8::2", Family::V4),
+    ] {
+        let lowered = read(&format!(
+            "virtual_server fwmark 1 {{\n lb_kind TUN\n persistence_granularity {granularity}\n \
+             real_server {server} {{\n }}\n}}\n"
+        ));
+        assert_eq!(lowered.model.virtual_servers[0].family, family, "{granularity}");
+    }
+}
+
+#[test]
 fn persistence_by_its_parts() {
     let (vs, _) = service("persistence_granularity 255.255.0.0", "");
     assert_eq!(

@@ -119,7 +119,7 @@ impl Context<'_> {
         }
         let usable = readable && servers.iter().any(|(_, place, _)| place.is_some());
         if usable {
-            let of_servers = family_of_servers(&vs, &servers);
+            let of_servers = family_of_servers(&vs, &servers, mask.is_some());
             self.settle_service(&mut vs, family, of_servers);
             self.settle_granularity(&mut vs, mask);
         } else if readable {
@@ -463,8 +463,9 @@ impl Context<'_> {
 type Placed<'i> = (&'i Item, Option<(Host, u16)>, Option<Forwarding>);
 
 /// The family of the first server that is not behind a tunnel. A tunnel may lead to either family: such
-/// servers count only if all agree, and not for a group.
-fn family_of_servers(vs: &VirtualServer, servers: &[Placed<'_>]) -> Option<Family> {
+/// servers count only if all agree, and not for a group. `persistence_granularity` comes before them if it fits
+/// one family only; `mask`: it is written as one.
+fn family_of_servers(vs: &VirtualServer, servers: &[Placed<'_>], mask: bool) -> Option<Family> {
     let is_tunnel = |(block, _, above): &Placed<'_>| {
         let own = block.items().iter().rfind(|it| &*it.keyword == "lvs_method");
         let inherited = matches!(above.unwrap_or(vs.forwarding), Forwarding::Tunnel(_));
@@ -475,7 +476,13 @@ fn family_of_servers(vs: &VirtualServer, servers: &[Placed<'_>]) -> Option<Famil
     if let Some((_, family)) = all.clone().find(|(server, _)| !is_tunnel(server)) {
         return Some(family);
     }
-    let (_, first) = all.next().filter(|_| !matches!(vs.service, Service::Group(_)))?;
+    match (&vs.service, vs.persistence_granularity) {
+        (Service::Group(_), _) => return None,
+        (_, Some(_)) if mask => return Some(Family::V4),
+        (_, Some(33..)) => return Some(Family::V6),
+        _ => {}
+    }
+    let (_, first) = all.next()?;
     all.all(|(_, family)| family == first).then_some(first)
 }
 
