@@ -570,6 +570,10 @@ fn kernel_service(server: &model::VirtualServer, key: &ServiceKey) -> ipvs::Serv
     service.persistence = server.persistence_timeout.map(|timeout| ipvs::Persistence {
         timeout: u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX),
         granularity: match server.persistence_granularity {
+            // In a group of both families: a mask for IPv4 would send whole providers to one server.
+            Some(..=32) if key.family() == Family::V6 && server.family == Family::V4 => {
+                ipvs::Granularity::Host
+            }
             Some(prefix) => ipvs::Granularity::prefix(key.family(), prefix),
             None => ipvs::Granularity::Host,
         },

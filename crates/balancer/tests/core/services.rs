@@ -293,3 +293,17 @@ fn hashing_schedulers_get_their_servers_in_the_order_of_the_file() {
     let order: Vec<_> = service.in_order().map(|(address, _)| address.to_string()).collect();
     assert_eq!(order, [B, C, A]);
 }
+
+#[test]
+fn a_mask_is_not_for_the_ipv6_members_of_a_group() {
+    use netlink::ipvs::Granularity;
+    let world = World::new(
+        "virtual_server_group G {\n 198.51.100.101 80\n 2001:db8::1 80\n}\n\
+         virtual_server group G {\n lb_kind TUN\n protocol TCP\n \
+         persistence_granularity 255.255.255.0\n real_server 203.0.113.11 80 {\n }\n}\n",
+    );
+    let services = world.kernel.services();
+    let found: Vec<_> =
+        services.map(|(_, it)| it.service.persistence.as_ref().unwrap().granularity).collect();
+    assert_eq!(found, [Granularity::Mask([255, 255, 255, 0].into()), Granularity::Host]);
+}
