@@ -9,6 +9,7 @@ use netlink::ipvs::{Destination, Entry, Forwarding, SchedulerFlags, ServiceKey, 
 use super::engine::Core;
 use super::io::Output;
 use super::plan::{SorryPlan, destination};
+use super::server::VirtualServer;
 
 impl Core {
     /// The desired IPVS table.
@@ -92,16 +93,23 @@ impl Core {
                 |sorry: &&SorryPlan| destination(key, sorry.address, sorry.forwarding).is_some();
             let sorry = vs.plan.sorry.as_ref().filter(reaches);
             let active = sorry.is_some() && vs.is_sorry();
+            let failed = failed_destinations(vs, key);
             for server in &vs.servers {
                 // It starts down (`alpha`): what is there stays until its first result.
                 let undecided = !server.alive && !server.told_down && server.order.is_none();
                 let forwarding = vs.plan_of(server).settings.model.forwarding;
+                let place = destination(key, server.address, forwarding);
+                // Written for another port, and its twin has failed: that one decides.
+                let stands_in = place.filter(|it| it.port() != server.address.port());
+                if server.alive && stands_in.is_some_and(|it| failed.contains(&it)) {
+                    continue;
+                }
                 match vs.destination(server, active) {
                     Some(wanted) => add(&mut entry, key, server.address, wanted),
                     None if undecided => {}
                     None => leave_out(&mut entry, key, server.address, forwarding),
                 }
-                if undecided && let Some(address) = destination(key, server.address, forwarding) {
+                if undecided && let Some(address) = place {
                     entry.leave_undecided(address);
                 }
             }
@@ -124,6 +132,15 @@ impl Core {
         }
         Some(entry)
     }
+}
+
+/// The destinations of servers that are down. Without NAT, a server that a group has once for each port is one
+/// destination in each service.
+fn failed_destinations(vs: &VirtualServer, key: &ServiceKey) -> BTreeSet<SocketAddr> {
+    let failed = vs.servers.iter().filter(|server| !server.alive && server.told_down);
+    failed
+        .filter_map(|it| destination(key, it.address, vs.plan_of(it).settings.model.forwarding))
+        .collect()
 }
 
 /// A server that must not get clients now. An earlier daemon that was killed may have left it in the

@@ -307,3 +307,21 @@ fn a_mask_is_not_for_the_ipv6_members_of_a_group() {
         services.map(|(_, it)| it.service.persistence.as_ref().unwrap().granularity).collect();
     assert_eq!(found, [Granularity::Mask([255, 255, 255, 0].into()), Granularity::Host]);
 }
+
+#[test]
+fn a_server_that_a_group_has_for_each_port_leaves_the_port_that_has_failed() {
+    let text = "virtual_server_group G {\n 198.51.100.101 80\n 198.51.100.101 443\n}\n\
+        virtual_server group G {\n lb_algo rr\n lb_kind DR\n protocol TCP\n \
+        real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
+        real_server 203.0.113.11 443 {\n TCP_CHECK {\n }\n }\n}\n";
+    let mut world = World::new(text);
+    let all = world.table();
+    world.down("203.0.113.11:443", 0);
+    assert_eq!(world.table(), all[..3]);
+    world.up("203.0.113.11:443", 0);
+    assert_eq!(world.table(), all);
+    // By a mark the ports cannot be told apart.
+    let mut world = World::new(&format!("global_defs {{\n nftables_ipvs\n}}\n{text}"));
+    world.down("203.0.113.11:443", 0);
+    assert_eq!(world.table(), ["FWM 1000 rr"]);
+}
