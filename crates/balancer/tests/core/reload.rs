@@ -471,7 +471,7 @@ fn ports_that_do_not_count_make_two_servers_one() {
                 real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
                 real_server 203.0.113.11 81 {\n TCP_CHECK {\n }\n }\n}\n";
     let mut world = World::new(text);
-    assert_eq!(world.checks.len(), 1);
+    assert_eq!(world.checks.len(), 2, "one server, with the checks of both");
     world.told();
     world.reload(text);
     assert!(world.told_all().is_empty());

@@ -325,3 +325,15 @@ fn a_server_that_a_group_has_for_each_port_leaves_the_port_that_has_failed() {
     world.down("203.0.113.11:443", 0);
     assert_eq!(world.table(), ["FWM 1000 rr"]);
 }
+
+#[test]
+fn a_server_that_a_mark_has_for_each_port_needs_all_its_checks_as_2_2_7() {
+    let mut world = World::new(
+        "virtual_server fwmark 3 {\n lb_algo rr\n lb_kind DR\n \
+         real_server 203.0.113.11 80 {\n TCP_CHECK {\n }\n }\n \
+         real_server 203.0.113.11 443 {\n TCP_CHECK {\n }\n }\n}\n",
+    );
+    assert_eq!((world.table().len(), world.checks.len()), (2, 2));
+    world.down("203.0.113.11", 1);
+    assert_eq!(world.table(), ["FWM 3 rr"]);
+}

@@ -134,7 +134,7 @@ impl Context<'_> {
         for (item, place, above) in servers {
             defaults.server.forwarding = above.unwrap_or(vs.forwarding);
             let place = place.filter(|_| usable);
-            let server = self.real_server(item, place, &vs, &defaults, &mut seen);
+            let server = self.real_server(item, place, &mut vs, &defaults, &mut seen);
             vs.real_servers.extend(server);
         }
         if !usable {

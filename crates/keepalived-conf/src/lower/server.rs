@@ -32,7 +32,7 @@ impl Context<'_> {
         &mut self,
         block: &Item,
         place: Option<(Host, u16)>,
-        vs: &VirtualServer,
+        vs: &mut VirtualServer,
         defaults: &ServerDefaults<'_>,
         seen: &mut FxHashMap<(Host, u16), Span>,
     ) -> Option<RealServer> {
@@ -74,6 +74,14 @@ impl Context<'_> {
                 self.check_timeout(&checker, timeout, &server.host);
             }
             checkers.push(checker);
+        }
+        // Once for each port, which only NAT tells apart: the server needs the checks of all.
+        let same = |it: &&mut RealServer| (&it.host, it.port) == (&server.host, server.port);
+        if !usable
+            && written != server.port
+            && let Some(first) = vs.real_servers.iter_mut().find(same)
+        {
+            first.checkers = first.checkers.iter().chain(&checkers).cloned().collect();
         }
         server.checkers = checkers.into();
         usable.then_some(server)
@@ -163,7 +171,8 @@ impl Context<'_> {
                 .report_to(self);
             return false;
         }
-        server.port = self.server_port(server, &vs.service);
+        let port = self.server_port(server, &vs.service);
+        let as_written = std::mem::replace(&mut server.port, port) == port;
         match seen.entry((server.host.clone(), server.port)) {
             Entry::Vacant(place) => {
                 place.insert(server.span.0);
@@ -175,7 +184,10 @@ impl Context<'_> {
                         "{title} has the real server {} {} twice",
                         server.host, server.port
                     ))
-                    .at(server.span.0, "not used")
+                    .at(
+                        server.span.0,
+                        if as_written { "not used" } else { "only its checks are used" },
+                    )
                     .also(*first.get(), "this one is used")
                     .report_to(self);
                 false
