@@ -576,7 +576,8 @@ impl Session {
                     }
                 }
                 Verdict::Resolve(action, name) => {
-                    Box::pin(crate::resolve::name(action, name, &mut self.txn)).await;
+                    let Self { txn, timer, .. } = self;
+                    Box::pin(crate::resolve::name(action, name, txn, timer)).await;
                 }
                 Verdict::SendGroup(engine, group) => {
                     self.send_group(proxy, engine, group, Arrived(None, rest.body)).await;

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use haproxy_cfg::model::action::Action;
 use sample::Value;
 
+use crate::clock::NEVER;
 use crate::health::names;
 use crate::rules::set_variable;
+use crate::timer::Timer;
 use crate::transaction::Transaction;
 
-/// Looks the name up. Without an answer the variable stays as it was.
-pub(crate) async fn name(action: &Action, name: String, txn: &mut Transaction) {
+/// Looks the name up. Without an answer the variable stays as it was. A session that is cut waits for none.
+pub(crate) async fn name(action: &Action, name: String, txn: &mut Transaction, timer: &mut Timer) {
     let Action::Resolve { variable, resolvers, v6, .. } = action else { return };
     if txn.trace.is_some() {
         // Who only tries a configuration sends nothing.
@@ -19,7 +21,8 @@ pub(crate) async fn name(action: &Action, name: String, txn: &mut Transaction) {
     let world = Arc::clone(&txn.world);
     let section = world.config.resolvers.iter().find(|section| section.name == *resolvers);
     let Some(section) = section else { return };
-    if let Some(ip) = names::look_up(section, *v6 == Some(false), &name).await {
+    let asking = names::look_up(section, *v6 == Some(false), &name);
+    if let Ok(Some(ip)) = timer.within(NEVER, asking).await {
         set_variable(txn, variable, Some(Value::Address(ip)));
     }
 }

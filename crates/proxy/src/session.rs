@@ -537,7 +537,7 @@ impl Session {
                     self.send_group(proxy, engine, group, Arrived(None, framing)).await;
                 }
                 Verdict::Resolve(action, name) => {
-                    crate::resolve::name(action, name, &mut self.txn).await;
+                    crate::resolve::name(action, name, &mut self.txn, &mut self.timer).await;
                 }
                 Verdict::Reject(ending) => {
                     self.txn.count_front(|counters| &counters.denied_requests);
