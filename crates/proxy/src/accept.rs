@@ -171,7 +171,7 @@ impl ListenerContext {
         let alone = lock(&SWITCHING);
         // A socket that somebody else bound, or `shutdown frontend` closed, may not listen yet.
         if !self.bound.front.paused.load(Ordering::Relaxed) {
-            listen(&socket, &self.bound.bind_state.bind, &self.bound.front);
+            listen(&socket, &self.bound.bind_state.bind, &self.bound.front, &self.world);
         } else if let Endpoint::Ip(_) = self.bound.listening.endpoint {
             // The master may have bound it for the reload: clients would wait there, and not try elsewhere.
             stop_listening(&socket);
@@ -340,9 +340,10 @@ async fn room(shared: &SharedContext) -> bool {
     }
 }
 
-fn listen(socket: &SockRef<'_>, bind: &Bind, front: &ProxyState) {
+fn listen(socket: &SockRef<'_>, bind: &Bind, front: &ProxyState, world: &World) {
+    let backlog = crate::listen::backlog(bind, &front.config, &world.config);
     // One that cannot listen is noticed when it accepts.
-    let _ = socket.listen(crate::listen::queue(bind, front.config.backlog));
+    let _ = socket.listen(crate::listen::queue(bind, backlog));
 }
 
 /// With [`SWITCHING`] held. A socket that is shut down while it does not listen remembers that, and passes it on to each
@@ -354,7 +355,7 @@ fn stop_listening(socket: &SockRef<'_>) {
 }
 
 /// Makes the system refuse connections to a frontend, or take them again. `false`: it did so before.
-pub(crate) fn pause(front: &ProxyState, listeners: &Listeners, pause: bool) -> bool {
+pub(crate) fn pause(front: &ProxyState, world: &World, listeners: &Listeners, pause: bool) -> bool {
     let _alone = lock(&SWITCHING);
     if front.paused.load(Ordering::Relaxed) == pause {
         return false;
@@ -369,7 +370,7 @@ pub(crate) fn pause(front: &ProxyState, listeners: &Listeners, pause: bool) -> b
             match listener.endpoint {
                 // Others have this socket too: it is not enough to close it. A unix socket would never listen again.
                 Endpoint::Ip(_) if pause => stop_listening(&socket),
-                Endpoint::Ip(_) => listen(&socket, bind, front),
+                Endpoint::Ip(_) => listen(&socket, bind, front, world),
                 _ => {}
             }
         }

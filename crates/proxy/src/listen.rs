@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint, Network, Permissions};
+use haproxy_cfg::model::proxy::Proxy;
 use nix::sys::stat::fstat;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 
@@ -161,7 +162,7 @@ pub fn bind_again(
     let proxies = config.proxies.iter().filter(|proxy| !proxy.disabled);
     let proxies = proxies.flat_map(|proxy| {
         let owner = owner(proxy);
-        proxy.binds.iter().map(move |bind| (owner.clone(), proxy.backlog, bind))
+        proxy.binds.iter().map(move |bind| (owner.clone(), backlog(bind, proxy, config), bind))
     });
     let forwards = config.forwards.iter().flat_map(|forward| {
         forward.binds.iter().map(|bind| (format!("proxy {}", forward.name), None, bind))
@@ -310,6 +311,15 @@ fn set_transparent(socket: &Socket, address: SocketAddr, on: bool) -> io::Result
         (Err(_), SocketAddr::V6(_)) => socket.set_freebind_v6(true),
         (Ok(()), _) => Ok(()),
     }
+}
+
+/// How many clients may wait at a line of a frontend that has no `backlog` of its own: as many as it serves at once. Nobody
+/// sees who gives up there, so each of them is served later, and behind a long queue the new ones give up too.
+pub(crate) fn backlog(bind: &Bind, front: &Proxy, config: &Config) -> Option<u32> {
+    // Who has made the socket may keep clients there while we start.
+    let is_ours = !bind.endpoints.iter().any(|it| matches!(it, Endpoint::Descriptor(_)));
+    let maxconn = bind.maxconn.or(front.maxconn).or(config.global.maxconn);
+    front.backlog.or(maxconn.filter(|most| *most > 0 && is_ours))
 }
 
 /// How many connections may wait for us. Without a word of the file `net.core.somaxconn` decides, which large sites raise.

@@ -314,8 +314,9 @@ impl Proxy {
     /// Refuses connections, or takes them again: another process wants to try its luck with our addresses.
     pub fn pause(&self, pause: bool) {
         let listeners = lock(&self.0.listeners).clone();
-        for front in &self.world().proxies {
-            accept::pause(front, &listeners, pause);
+        let world = self.world();
+        for front in &world.proxies {
+            accept::pause(front, &world, &listeners, pause);
         }
         self.0.process.watchers.tell();
     }

@@ -33,7 +33,7 @@ pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
             let order = if paused { "disable" } else { "enable" };
             Err(format!("Frontend was previously shut down, cannot {order}.\n"))
         }
-        Ok(frontend) if !accept::pause(&frontend, &call.proxy.listeners(), paused) => {
+        Ok(frontend) if !accept::pause(&frontend, &call.world, &call.proxy.listeners(), paused) => {
             let state = if paused { "disabled" } else { "enabled" };
             Ok(format!("All sockets are already {state}.\n"))
         }

@@ -217,7 +217,8 @@ fn crowd(cluster: &Cluster) {
         for _ in 0..2 * DESCRIPTORS {
             let address = ([198, 51, 100, 1], 80).into();
             let made = TcpStream::connect_timeout(&address, Duration::from_secs(1));
-            let Ok(mut client) = made else { continue };
+            // The queue of the system is full too.
+            let Ok(mut client) = made else { break };
             let _ = client.write_all(b"GET / HTTP/1.1\r\n");
             // They wait until the laboratory ends.
             std::mem::forget(client);
