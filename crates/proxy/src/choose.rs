@@ -317,6 +317,7 @@ impl Session {
             if let Some(slot) = &slot
                 && let Some(layer_7) = slot.server().config.observe
                 && (why.is_err() || !layer_7)
+                && !matches!(why, Err(NoLink::Exhausted))
             {
                 let error = why.is_err().then_some("L4 unsuccessful connection");
                 health::observed(&self.txn.world, back, slot.server(), error);

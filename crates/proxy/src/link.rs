@@ -83,7 +83,7 @@ impl From<io::Error> for NoLink {
         use io::ErrorKind as Kind;
         match error.kind() {
             Kind::AddrNotAvailable | Kind::AddrInUse | Kind::OutOfMemory => Self::Exhausted,
-            _ if error.raw_os_error() == Some(nix::libc::EMFILE) => Self::Exhausted,
+            _ if crate::accept::is_exhausted(&error) => Self::Exhausted,
             _ => Self::Refused,
         }
     }
