@@ -210,10 +210,17 @@ impl Exchange<'_> {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            if client > server {
-                return Poll::Ready(Err(Halt::ServerTimeout));
-            }
             let may_listen = self.limits.may_listen && timer.cut().is_none();
+            if client > server {
+                // With `option independent-streams` its client may be in the middle of what it says.
+                let goes_on = self.server.listens && self.up.tunnel && !half && !self.up.silent;
+                if !may_listen || !goes_on || !down.is_reading() {
+                    return Poll::Ready(Err(Halt::ServerTimeout));
+                }
+                down.silent = true;
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             // With `option independent-streams` it may have gone on taking bytes while it was silent.
             let is_stuck = down.is_writing() && self.client.moved() <= since;
             if !may_listen || !self.up.tunnel || !self.up.is_reading() || is_stuck {
@@ -224,6 +231,10 @@ impl Exchange<'_> {
             Poll::Pending
         })
         .await;
-        if self.up.silent { Err(Halt::ClientTimeout) } else { ended }
+        match (down.silent, self.up.silent) {
+            (true, _) => Err(Halt::ServerTimeout),
+            (_, true) => Err(Halt::ClientTimeout),
+            _ => ended,
+        }
     }
 }
