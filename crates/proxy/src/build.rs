@@ -256,7 +256,7 @@ fn state(
     let dealt = dealt_names(before);
     let servers: Vec<_> = (proxy.servers.iter().zip(&known))
         .map(|(it, known)| {
-            server_state(it, known.map(|(_, old)| old), lasts(it), &dealt, resolvers)
+            server_state(it, known.map(|(_, old)| old), lasts(it), is_reload, &dealt, resolvers)
         })
         .collect();
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
@@ -446,6 +446,7 @@ fn server_state(
     server: &Arc<Server>,
     old: Option<&Arc<ServerState>>,
     lasts: bool,
+    is_reload: bool,
     dealt: &HashSet<&str>,
     same_resolvers: &[&String],
 ) -> Arc<ServerState> {
@@ -488,6 +489,7 @@ fn server_state(
         address: RwLock::new(address),
         last_port: port.into(),
         former: old.map(|old| old.former.clone()).unwrap_or_default(),
+        overruled: Mutex::new(old.filter(|_| !is_reload).and_then(|old| *lock(&old.overruled))),
         target: Mutex::new(same_host.and_then(|old| lock(&old.target).clone())),
         health,
         counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),

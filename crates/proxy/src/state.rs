@@ -338,6 +338,8 @@ pub struct ServerState {
     pub(crate) last_port: AtomicU16,
     /// Where a state file has it, if `init-addr` does not send it there: of the answers for its name it takes this one.
     pub(crate) former: OnceLock<SocketAddr>,
+    /// The address that it had before `set server … addr`: as long as its name leads there, the order stands.
+    pub(crate) overruled: Mutex<Option<IpAddr>>,
     /// The host of the SRV record that it has its address from, or had its last one from.
     pub(crate) target: Mutex<Option<Arc<str>>>,
     /// Its health, as checks, agents, traffic and operators say. Locked after the pool, never before.

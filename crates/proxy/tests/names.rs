@@ -210,6 +210,22 @@ fn the_port_that_an_operator_has_set_stays_wherever_the_name_leads() {
 }
 
 #[test]
+fn the_address_that_an_operator_has_set_stays_until_the_name_leads_elsewhere() {
+    let stage = Stage::start(" server s a.example:80\n");
+    let lead = |ip: [u8; 4]| *stage.zone.lock().expect("not poisoned") = Some(ip.into());
+    stage.expect(&["203.0.113.1:80"]);
+    stage.say("set server be/s addr 198.51.100.1; set server be/s addr 198.51.100.2");
+    stage.say("set server be/s check-port 81");
+    // Many answers come meanwhile.
+    std::thread::sleep(Duration::from_millis(300));
+    stage.expect(&["198.51.100.2:80"]);
+    lead([203, 0, 113, 2]);
+    stage.expect(&["203.0.113.2:80"]);
+    lead([203, 0, 113, 1]);
+    stage.expect(&["203.0.113.1:80"]);
+}
+
+#[test]
 fn addresses_that_come_with_srv_records_count() {
     Stage::start(" server-template s 1 _told._tcp.example\n").expect(&["203.0.113.9:81"]);
 }

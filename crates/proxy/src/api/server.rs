@@ -321,7 +321,9 @@ fn move_to(call: &Call<'_>, it: &Named, address: &str, word: &str, port: &str) -
         }
     }
     *now = Some(SocketAddr::new(ip, new_port));
-    drop(now);
+    let mut overruled = lock(&it.server.overruled);
+    *overruled = overruled.or(old_ip).filter(|before| *before != ip);
+    drop((overruled, now));
     it.server.idle.empty();
     it.proxy.follow_address(&it.server);
     let world = &call.world;

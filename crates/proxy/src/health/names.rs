@@ -338,7 +338,7 @@ impl Group {
         }
         let staying = servers.len();
         servers.extend(gone);
-        let taken: Vec<_> = servers.iter().map(|server| server.address()).collect();
+        let taken: Vec<_> = servers.iter().map(|server| claim(server, answers)).collect();
         // States, cookies and stick tables go by the name of a server: it is to be the machine that it was.
         let former =
             |it: &ServerState| it.former.get().copied().filter(|at| !taken.contains(&Some(*at)));
@@ -367,9 +367,14 @@ impl Group {
 
     fn move_to(&self, server: &ServerState, answer: &Answer, event: Event) {
         let port = answer.service.map_or_else(|| server.port(), |(port, _)| port);
-        let new = SocketAddr::new(answer.ip, port);
         lock(&server.target).clone_from(&answer.host);
-        let old = server.address.write().unwrap_or_else(PoisonError::into_inner).replace(new);
+        let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
+        let mut overruled = lock(&server.overruled);
+        *overruled = overruled.filter(|ip| *ip == answer.ip);
+        let ip = overruled.and(*address).map_or(answer.ip, |ordered| ordered.ip());
+        let new = SocketAddr::new(ip, port);
+        let old = address.replace(new);
+        drop((overruled, address));
         if old != Some(new) {
             server.idle.empty();
             self.proxy.follow_address(server);
@@ -406,9 +411,18 @@ impl Group {
     fn lose(&self, server: &ServerState, reason: &str) {
         server.last_port.store(server.port(), Ordering::Relaxed);
         *server.address.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *lock(&server.overruled) = None;
         let reason = Some(reason);
         tell(&self.world, &self.proxy, server, Event::Resolved(false), reason);
     }
+}
+
+/// The place that a server keeps if it is answered. One that an operator has moved to an address which is not answered holds on
+/// to that which it had.
+fn claim(server: &ServerState, answers: &[Answer]) -> Option<SocketAddr> {
+    let at = server.address()?;
+    let before = lock(&server.overruled).filter(|_| !answers.iter().any(|it| it.leads_to(at)));
+    Some(before.map_or(at, |ip| SocketAddr::new(ip, at.port())))
 }
 
 /// Whether a server had an SRV record, and none with that port has its host or its address now.
