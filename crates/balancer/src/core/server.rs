@@ -210,7 +210,8 @@ impl RealServer {
     /// The sum of its checks' weight adjustments.
     pub(super) fn added(&self, plan: &RsPlan) -> i64 {
         let base = i64::from(self.configured(plan));
-        let adds = self.checks.iter().filter_map(|check| match check.adjust? {
+        let weighing = self.checks.iter().filter(|check| check.plan.checker.weighs);
+        let adds = weighing.filter_map(|check| match check.adjust? {
             Weight::Set(weight) => Some(i64::from(weight) - base),
             Weight::Add(more) => Some(more),
         });

@@ -337,3 +337,17 @@ fn a_server_that_a_mark_has_for_each_port_needs_all_its_checks_as_2_2_7() {
     world.down("203.0.113.11", 1);
     assert_eq!(world.table(), ["FWM 3 rr"]);
 }
+
+#[test]
+fn a_server_that_is_there_for_each_port_has_the_weight_of_its_first_block() {
+    let server =
+        |port| format!("real_server 203.0.113.11 {port} {{\n weight 10\n TCP_CHECK {{\n }}\n }}\n");
+    let (first, second) = (server(80), server(443));
+    let mut world =
+        World::new(&format!("virtual_server fwmark 3 {{\n lb_kind DR\n{first}{second}}}\n"));
+    for weight in [probe::Weight::Set(4), probe::Weight::Add(-6)] {
+        world.weigh("203.0.113.11", 0, Some(weight));
+        world.weigh("203.0.113.11", 1, Some(weight));
+        assert_eq!(world.table()[1..], ["-> 203.0.113.11:0 4 DR"]);
+    }
+}

@@ -62,8 +62,12 @@ fn files_before() {
         let mut check = Watched::new(file(0, true), often());
         check.checkers.file_value("f", 0);
         assert_eq!(check.down().await, "value 0, wanted not 0");
-        let again =
-            Rc::new(Checker { kind: file(0, false), schedule: often(), log_all_failures: false });
+        let again = Rc::new(Checker {
+            kind: file(0, false),
+            schedule: often(),
+            log_all_failures: false,
+            weighs: true,
+        });
         check.checkers.start(CheckSpec { id: ID, check: again, start: Start::Fresh });
         check.up().await;
     });
@@ -146,7 +150,8 @@ fn replaced() {
         check.up().await;
         check.looks(3).await;
         let once = Timing { delay_loop: Duration::from_secs(10_000), ..often() };
-        let spec = Rc::new(Checker { kind: tcp(), schedule: once, log_all_failures: false });
+        let spec =
+            Rc::new(Checker { kind: tcp(), schedule: once, log_all_failures: false, weighs: true });
         check.checkers.start(CheckSpec { id: ID, check: spec, start: Start::Fresh });
         check.up().await;
         assert_eq!(check.runs(), 1);
@@ -177,7 +182,12 @@ fn soon_and_late() {
         check.up().await;
         let next = check.checkers.status(ID).unwrap().next.unwrap();
         assert!(next > tokio::time::Instant::now() + hours / 2);
-        let soon = Rc::new(Checker { kind: tcp(), schedule: often(), log_all_failures: false });
+        let soon = Rc::new(Checker {
+            kind: tcp(),
+            schedule: often(),
+            log_all_failures: false,
+            weighs: true,
+        });
         check.checkers.start(CheckSpec { id: CheckId(8), check: soon, start: Start::Fresh });
         let event = tokio::time::timeout(crate::PATIENCE, check.events.recv()).await.unwrap();
         assert_eq!(event.unwrap().id, CheckId(8));
@@ -213,7 +223,8 @@ fn many() {
         let checkers = Checkers::new(sender, Environment { seed: Some(3) });
         let warmup = Duration::from_millis(500);
         let schedule = Timing { delay_loop: warmup, warmup, ..often() };
-        let check = Rc::new(Checker { kind: tcp(), schedule, log_all_failures: false });
+        let check =
+            Rc::new(Checker { kind: tcp(), schedule, log_all_failures: false, weighs: true });
         for id in (0..CHECKS).map(CheckId) {
             checkers.start(CheckSpec { id, check: check.clone(), start: Start::Fresh });
         }

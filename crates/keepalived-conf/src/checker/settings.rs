@@ -30,6 +30,9 @@ pub struct Checker {
     pub schedule: Timing,
     /// `log_all_failures`: log each failed attempt.
     pub log_all_failures: bool,
+    /// Whether the weight that it finds counts. Not if it comes from a further block for the same server: what
+    /// is said once for each port would add up.
+    pub weighs: bool,
 }
 
 impl Checker {

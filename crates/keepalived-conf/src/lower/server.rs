@@ -15,6 +15,7 @@ use crate::checker::CheckSettings;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Value};
 use crate::model::balancer::{Host, RealServer, Service};
+use crate::model::checker::Checker;
 use crate::model::{NotCompared, Ssl, VirtualServer};
 use crate::tree::{Item, Token};
 
@@ -81,7 +82,8 @@ impl Context<'_> {
             && written != server.port
             && let Some(first) = vs.real_servers.iter_mut().find(same)
         {
-            first.checkers = first.checkers.iter().chain(&checkers).cloned().collect();
+            let joined = checkers.drain(..).map(|it| Checker { weighs: false, ..it });
+            first.checkers = first.checkers.iter().cloned().chain(joined).collect();
         }
         server.checkers = checkers.into();
         usable.then_some(server)
