@@ -351,3 +351,26 @@ fn a_server_that_is_there_for_each_port_has_the_weight_of_its_first_block() {
         assert_eq!(world.table()[1..], ["-> 203.0.113.11:0 4 DR"]);
     }
 }
+
+#[test]
+fn the_ports_that_are_written_tell_whether_a_block_is_a_repetition_as_2_2_7() {
+    for (service, ports, checks) in [
+        ("198.51.100.1 80", &["443", "80"][..], 2),
+        ("198.51.100.1 80", &["80", ""], 2),
+        ("198.51.100.1 80", &["443", "443"], 1),
+        ("198.51.100.1 80", &["", ""], 1),
+        ("fwmark 3", &["80", ""], 2),
+        ("fwmark 3", &["80", "443", "443", "80"], 2),
+    ] {
+        let server = |port| {
+            format!(
+                "real_server 203.0.113.11 {port} {{\n TCP_CHECK {{\n connect_port 81\n }}\n }}\n"
+            )
+        };
+        let servers: String = ports.iter().map(server).collect();
+        let world = World::new(&format!(
+            "virtual_server {service} {{\n lb_kind DR\n protocol TCP\n{servers}}}\n"
+        ));
+        assert_eq!((world.table().len(), world.checks.len()), (2, checks), "{service} {ports:?}");
+    }
+}

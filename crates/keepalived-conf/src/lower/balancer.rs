@@ -5,11 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use findings::source::Span;
 use netlink::ipvs::{Forwarding, Protocol, SCHEDULERS, SchedulerFlags};
-use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::context::{Context, plain, unsigned};
 use super::literal;
-use super::server::ServerDefaults;
+use super::server::{Seen, ServerDefaults};
 use super::slot::Slot;
 use super::track::Kind;
 use crate::checker::CheckSettings;
@@ -130,7 +129,7 @@ impl Context<'_> {
         vs.virtualhost.clone_from(&defaults.checks.virtualhost);
         vs.alpha = defaults.checks.alpha;
         vs.real_servers.reserve_exact(servers.len());
-        let mut seen = FxHashMap::with_capacity_and_hasher(servers.len(), FxBuildHasher);
+        let mut seen = Seen::default();
         for (item, place, above) in servers {
             defaults.server.forwarding = above.unwrap_or(vs.forwarding);
             let place = place.filter(|_| usable);

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use findings::source::Span;
 use netlink::ipvs::Forwarding;
 use probe::Target;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::balancer::Title;
 use super::context::{Context, plain};
@@ -26,6 +26,24 @@ pub(super) struct ServerDefaults<'a> {
     pub(super) ssl: Option<&'a Ssl>,
 }
 
+/// The real servers of a virtual server so far.
+#[derive(Default)]
+pub(super) struct Seen {
+    /// With the ports that are written.
+    written: FxHashSet<(Host, u16)>,
+    /// With the ports that clients come to: their places in [`VirtualServer::real_servers`].
+    places: FxHashMap<(Host, u16), usize>,
+}
+
+/// What is used of a `real_server` block.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Use {
+    Whole,
+    /// It is the server at this place with another port, which only NAT tells apart: that needs the checks of both.
+    ChecksFor(usize),
+    Nothing,
+}
+
 impl Context<'_> {
     /// A `real_server` block. `place`: what stands in front of it, if that can be used; `seen`: the
     /// servers above it.
@@ -35,7 +53,7 @@ impl Context<'_> {
         place: Option<(Host, u16)>,
         vs: &mut VirtualServer,
         defaults: &ServerDefaults<'_>,
-        seen: &mut FxHashMap<(Host, u16), Span>,
+        seen: &mut Seen,
     ) -> Option<RealServer> {
         let mut server = defaults.server.clone();
         server.span = NotCompared(block.line_span);
@@ -54,8 +72,8 @@ impl Context<'_> {
         }
         server.alpha = settings.alpha;
         server.virtualhost.clone_from(&settings.virtualhost);
-        let (usable, written) = match place {
-            None => (false, 0),
+        let (used, written) = match place {
+            None => (Use::Nothing, 0),
             Some((host, port)) => {
                 (server.host, server.port) = (host, port);
                 (self.settle_server(&mut server, vs, seen), port)
@@ -71,22 +89,18 @@ impl Context<'_> {
                 continue;
             }
             self.bind_family(checker.kind.targets(), &server.host, item.line_span);
-            if let (true, Some(timeout)) = (usable, timeout) {
+            if let (true, Some(timeout)) = (used != Use::Nothing, timeout) {
                 self.check_timeout(&checker, timeout, &server.host);
             }
             checkers.push(checker);
         }
-        // Once for each port, which only NAT tells apart: the server needs the checks of all.
-        let same = |it: &&mut RealServer| (&it.host, it.port) == (&server.host, server.port);
-        if !usable
-            && written != server.port
-            && let Some(first) = vs.real_servers.iter_mut().find(same)
-        {
+        if let Use::ChecksFor(first) = used {
+            let first = &mut vs.real_servers[first];
             let joined = checkers.drain(..).map(|it| Checker { weighs: false, ..it });
             first.checkers = first.checkers.iter().cloned().chain(joined).collect();
         }
         server.checkers = checkers.into();
-        usable.then_some(server)
+        (used == Use::Whole).then_some(server)
     }
 
     /// Whether a check goes to a link-local address and names no interface. It could only fail, and Keepalived
@@ -150,13 +164,13 @@ impl Context<'_> {
 
     // ── Rules across settings ─────────────────────────────────────────────────────────────────
 
-    /// What a real server and its virtual server say together. Returns whether it can be used.
+    /// What a real server and its virtual server say together.
     fn settle_server(
         &mut self,
         server: &mut RealServer,
         vs: &VirtualServer,
-        seen: &mut FxHashMap<(Host, u16), Span>,
-    ) -> bool {
+        seen: &mut Seen,
+    ) -> Use {
         let title = Title(&vs.service);
         let tunnel = matches!(server.forwarding, Forwarding::Tunnel(_));
         if let Some(family) = server.host.family()
@@ -171,30 +185,23 @@ impl Context<'_> {
                 .at(server.span.0, "not used")
                 .help("only a tunnel can change the family")
                 .report_to(self);
-            return false;
+            return Use::Nothing;
         }
-        let port = self.server_port(server, &vs.service);
-        let as_written = std::mem::replace(&mut server.port, port) == port;
-        match seen.entry((server.host.clone(), server.port)) {
+        let is_new = seen.written.insert((server.host.clone(), server.port));
+        server.port = self.server_port(server, &vs.service);
+        let first = match seen.places.entry((server.host.clone(), server.port)) {
             Entry::Vacant(place) => {
-                place.insert(server.span.0);
-                true
+                place.insert(vs.real_servers.len());
+                return Use::Whole;
             }
-            Entry::Occupied(first) => {
-                Language::DuplicateEntry
-                    .warning(format!(
-                        "{title} has the real server {} {} twice",
-                        server.host, server.port
-                    ))
-                    .at(
-                        server.span.0,
-                        if as_written { "not used" } else { "only its checks are used" },
-                    )
-                    .also(*first.get(), "this one is used")
-                    .report_to(self);
-                false
-            }
-        }
+            Entry::Occupied(first) => *first.get(),
+        };
+        Language::DuplicateEntry
+            .warning(format!("{title} has the real server {} {} twice", server.host, server.port))
+            .at(server.span.0, if is_new { "only its checks are used" } else { "not used" })
+            .also(vs.real_servers[first].span.0, "this one is used")
+            .report_to(self);
+        if is_new { Use::ChecksFor(first) } else { Use::Nothing }
     }
 
     /// Only NAT can change the port.
