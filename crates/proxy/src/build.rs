@@ -467,6 +467,7 @@ fn server_state(
         Some(old) => first().or_else(|| old.address()),
         None => first(),
     };
+    let ordered = old.filter(|old| !is_reload && has_same_name(&old.config, server));
     let settings = health_settings(server);
     let health = match old {
         Some(old) => {
@@ -489,7 +490,7 @@ fn server_state(
         address: RwLock::new(address),
         last_port: port.into(),
         former: old.map(|old| old.former.clone()).unwrap_or_default(),
-        overruled: Mutex::new(old.filter(|_| !is_reload).and_then(|old| *lock(&old.overruled))),
+        overruled: Mutex::new(ordered.and_then(|old| *lock(&old.overruled))),
         target: Mutex::new(same_host.and_then(|old| lock(&old.target).clone())),
         health,
         counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),

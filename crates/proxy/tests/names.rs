@@ -226,6 +226,25 @@ fn the_address_that_an_operator_has_set_stays_until_the_name_leads_elsewhere() {
 }
 
 #[test]
+fn another_name_ends_the_address_that_an_operator_has_set() {
+    let stage = Stage::start(" server s a.example:80\n");
+    stage.expect(&["203.0.113.1:80"]);
+    stage.say("set server be/s addr 198.51.100.1; set server be/s fqdn b.example");
+    stage.expect(&["203.0.113.1:80"]);
+}
+
+#[test]
+fn the_address_of_an_operator_never_gets_the_port_of_an_srv_record() {
+    let stage = Stage::start(" server-template s 1 _http._tcp.example\n");
+    stage.expect(&["203.0.113.1:81"]);
+    stage.say("set server be/s1 addr 198.51.100.1");
+    std::thread::sleep(Duration::from_millis(300));
+    stage.expect(&["198.51.100.1:81"]);
+    stage.say("set server be/s1 addr 198.51.100.1 port 99");
+    stage.expect(&["203.0.113.1:81"]);
+}
+
+#[test]
 fn addresses_that_come_with_srv_records_count() {
     Stage::start(" server-template s 1 _told._tcp.example\n").expect(&["203.0.113.9:81"]);
 }

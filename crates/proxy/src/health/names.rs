@@ -370,7 +370,8 @@ impl Group {
         lock(&server.target).clone_from(&answer.host);
         let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
         let mut overruled = lock(&server.overruled);
-        *overruled = overruled.filter(|ip| *ip == answer.ip);
+        let stands = |ip| address.is_some_and(|at| answer.leads_to(SocketAddr::new(ip, at.port())));
+        *overruled = overruled.filter(|ip| stands(*ip));
         let ip = overruled.and(*address).map_or(answer.ip, |ordered| ordered.ip());
         let new = SocketAddr::new(ip, port);
         let old = address.replace(new);
