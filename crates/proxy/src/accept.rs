@@ -96,22 +96,50 @@ pub(crate) struct Admitted {
     socket: Arc<AtomicU32>,
     worker: Arc<AtomicU32>,
     pub(crate) served: Arc<Served>,
-    /// At its socket.
-    _counted: Option<Counted>,
+    /// It is [left behind](crate::former), and has no place.
+    is_former: bool,
+}
+
+impl Admitted {
+    /// Gives up its places when a reload has left it behind, and takes them again when it has gone over.
+    #[inline]
+    pub(crate) fn follow_reloads(&mut self) {
+        if self.served.is_left_behind(&self.process.former) != self.is_former {
+            self.change_sides();
+        }
+    }
+
+    #[cold]
+    fn change_sides(&mut self) {
+        self.is_former = !self.is_former;
+        let step: i32 = if self.is_former { 1 } else { -1 };
+        let own = self.served.socket.iter().chain([&self.served.front.counters]);
+        for former in own.map(|it| &it.former).chain([&self.process.former.count]) {
+            former.fetch_add(step.cast_unsigned(), Ordering::Relaxed);
+        }
+        self.socket.fetch_sub(step.cast_unsigned(), Ordering::Relaxed);
+    }
 }
 
 impl Drop for Admitted {
     fn drop(&mut self) {
+        if self.is_former {
+            self.change_sides();
+        }
         self.process.connections.fetch_sub(1, Ordering::Relaxed);
         self.socket.fetch_sub(1, Ordering::Relaxed);
         self.worker.fetch_sub(1, Ordering::Relaxed);
+        if let Some(own) = &self.served.socket {
+            own.end();
+        }
         self.process.clients.leave(&self.served);
         self.process.room.notify_waiters();
         upstream::leave(self.served.number);
     }
 }
 
-/// How many clients each socket has whose line has a `maxconn`, by its address: a reload forgets none of them.
+/// How many clients each socket has whose line has a `maxconn`, by its address: a reload forgets only those that it
+/// leaves behind.
 #[derive(Debug, Default)]
 pub(crate) struct SocketCounters(Mutex<HashMap<Endpoint, Arc<AtomicU32>>>);
 
@@ -397,10 +425,13 @@ pub(crate) fn give_up(front: &ProxyState, listeners: &Listeners) {
 /// Tells the journal if clients wait because of a `maxconn`.
 fn tell_limit(context: &ListenerContext) {
     let (process, front) = (&context.world.process, &context.bound.front);
-    let of_front = (&front.front.sessions, &*front.maxconn, &*front.config.name);
-    for (now, most, name) in [(&process.connections, &process.maxconn, ""), of_front] {
-        let most = most.load(Ordering::Relaxed);
-        if most > 0 && now.load(Ordering::Relaxed) >= most {
+    let of_process = (process.connections.load(Ordering::Relaxed), process.places());
+    let of_front = (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed));
+    let limits =
+        [(of_process, &process.maxconn, ""), (of_front, &*front.maxconn, &*front.config.name)];
+    for ((now, places), most, name) in limits {
+        if places > 0 && now >= places {
+            let most = most.load(Ordering::Relaxed);
             let text = || format!("maxconn {most} is reached: new clients wait");
             return process.events.tell_limit("maxconn-reached", name, text);
         }
@@ -429,14 +460,14 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
     }
     let secured = world.config.global.max_tls_connections.filter(|_| is_secured);
     [
-        (&process.connections, process.maxconn.load(Ordering::Relaxed)),
-        (&stream::SECURED, secured.unwrap_or(0)),
-        (&front.front.sessions, front.maxconn.load(Ordering::Relaxed)),
-        (&*bound.connections, bound.bind_state.bind.maxconn.unwrap_or(0)),
+        (process.connections.load(Ordering::Relaxed), process.places()),
+        (stream::SECURED.load(Ordering::Relaxed), secured.unwrap_or(0)),
+        (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed)),
+        (bound.connections.load(Ordering::Relaxed), bound.bind_state.bind.maxconn.unwrap_or(0)),
     ]
     .into_iter()
     .filter(|(_, most)| *most > 0)
-    .map(|(now, most)| most.saturating_sub(now.load(Ordering::Relaxed)))
+    .map(|(now, most)| most.saturating_sub(now))
     .min()
     .unwrap_or(u32::MAX)
 }
@@ -490,7 +521,9 @@ pub(crate) fn admit(
     worker.connections.fetch_add(1, Ordering::Relaxed);
     let counters = &bound.listening.counters;
     let own = bound.front.config.options.socket_stats.then(|| Arc::clone(counters));
-    let counted = own.as_ref().map(Counted::begin);
+    if let Some(own) = &own {
+        own.begin();
+    }
     let served = process.clients.enter(world.generation, &bound.front, own, source, worker.number);
     let connection = self::connection(context, (source, destination), id);
     let admitted = Admitted {
@@ -498,7 +531,7 @@ pub(crate) fn admit(
         socket: Arc::clone(&bound.connections),
         worker: Arc::clone(&worker.connections),
         served: Arc::clone(&served),
-        _counted: counted,
+        is_former: false,
     };
     let arrival = Arrival {
         socket,

@@ -296,11 +296,17 @@ fn state(
         }
         None => own_pool(settings, offered.iter().map(|it| (member(it, None), Arc::clone(it)))),
     };
+    let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
     Arc::new(ProxyState {
-        label: Arc::new(Label { name: Arc::clone(&proxy.name), id: proxy.id, mode: proxy.mode }),
+        front: Arc::clone(&counters),
+        label: Arc::new(Label {
+            name: Arc::clone(&proxy.name),
+            id: proxy.id,
+            mode: proxy.mode,
+            counters,
+        }),
         outages: old.map_or_else(Arc::default, |old| Arc::clone(&old.outages)),
         errors: front.or(old).map_or_else(Arc::default, |old| Arc::clone(&old.errors)),
-        front: front.map_or_else(new_counters, |old| Arc::clone(&old.front)),
         back: old.map_or_else(new_counters, |old| Arc::clone(&old.back)),
         listening: listening(proxy, front),
         demands: front

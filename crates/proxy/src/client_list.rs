@@ -11,6 +11,7 @@ use std::task::{Context, Waker};
 use rustc_hash::FxHashSet;
 
 use crate::clock::{self, Millis};
+use crate::former::Former;
 use crate::state::{Counters, Label, Process, ProxyState, ServerState, lock};
 
 /// Connections by their numbers, in several parts, so that threads rarely wait for each other.
@@ -224,9 +225,14 @@ impl Served {
 
     /// There was a reload, which it may not have noticed.
     pub(crate) fn remind(&self) {
-        if self.change(SERVED, BEHIND) {
-            self.wake();
-        }
+        self.change(SERVED, BEHIND);
+        self.wake();
+    }
+
+    /// Whether it was [reminded](Self::remind) of a reload, and has not gone over.
+    pub(crate) fn is_left_behind(&self, former: &Former) -> bool {
+        self.state.load(Ordering::Relaxed) != SERVED
+            && self.is_older(former.before.load(Ordering::Relaxed))
     }
 
     /// Whether it was [reminded](Self::remind) since this was last asked.

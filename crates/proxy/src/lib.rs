@@ -48,6 +48,7 @@ mod exchange;
 mod failures;
 mod fcgi;
 mod flow;
+mod former;
 mod forwarded;
 #[cfg(test)]
 mod fuzzed;

@@ -22,8 +22,9 @@ pub(crate) struct Retired {
     worlds: Vec<Arc<World>>,
     /// When the time is over for sessions of configurations before this [`World::generation`].
     limits: Vec<(Millis, u64)>,
-    /// When clients are reminded of the first and of the last reload that they have not been reminded of.
-    reminders: Vec<Millis>,
+    /// When clients are reminded of the first and of the last reload that they have not been reminded of, and its
+    /// [`World::generation`].
+    reminders: Vec<(Millis, u64)>,
 }
 
 impl Retired {
@@ -31,7 +32,7 @@ impl Retired {
     pub(crate) fn add(&mut self, before: Arc<World>, now: &World, cause: Cause) {
         self.worlds.push(before);
         self.reminders.truncate(1);
-        self.reminders.push(clock::tick() + REMINDER);
+        self.reminders.push((clock::tick() + REMINDER, now.generation));
         let global = &now.config.global;
         if let Some(after) = global.hard_stop_after.filter(|_| cause == Cause::Reload) {
             let after = after + global.grace.unwrap_or_default();
@@ -41,15 +42,17 @@ impl Retired {
 
     /// How long until there may be something to do. `None`: nothing is left.
     pub(crate) fn patience(&self) -> Option<Duration> {
-        let times = self.limits.iter().map(|(at, _)| at).chain(&self.reminders);
+        let times = self.limits.iter().chain(&self.reminders).map(|(at, _)| at);
         let limits = times.map(|at| at.saturating_sub(clock::tick()));
         let look = (!self.worlds.is_empty()).then_some(LOOK);
         limits.chain(look).min().map(Duration::from_millis)
     }
 
-    /// Has clients that wait for a request go over to `world` or leave, if that is due.
+    /// Has clients that wait for a request go over to `world` or leave, and others give up their places, if that is due.
     pub(crate) fn remind(&mut self, world: &World) {
-        if self.reminders.extract_if(.., |at| *at <= clock::tick()).count() > 0 {
+        let due = self.reminders.extract_if(.., |(at, _)| *at <= clock::tick());
+        if let Some(generation) = due.map(|(_, generation)| generation).max() {
+            world.process.former.leave_behind(generation, world);
             world.process.clients.all().iter().for_each(|served| served.remind());
         }
     }

@@ -144,10 +144,12 @@ impl<F: Future<Output = ()>> Future for Client<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
-        match this.admitted.served.is_ended(context) {
-            true => Poll::Ready(()),
-            false => this.serving.poll(context),
+        if this.admitted.served.is_ended(context) {
+            return Poll::Ready(());
         }
+        let polled = this.serving.poll(context);
+        this.admitted.follow_reloads();
+        polled
     }
 }
 

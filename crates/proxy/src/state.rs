@@ -135,6 +135,8 @@ pub struct Process {
     current: (AtomicU64, Mutex<Weak<World>>),
     /// Connections of clients now, since the start, and the most that are allowed.
     pub connections: AtomicU32,
+    /// Those of them that a reload has left behind.
+    pub(crate) former: crate::former::Former,
     /// Sockets on which clients are accepted.
     pub(crate) accepting: AtomicU32,
     pub(crate) connections_total: AtomicU64,
@@ -281,6 +283,8 @@ pub struct Label {
     pub id: u32,
     /// Its mode.
     pub mode: Mode,
+    /// What its frontend counts.
+    pub(crate) counters: Arc<Counters>,
 }
 
 /// A proxy as it runs.
@@ -518,6 +522,8 @@ pub struct Counters {
     pub(crate) failures: crate::failures::Failures,
     /// Log lines that have a number (`%lc`).
     pub(crate) numbered_lines: AtomicU64,
+    /// How many of `sessions` a reload has [left behind](crate::former).
+    pub(crate) former: AtomicU32,
 }
 
 impl Counters {

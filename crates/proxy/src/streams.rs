@@ -44,10 +44,6 @@ impl Session {
                     quiet = clock::now();
                     self.take_back(left);
                 }
-                // Or the next reload would not wake it.
-                if let Some(served) = &self.txn.served {
-                    served.take_reminder();
-                }
                 let stopping = !self.txn.renew() || self.is_stopping();
                 if stopping {
                     carrier.part();

@@ -267,7 +267,7 @@ fn status(world: &World) -> ProxyStatus {
         uptime: crate::clock::start().elapsed().as_secs(),
         stopping: process.stopping.load(Relaxed),
         connections: process.connections.load(Relaxed),
-        maxconn: Some(process.maxconn.load(Relaxed)).filter(|most| (1..u32::MAX).contains(most)),
+        maxconn: Some(process.places()).filter(|most| (1..u32::MAX).contains(most)),
         exhausted: lock(&process.exhausted)
             .map(|at| (clock::now().saturating_sub(at) / 1000) as u32),
         reload_refused: lock(&process.refusal).clone(),

@@ -183,7 +183,7 @@ pub struct ProxyStatus {
     pub silent: bool,
     /// Connections of clients now.
     pub connections: u32,
-    /// The most that it accepts; `None`: without limit.
+    /// The most that it accepts, with those that a reload has left behind; `None`: without limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maxconn: Option<u32>,
     /// What has passed since it started.

@@ -202,8 +202,7 @@ impl Object<'_> {
     /// `status`
     pub(crate) fn status(&self) -> &str {
         let is_paused = self.proxy.paused.load(Relaxed);
-        let is_full =
-            || self.limit().is_some_and(|most| self.counters.sessions.load(Relaxed) >= most);
+        let is_full = || self.limit().is_some_and(|most| self.counters.places_taken() >= most);
         match self.kind {
             Kind::Frontend if self.proxy.config.is_shut_down => "STOP",
             Kind::Frontend if is_paused => "PAUSED",
