@@ -131,7 +131,8 @@ pub enum Output {
     Stranger(Stranger),
 }
 
-/// A packet to send to [`Hops::port`] of the neighbour, from a port of 49152 to 65535.
+/// A packet to send to [`Hops::port`] of the neighbour, from a port of 49152 to 65535; with [`Hops::Private`]
+/// from that same port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transmit {
     /// From where to where.

@@ -58,6 +58,11 @@ impl Receiver {
     pub fn receive(&self, batch: &mut RecvBatch) -> io::Result<usize> {
         batch.receive(self.0.as_fd())
     }
+
+    /// As [`Sender::send`], but from this port.
+    pub fn send(&self, packets: &[Packet<'_>]) -> Vec<SendFailure> {
+        send(self.0.as_fd(), packets)
+    }
 }
 
 impl AsFd for Receiver {
@@ -93,14 +98,6 @@ impl Sender {
     pub fn open(family: Family) -> io::Result<Self> {
         let fd = datagram_socket(family)?;
         let socket = fd.as_fd();
-        match family {
-            Family::V4 => ffi::set_option(socket, libc::IPPROTO_IP, libc::IP_TOS, TRAFFIC_CLASS)?,
-            Family::V6 => {
-                ffi::set_option(socket, libc::IPPROTO_IPV6, libc::IPV6_TCLASS, TRAFFIC_CLASS)?;
-            }
-        }
-        ffi::set_option(socket, libc::SOL_SOCKET, libc::SO_PRIORITY, PRIORITY)?;
-        ffi::set_buffer(socket, libc::SO_SNDBUFFORCE, libc::SO_SNDBUF, SEND_BUFFER)?;
         ffi::refuse_all_input(socket)?;
         let mut last = io::Error::from(io::ErrorKind::AddrInUse);
         for port in SOURCE_PORTS {
@@ -116,9 +113,13 @@ impl Sender {
     /// Sends all packets in order, without blocking, with as few system calls as possible. Returns
     /// those that failed; a failure does not stop the others.
     pub fn send(&self, packets: &[Packet<'_>]) -> Vec<SendFailure> {
-        let outgoing: Vec<_> = packets.iter().map(outgoing).collect();
-        mmsg::send_all(self.0.as_fd(), &outgoing)
+        send(self.0.as_fd(), packets)
     }
+}
+
+fn send(socket: BorrowedFd<'_>, packets: &[Packet<'_>]) -> Vec<SendFailure> {
+    let outgoing: Vec<_> = packets.iter().map(outgoing).collect();
+    mmsg::send_all(socket, &outgoing)
 }
 
 fn outgoing<'a>(packet: &Packet<'a>) -> Outgoing<'a> {
@@ -139,14 +140,24 @@ fn outgoing<'a>(packet: &Packet<'a>) -> Outgoing<'a> {
 }
 
 fn datagram_socket(family: Family) -> io::Result<OwnedFd> {
-    match family {
-        Family::V4 => ffi::socket(libc::AF_INET, libc::SOCK_DGRAM, libc::IPPROTO_UDP),
+    let fd = match family {
+        Family::V4 => ffi::socket(libc::AF_INET, libc::SOCK_DGRAM, libc::IPPROTO_UDP)?,
         Family::V6 => {
             let fd = ffi::socket(libc::AF_INET6, libc::SOCK_DGRAM, libc::IPPROTO_UDP)?;
             ffi::set_option(fd.as_fd(), libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 1)?;
-            Ok(fd)
+            fd
+        }
+    };
+    let socket = fd.as_fd();
+    match family {
+        Family::V4 => ffi::set_option(socket, libc::IPPROTO_IP, libc::IP_TOS, TRAFFIC_CLASS)?,
+        Family::V6 => {
+            ffi::set_option(socket, libc::IPPROTO_IPV6, libc::IPV6_TCLASS, TRAFFIC_CLASS)?;
         }
     }
+    ffi::set_option(socket, libc::SOL_SOCKET, libc::SO_PRIORITY, PRIORITY)?;
+    ffi::set_buffer(socket, libc::SO_SNDBUFFORCE, libc::SO_SNDBUF, SEND_BUFFER)?;
+    Ok(fd)
 }
 
 fn any(family: Family, port: u16) -> SocketAddr {

@@ -123,25 +123,22 @@ impl Sockets {
         count == self.batch.capacity()
     }
 
-    /// Sends packets, with one system call for each family. What cannot be sent is told once: the
+    /// Sends packets, with one system call for each socket. What cannot be sent is told once: the
     /// neighbour will miss it.
+    ///
+    /// Those of [`Hops::Private`] leave from the port that they go to. To a packet filter both directions are then one
+    /// established connection, and firewalld lets nothing else pass while it reloads: a master would seem dead.
     pub(super) fn send(&mut self, packets: &[Transmit], index_of: impl Fn(&Key) -> Option<u32>) {
-        for (family, slot) in [Family::V4, Family::V6].into_iter().zip(&mut self.senders) {
-            let due: Vec<&Transmit> =
-                packets.iter().filter(|it| Family::of(&it.key.remote) == family).collect();
+        for (family, is_private) in
+            [(Family::V4, true), (Family::V6, true), (Family::V4, false), (Family::V6, false)]
+        {
+            let is_due = |key: &Key| {
+                Family::of(&key.remote) == family && (key.hops == Hops::Private) == is_private
+            };
+            let due: Vec<&Transmit> = packets.iter().filter(|it| is_due(&it.key)).collect();
             if due.is_empty() {
                 continue;
             }
-            let sender = match slot {
-                Some(sender) => sender,
-                None => match Sender::open(family) {
-                    Ok(sender) => slot.insert(sender),
-                    Err(error) => {
-                        log::error!("no BFD packet can be sent: {error}");
-                        continue;
-                    }
-                },
-            };
             let list: Vec<Packet<'_>> = due
                 .iter()
                 .map(|it| Packet {
@@ -152,7 +149,18 @@ impl Sockets {
                     bytes: &it.payload,
                 })
                 .collect();
-            let failures = sender.send(&list);
+            let own = self.receivers.get(&token((Hops::Private, family))).filter(|_| is_private);
+            let failures = match (own, &mut self.senders[usize::from(family == Family::V6)]) {
+                (Some(receiver), _) => receiver.send(&list),
+                (None, Some(sender)) => sender.send(&list),
+                (None, slot) => match Sender::open(family) {
+                    Ok(sender) => slot.insert(sender).send(&list),
+                    Err(error) => {
+                        log::error!("no BFD packet can be sent: {error}");
+                        continue;
+                    }
+                },
+            };
             if failures.is_empty() && self.unsent.is_empty() {
                 continue;
             }

@@ -9,10 +9,15 @@ use crate::conf::{Conf, VIP, VIP6};
 use crate::differences::{Difference, shows};
 use crate::stage::{Stage, ip, s, took};
 
+/// All that firewalld lets pass while it reloads.
+const ESTABLISHED: &str = "ct state established,related accept";
+
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("cable_pulled_and_back", |stage| cable(stage, &Conf::v3(), VIP)),
     Scenario::new("cable_pulled_and_back_ipv6", |stage| cable(stage, &Conf::v3_ipv6(), VIP6)),
     Scenario::new("cable_pulled_with_the_usual_file", usual_file),
+    Scenario::new("firewalld_reloads_on_the_master", |stage| filter_closes(stage, 1, ESTABLISHED)),
+    Scenario::new("firewalld_reloads_on_the_backup", |stage| filter_closes(stage, 2, ESTABLISHED)),
     Scenario::new("silent_network", silent_network),
     Scenario::new("rule_for_the_source_of_adverts", source_rule).alone(),
     Scenario::new("role_killed_while_master", role_killed),
@@ -55,9 +60,8 @@ fn cable(stage: &mut Stage, conf: &Conf, vip: &str) {
     stage.holds(2, vip, false);
 }
 
-/// An advertisement a second, and not a word about BFD.
-fn usual_file(stage: &mut Stage) {
-    let (_, low) = pair(stage, &Conf::v2(), VIP);
+/// Waits until n2 watches its master by BFD, if it ever will.
+fn await_watch(stage: &Stage) {
     if stage.watches() {
         let watched = || {
             let status = stage.lab.node(2).command("/run/lab/standfast status").ok()?;
@@ -65,6 +69,36 @@ fn usual_file(stage: &mut Stage) {
         };
         assert!(wait_until(s(10.0), watched).is_some(), "{}", stage.lab.story());
     }
+}
+
+/// The packet filter of a machine lets nothing in or out for a second, but for what `passes` accepts. Nobody takes over.
+fn filter_closes(stage: &mut Stage, node: usize, passes: &str) {
+    let nft = |stage: &Stage, text: &str| {
+        stage.lab.node(node).feed(&["nft", "-f", "-"], text).expect("nft");
+    };
+    let table = |name: &str, policy: &str, rule: &str| {
+        let chain = |hook| {
+            format!(
+                "chain {hook} {{ type filter hook {hook} priority 0; policy {policy}; {rule}\n}}\n"
+            )
+        };
+        format!("table inet {name} {{\n{}{}}}\n", chain("input"), chain("output"))
+    };
+    nft(stage, &table("usual", "accept", ESTABLISHED));
+    let (high, _) = pair(stage, &Conf::v2(), VIP);
+    await_watch(stage);
+    let closed = stage.lab.now();
+    nft(stage, &table("closed", "drop", passes));
+    std::thread::sleep(s(1.0));
+    nft(stage, "delete table inet closed\n");
+    stage.pass(1, 1, high.interval());
+    stage.quiet(2, VIP, closed);
+}
+
+/// An advertisement a second, and not a word about BFD.
+fn usual_file(stage: &mut Stage) {
+    let (_, low) = pair(stage, &Conf::v2(), VIP);
+    await_watch(stage);
     let pulled = stage.lab.pull(1, 0).expect("pull");
     let last = stage.last_advert(1, pulled);
     let taken = stage.gets(2, VIP, pulled, low.down());
