@@ -5,6 +5,7 @@
 //! configuration may add sessions to [`Sessions::bfd`] at any time, and hear of them in
 //! [`Role::session_changed`].
 
+mod hearing;
 mod sockets;
 mod standing;
 
@@ -25,6 +26,7 @@ use status::control::FromRole;
 use status::snapshot::Session;
 use vrrp::{Now, TrackKind, TrackerState};
 
+use self::hearing::Hearing;
 use self::sockets::Sockets;
 use self::standing::Standing;
 use crate::role::Role;
@@ -46,6 +48,8 @@ pub(crate) struct Sessions {
     pub(crate) bfd: bfd::Sessions,
     /// Those by which masters are watched.
     pub(crate) watch: Watch,
+    /// Whether this machine could hear them.
+    pub(crate) hearing: Hearing,
     sockets: Sockets,
     /// The `bfd_instance` of each session that the configuration has.
     names: HashMap<SessionId, String>,
@@ -67,6 +71,7 @@ impl Sessions {
             // Hash maps get their keys from the system's source of randomness.
             bfd: bfd::Sessions::new(RandomState::new().hash_one(0)),
             watch: Watch::default(),
+            hearing: Hearing::default(),
             sockets: Sockets::default(),
             names: HashMap::new(),
             standings: HashMap::new(),

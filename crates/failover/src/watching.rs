@@ -31,7 +31,15 @@ impl Role {
     pub(crate) fn path_changed(&mut self, change: &Change) {
         let now = self.now().mono;
         let sessions = &mut self.sessions;
-        let known = sessions.watch.changed(change, &mut sessions.bfd, now);
+        let mut known = sessions.watch.changed(change, &mut sessions.bfd, now);
+        if let Some((MasterPath { master, .. }, state @ PathState::Lost)) = &mut known
+            && sessions.hearing.is_lost(*master)
+        {
+            log::info!(
+                "BFD lost {master} while the packet filter here lets nothing in: adverts count"
+            );
+            *state = PathState::Unwatched;
+        }
         self.paths_are(known);
         if change.to == bfd::State::Up {
             self.tuning.be_punctual(REALTIME);
@@ -70,6 +78,9 @@ impl Role {
         let sessions = &mut self.sessions;
         if sessions.watch.poll_timeout().is_some_and(|at| at <= now) {
             let known = sessions.watch.handle_timeout(&mut sessions.bfd, now);
+            for (path, _) in &known {
+                sessions.hearing.note(path.master);
+            }
             self.paths_are(known);
             self.tuning.be_punctual(REALTIME);
         }

@@ -9,6 +9,8 @@ use crate::conf::{Conf, VIP, VIP6};
 use crate::differences::{Difference, shows};
 use crate::stage::{Stage, ip, s, took};
 
+/// The hooks for both directions.
+const BOTH: &[&str] = &["input", "output"];
 /// All that firewalld lets pass while it reloads.
 const ESTABLISHED: &str = "ct state established,related accept";
 
@@ -16,8 +18,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("cable_pulled_and_back", |stage| cable(stage, &Conf::v3(), VIP)),
     Scenario::new("cable_pulled_and_back_ipv6", |stage| cable(stage, &Conf::v3_ipv6(), VIP6)),
     Scenario::new("cable_pulled_with_the_usual_file", usual_file),
-    Scenario::new("firewalld_reloads_on_the_master", |stage| filter_closes(stage, 1, ESTABLISHED)),
-    Scenario::new("firewalld_reloads_on_the_backup", |stage| filter_closes(stage, 2, ESTABLISHED)),
+    Scenario::new("firewalld_reloads_on_the_master", |stage| {
+        filter_closes(stage, 1, BOTH, ESTABLISHED)
+    }),
+    Scenario::new("firewalld_reloads_on_the_backup", |stage| {
+        filter_closes(stage, 2, BOTH, ESTABLISHED)
+    }),
+    Scenario::new("firewall_of_the_backup_is_flushed", |stage| filter_closes(stage, 2, BOTH, "")),
+    Scenario::new("ufw_reloads_on_the_backup", |stage| filter_closes(stage, 2, &["input"], "")),
     Scenario::new("silent_network", silent_network),
     Scenario::new("rule_for_the_source_of_adverts", source_rule).alone(),
     Scenario::new("role_killed_while_master", role_killed),
@@ -71,8 +79,8 @@ fn await_watch(stage: &Stage) {
     }
 }
 
-/// The packet filter of a machine lets nothing in or out for a second, but for what `passes` accepts. Nobody takes over.
-fn filter_closes(stage: &mut Stage, node: usize, passes: &str) {
+/// The packet filter of a machine lets nothing pass its `hooks` for a second, but for what `passes` accepts. Nobody takes over.
+fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
     let nft = |stage: &Stage, text: &str| {
         stage.lab.node(node).feed(&["nft", "-f", "-"], text).expect("nft");
     };
@@ -82,7 +90,10 @@ fn filter_closes(stage: &mut Stage, node: usize, passes: &str) {
                 "chain {hook} {{ type filter hook {hook} priority 0; policy {policy}; {rule}\n}}\n"
             )
         };
-        format!("table inet {name} {{\n{}{}}}\n", chain("input"), chain("output"))
+        format!(
+            "table inet {name} {{\n{}}}\n",
+            hooks.iter().map(chain).collect::<Vec<_>>().concat()
+        )
     };
     nft(stage, &table("usual", "accept", ESTABLISHED));
     let (high, _) = pair(stage, &Conf::v2(), VIP);
