@@ -124,6 +124,11 @@ impl Role {
                 MonitorEvent::RuleRemoved(rule) => self.kernel.rule_removed(&rule, by, now),
                 MonitorEvent::RouteAdded(route) => self.kernel.route_added(&route),
                 MonitorEvent::RuleAdded(_) => self.kernel.rule_added(),
+                MonitorEvent::StrictPathFilter(index) => {
+                    if let Some(link) = self.kernel.link_at(index) {
+                        self.devices.lift_path_filter(&self.model, &link.name);
+                    }
+                }
                 MonitorEvent::Overrun => {
                     log::debug!("netlink events were lost; reading everything anew");
                     self.read_kernel_again();

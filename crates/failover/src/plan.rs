@@ -236,7 +236,7 @@ pub(crate) fn monitored(model: &Model) -> Groups {
     let has_any = |routes: &[Route], rules: &[Rule]| !routes.is_empty() || !rules.is_empty();
     let is_routing = has_any(&model.static_routes, &model.static_rules)
         || model.vrrp.iter().any(|instance| has_any(&instance.routes, &instance.rules));
-    if is_routing { Groups::all() } else { Groups::LINKS | Groups::ADDRESSES }
+    if is_routing { Groups::all() } else { Groups::LINKS | Groups::ADDRESSES | Groups::SETTINGS_V4 }
 }
 
 /// VRFs that routes name.

@@ -220,6 +220,15 @@ impl Devices {
         self.settings_below(device);
     }
 
+    /// An interface has got a strict `rp_filter`: udev applies the lines of `sysctl.d` to each new one, a moment after we
+    /// have set it up. One of ours would drop all clients, because the route to them leads through its parent.
+    pub(crate) fn lift_path_filter(&mut self, model: &Model, name: &str) {
+        let is_it = |it: &Device<'_>| it.name == name && it.families.contains(&Family::V4);
+        if self.made(name) && wanted(model).iter().any(is_it) {
+            self.set(&format!("net/ipv4/conf/{name}/rp_filter"), "0", false);
+        }
+    }
+
     /// The interface below a VMAC must not answer ARP requests for the addresses on that.
     fn settings_below(&mut self, device: &Device<'_>) {
         if device.is_vmac() && device.families.contains(&Family::V4) {

@@ -10,6 +10,10 @@ use crate::message::{address, link, route, rule};
 use crate::socket::{DATAGRAM, Received, Socket};
 use crate::{Address, KernelError, Link, ReceiveBuffer, Route, Rule};
 
+const RTM_NEWNETCONF: u16 = 80;
+const NETCONFA_IFINDEX: u16 = 1;
+const NETCONFA_RP_FILTER: u16 = 3;
+
 bitflags! {
     /// The types of changes to monitor. Omit routes unless they are needed, because there can be
     /// very many.
@@ -29,6 +33,8 @@ bitflags! {
         const ROUTES_V6 = 1 << 10;
         /// IPv6 rules.
         const RULES_V6 = 1 << 18;
+        /// IPv4 settings of interfaces.
+        const SETTINGS_V4 = 1 << 23;
     }
 }
 
@@ -56,6 +62,8 @@ pub enum MonitorEvent {
     RuleAdded(Rule),
     /// A rule was removed.
     RuleRemoved(Rule),
+    /// The interface with this index has got a strict reverse path filter (`rp_filter` 1).
+    StrictPathFilter(u32),
     /// Events were lost: dump and compare. Those that follow are newer than this one.
     Overrun,
 }
@@ -194,8 +202,16 @@ fn event(message: &Message<'_>) -> Option<MonitorEvent> {
         route::RTM_DELROUTE => route::parse(message).map(MonitorEvent::RouteRemoved),
         rule::RTM_NEWRULE => rule::parse(message).map(MonitorEvent::RuleAdded),
         rule::RTM_DELRULE => rule::parse(message).map(MonitorEvent::RuleRemoved),
+        RTM_NEWNETCONF => strictly_filtered(message).map(MonitorEvent::StrictPathFilter),
         _ => None,
     }
+}
+
+/// The interface of which a message tells that its `rp_filter` is 1.
+fn strictly_filtered(message: &Message<'_>) -> Option<u32> {
+    // `struct netconfmsg` is the family, padded.
+    let value = |kind| message.split(4)?.1.find(|it| it.kind == kind)?.u32();
+    value(NETCONFA_IFINDEX).filter(|_| value(NETCONFA_RP_FILTER) == Some(1))
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("firewall_of_the_backup_is_flushed", |stage| filter_closes(stage, 2, BOTH, "")),
     Scenario::new("ufw_reloads_on_the_backup", |stage| filter_closes(stage, 2, &["input"], "")),
+    Scenario::new("udev_gives_a_vmac_a_strict_filter", strict_filter).alone(),
     Scenario::new("silent_network", silent_network),
     Scenario::new("rule_for_the_source_of_adverts", source_rule).alone(),
     Scenario::new("role_killed_while_master", role_killed),
@@ -104,6 +105,19 @@ fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
     nft(stage, "delete table inet closed\n");
     stage.pass(1, 1, high.interval());
     stage.quiet(2, VIP, closed);
+}
+
+/// As udev does with each new interface, where `sysctl.d` says so.
+fn strict_filter(stage: &mut Stage) {
+    const FILE: &str = "/proc/sys/net/ipv4/conf/v0/rp_filter";
+    let conf = Conf::v3().with("use_vmac v0");
+    let started = stage.start(1, &conf);
+    stage.gets(1, VIP, started, conf.down());
+    let node = stage.lab.node(1);
+    node.feed(&["tee", FILE], "1\n").expect("the setting");
+    let expected = if shows(&stage.subject(1), Difference::PutsBack) { "0" } else { "1" };
+    let is_so = || (node.command(&format!("cat {FILE}")).ok()?.trim() == expected).then_some(());
+    assert!(wait_until(s(5.0), is_so).is_some(), "rp_filter is not {expected}");
 }
 
 /// An advertisement a second, and not a word about BFD.
