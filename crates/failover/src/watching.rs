@@ -33,7 +33,7 @@ impl Role {
         let sessions = &mut self.sessions;
         let mut known = sessions.watch.changed(change, &mut sessions.bfd, now);
         if let Some((MasterPath { master, .. }, state @ PathState::Lost)) = &mut known
-            && sessions.hearing.is_lost(*master)
+            && sessions.hearing.is_lost(*master, now)
         {
             log::info!(
                 "BFD lost {master} while the packet filter here lets nothing in: adverts count"
@@ -79,7 +79,7 @@ impl Role {
         if sessions.watch.poll_timeout().is_some_and(|at| at <= now) {
             let known = sessions.watch.handle_timeout(&mut sessions.bfd, now);
             for (path, _) in &known {
-                sessions.hearing.note(path.master);
+                sessions.hearing.note(path.master, now);
             }
             self.paths_are(known);
             self.tuning.be_punctual(REALTIME);

@@ -5,25 +5,55 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
 
+use vrrp::Time;
+
 /// How long a packet to ourselves may take. Unless the kernel is busy, it is there when it has been sent.
 const WAY: Duration = Duration::from_millis(5);
+/// How long a dropped packet stands for further ones. Sessions come and go together, and a wait for each would hold up
+/// the packets by which others watch us.
+const DROPPED_FOR: Duration = Duration::from_millis(100);
 
-/// For IPv4 and IPv6: whether a packet to ourselves arrived when a neighbour was heard. Some filters never let one pass.
+/// For IPv4 and IPv6.
 #[derive(Debug, Default)]
-pub(crate) struct Hearing([bool; 2]);
+pub(crate) struct Hearing([Loopback; 2]);
+
+/// What became of packets to ourselves.
+#[derive(Debug, Default)]
+struct Loopback {
+    /// One arrived when a neighbour was heard. Some filters never let one pass.
+    has_passed: bool,
+    /// When one was dropped last.
+    dropped_at: Option<Time>,
+}
 
 impl Hearing {
     /// This neighbour is heard: notes what passes while all is well.
-    pub(crate) fn note(&mut self, neighbour: IpAddr) {
-        self.0[usize::from(neighbour.is_ipv6())] = echo(neighbour).is_ok();
+    pub(crate) fn note(&mut self, neighbour: IpAddr, now: Time) {
+        let loopback = &mut self.0[usize::from(neighbour.is_ipv6())];
+        loopback.has_passed = loopback.passes(neighbour, now) == Some(true);
     }
 
     /// Whether the filter has closed since, so that this neighbour cannot be heard.
-    pub(crate) fn is_lost(&self, neighbour: IpAddr) -> bool {
-        let is_dropped = |error: io::Error| {
-            matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::PermissionDenied)
-        };
-        self.0[usize::from(neighbour.is_ipv6())] && echo(neighbour).is_err_and(is_dropped)
+    pub(crate) fn is_lost(&mut self, neighbour: IpAddr, now: Time) -> bool {
+        let loopback = &mut self.0[usize::from(neighbour.is_ipv6())];
+        loopback.has_passed && loopback.passes(neighbour, now) == Some(false)
+    }
+}
+
+impl Loopback {
+    /// Whether the filter lets a packet pass; `None` if that cannot be tried.
+    fn passes(&mut self, like: IpAddr, now: Time) -> Option<bool> {
+        if self.dropped_at.is_some_and(|at| now.since(at) < DROPPED_FOR) {
+            return Some(false);
+        }
+        match echo(like).map_err(|error| error.kind()) {
+            Ok(()) => Some(true),
+            Err(ErrorKind::WouldBlock | ErrorKind::PermissionDenied) => {
+                self.dropped_at = Some(now);
+                Some(false)
+            }
+            Err(_) => None,
+        }
     }
 }
 
