@@ -224,8 +224,12 @@ impl Devices {
     /// have set it up. One of ours would drop all clients, because the route to them leads through its parent.
     pub(crate) fn lift_path_filter(&mut self, model: &Model, name: &str) {
         let is_it = |it: &Device<'_>| it.name == name && it.families.contains(&Family::V4);
-        if self.made(name) && wanted(model).iter().any(is_it) {
-            self.set(&format!("net/ipv4/conf/{name}/rp_filter"), "0", false);
+        let key = format!("net/ipv4/conf/{name}/rp_filter");
+        // A new interface is told of with the value that it has inherited.
+        let is_strict = || sys::sysctl::read(&key).is_ok_and(|level| level == "1");
+        if self.made(name) && is_strict() && wanted(model).iter().any(is_it) {
+            log::info!("{name}: somebody has set rp_filter to 1, which may drop clients: 0 again");
+            self.set(&key, "0", false);
         }
     }
 
