@@ -154,6 +154,7 @@ impl Watch {
                 }
                 Some((path, if is_lost { PathState::Lost } else { PathState::Unwatched }))
             }
+            (State::Down, State::Init) => Some((path, PathState::Heard)),
             _ => None,
         }
     }

@@ -93,6 +93,8 @@ pub enum PathState {
     Unwatched,
     /// Nothing was heard for the detection time.
     Lost,
+    /// The session is not up, but the master has just spoken in it.
+    Heard,
 }
 
 /// A received packet.

@@ -151,6 +151,7 @@ impl Engine {
                     PathState::Watched { detection } => self.watched(id, Some(detection)),
                     PathState::Unwatched => self.watched(id, None),
                     PathState::Lost => self.path_lost(id),
+                    PathState::Heard => self.path_heard(id),
                 }
             }
         }
@@ -184,6 +185,13 @@ impl Engine {
             router.watch.detection = None;
         }
         self.begin_to_ask(id, false);
+    }
+
+    /// A sign of life by BFD is an answer too: a packet filter that is being loaded may let that pass before adverts.
+    fn path_heard(&mut self, id: RouterId) {
+        if self.routers[id].watch.alarm.is_some_and(|alarm| !alarm.is_echo) {
+            self.distrust_path(id);
+        }
     }
 
     fn begin_to_ask(&mut self, id: RouterId, is_echo: bool) {

@@ -13,6 +13,8 @@ use crate::stage::{Stage, ip, s, took};
 const BOTH: &[&str] = &["input", "output"];
 /// All that firewalld lets pass while it reloads.
 const ESTABLISHED: &str = "ct state established,related accept";
+/// Rules that come just too late for a BFD session: of that, only what follows its loss passes (a state other than Up).
+const JUST_TOO_LATE: &str = "iif lo accept; udp dport 8784 @th,72,2 != 3 accept";
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("cable_pulled_and_back", |stage| cable(stage, &Conf::v3(), VIP)),
@@ -26,6 +28,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     Scenario::new("firewall_of_the_backup_is_flushed", |stage| filter_closes(stage, 2, BOTH, "")),
     Scenario::new("ufw_reloads_on_the_backup", |stage| filter_closes(stage, 2, &["input"], "")),
+    Scenario::new("ufw_reloads_on_the_master", |stage| filter_closes(stage, 1, &["input"], "")),
+    Scenario::new("ufw_lets_bfd_in_before_adverts", |stage| {
+        filter_closes(stage, 2, &["input"], JUST_TOO_LATE)
+    }),
     Scenario::new("udev_gives_a_vmac_a_strict_filter", strict_filter).alone(),
     Scenario::new("silent_network", silent_network),
     Scenario::new("rule_for_the_source_of_adverts", source_rule).alone(),
