@@ -93,7 +93,8 @@ impl Engine {
         if old != advert.interval {
             self.log_advert(id, EventKind::IntervalLearned { from: old, to: advert.interval });
         }
-        if before.is_none() && advert.priority > 1 && self.was_late_master(id) {
+        let reminds = self.routers[id].watch.take_reminder(now);
+        if advert.priority > 1 && (reminds || before.is_none() && self.was_late_master(id)) {
             // The lowest priority: the master's may have fallen since this advert.
             self.send_advert_as_backup(id, 1);
         }

@@ -56,6 +56,9 @@ pub struct Watch {
     answered: Option<Time>,
     /// How long BFD was not trusted after the last false alarm, and when that ends.
     distrust: Option<(Duration, Time)>,
+    /// From when the master is to be told again that we have had its addresses.
+    #[serde(skip)]
+    reminder: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +82,11 @@ impl Watch {
     /// Until when BFD is not trusted.
     pub(crate) fn distrusted(&self, now: Time) -> Option<Time> {
         self.distrust.map(|(_, until)| until).filter(|&until| now < until)
+    }
+
+    /// Whether the master is to be told now that we have had its addresses. Says so once.
+    pub(crate) fn take_reminder(&mut self, now: Time) -> bool {
+        self.reminder.take_if(|at| *at <= now).is_some()
     }
 
     fn distrust_from(&mut self, now: Time, [least, most]: [Duration; 2]) -> Duration {
@@ -312,6 +320,9 @@ impl Engine {
 
     /// A MASTER is about to yield: if it took over because of BFD, and adverts alone would not have missed
     /// the other router, that was a false alarm.
+    ///
+    /// What silenced that router, a firewall that is being loaded for instance, may still keep it from hearing us. It
+    /// would never announce its addresses again, and clients would stay with us. So it gets another advert later.
     pub(crate) fn judge_takeover(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
@@ -321,6 +332,9 @@ impl Engine {
                     && now.since(last.time.mono) + silent < router.down_time())
         });
         if is_false {
+            // In strict mode it announces nothing, and our advert would only draw a virtual MAC to us.
+            let announces = router.config.garp.lower_prio_repeat > 0;
+            router.watch.reminder = announces.then(|| now + router.down_time());
             let lasting = router.watch.distrust_from(now, AFTER_TAKEOVER);
             self.event(id, EventKind::FalseAlarm { master: advert.from, lasting });
         }

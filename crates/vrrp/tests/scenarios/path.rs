@@ -319,3 +319,25 @@ fn a_group_follows_when_all_its_paths_are_lost() {
     let waited = until(&mut lan, |lan| lan.state(1, V) == Master && lan.state(1, "W") == Master);
     assert!(waited < 250.0, "{waited}");
 }
+
+/// Its firewall is being loaded. Clients have learned the backup's hardware address, and it has heard nothing of that.
+#[test]
+fn a_master_that_was_deaf_during_a_false_takeover_is_told_later() {
+    let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
+    (lan.faults[0].deaf[0], lan.faults[0].mute[0]) = (true, true);
+    lan.run(ms(400));
+    assert_eq!(lan.holders(V), [0, 1]);
+    lan.faults[0].mute[0] = false;
+    lan.run(ms(2_000));
+    assert_eq!(states(&lan), [Master, Backup]);
+    lan.faults[0].deaf[0] = false;
+    let told = |lan: &Lan| {
+        let events = lan.nodes[0].events.iter();
+        events.filter(|(_, event)| matches!(event.kind, EventKind::LowerPriority { .. })).count()
+    };
+    assert_eq!(told(&lan), 0);
+    lan.run(ms(4_000));
+    assert_eq!(told(&lan), 1);
+    lan.run(ms(60_000));
+    assert_eq!((told(&lan), transitions(&lan)), (1, 2));
+}
