@@ -35,15 +35,21 @@ impl Hearing {
 
     /// Whether the filter has closed since, so that this neighbour cannot be heard.
     pub(crate) fn is_lost(&mut self, neighbour: IpAddr, now: Time) -> bool {
+        // The filter may have opened while we waited for a packet of the other family, too late for the neighbour's.
+        let was_closed = self.0.iter().any(|it| it.has_passed && it.has_just_dropped(now));
         let loopback = &mut self.0[usize::from(neighbour.is_ipv6())];
-        loopback.has_passed && loopback.passes(neighbour, now) == Some(false)
+        loopback.has_passed && (was_closed || loopback.passes(neighbour, now) == Some(false))
     }
 }
 
 impl Loopback {
+    fn has_just_dropped(&self, now: Time) -> bool {
+        self.dropped_at.is_some_and(|at| now.since(at) < DROPPED_FOR)
+    }
+
     /// Whether the filter lets a packet pass; `None` if that cannot be tried.
     fn passes(&mut self, like: IpAddr, now: Time) -> Option<bool> {
-        if self.dropped_at.is_some_and(|at| now.since(at) < DROPPED_FOR) {
+        if self.has_just_dropped(now) {
             return Some(false);
         }
         match echo(like).map_err(|error| error.kind()) {
