@@ -21,16 +21,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("cable_pulled_and_back_ipv6", |stage| cable(stage, &Conf::v3_ipv6(), VIP6)),
     Scenario::new("cable_pulled_with_the_usual_file", usual_file),
     Scenario::new("firewalld_reloads_on_the_master", |stage| {
-        filter_closes(stage, 1, BOTH, ESTABLISHED)
+        filter_closes(stage, 1, BOTH, ESTABLISHED);
     }),
     Scenario::new("firewalld_reloads_on_the_backup", |stage| {
-        filter_closes(stage, 2, BOTH, ESTABLISHED)
+        filter_closes(stage, 2, BOTH, ESTABLISHED);
     }),
     Scenario::new("firewall_of_the_backup_is_flushed", |stage| filter_closes(stage, 2, BOTH, "")),
     Scenario::new("ufw_reloads_on_the_backup", |stage| filter_closes(stage, 2, &["input"], "")),
     Scenario::new("ufw_reloads_on_the_master", |stage| filter_closes(stage, 1, &["input"], "")),
     Scenario::new("ufw_lets_bfd_in_before_adverts", |stage| {
-        filter_closes(stage, 2, &["input"], JUST_TOO_LATE)
+        filter_closes(stage, 2, &["input"], JUST_TOO_LATE);
     }),
     Scenario::new("udev_gives_a_vmac_a_strict_filter", strict_filter).alone(),
     Scenario::new("silent_network", silent_network),
