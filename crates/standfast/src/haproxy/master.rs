@@ -26,7 +26,7 @@ use super::programs::{self, Programs};
 use super::record::Record;
 use super::relief::Relief;
 use super::reload::{Upgrading, tell_of_failure};
-use super::serve::{self, HANGING, REFUSED, SERVING};
+use super::serve::{self, HANGING, REFUSED, SERVING, STOPPING};
 use super::start::{self, Paused};
 use super::upgrade::Predecessor;
 use super::watched::WatchSocket;
@@ -446,6 +446,12 @@ impl Master {
                 Ok(Incoming::Message { bytes, .. }) if bytes == HANGING => {
                     worker.is_loading = false;
                     self.relieve_hanging("has a thread that stands still");
+                }
+                // Somebody else has told it. We would end with it anyway, and our sockets take clients until then.
+                Ok(Incoming::Message { bytes, .. })
+                    if bytes == STOPPING && self.ending.is_none() =>
+                {
+                    self.obey(Signal::DumpData);
                 }
                 Ok(Incoming::Message { .. }) => {}
                 // The pidfd reports its end; until then there are no messages.

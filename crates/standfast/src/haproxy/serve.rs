@@ -37,6 +37,8 @@ pub(super) const SERVING: &[u8] = b"serving";
 pub(super) const REFUSED: &[u8] = b"refused";
 /// The worker's message when it has not tried, because a thread stands still for [`STANDSTILL`].
 pub(super) const HANGING: &[u8] = b"hanging";
+/// The worker's message when it accepts nobody any more, whoever has told it so.
+pub(super) const STOPPING: &[u8] = b"stopping";
 const STANDSTILL: Duration = Duration::from_secs(3);
 
 /// A running proxy and its sources of orders.
@@ -255,6 +257,7 @@ impl Server {
         notices::stopped(&world);
         // While any process has them open, clients would queue there.
         self.listeners = Listeners::default();
+        self.tell_master(STOPPING);
         self.proxy.soft_stop();
         let hard = world.config.global.hard_stop_after;
         self.phase = Phase::Ending { hard: hard.map(|after| self.events.now() + nanos(after)) };
