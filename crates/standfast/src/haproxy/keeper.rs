@@ -3,7 +3,7 @@
 //! configuration names for it, and no others.
 //!
 //! ```text
-//!  the proxy   (file, text) ───────►   master, or `standfast role haproxy-files`
+//!  the proxy   (file, text) ───────►   master, or `standfast role files`
 //!              ◄─────── done, or why not
 //! ```
 
@@ -29,7 +29,10 @@ use crate::cli::haproxy::Options;
 use crate::supervisor::ROLE_WORD;
 
 /// The hidden word, after `role`, by which the program knows that it is one.
-pub(crate) const KEEPER_WORD: &str = "haproxy-files";
+pub(crate) const KEEPER_WORD: &str = "files";
+/// The name of the child. With `haproxy` in it or in its arguments, `-sf $(pgrep -n haproxy)` would find it in the place
+/// of the proxy.
+const NAME: &str = "standfast-files";
 /// The name under which events for the journal come; no file has it. They get no answer.
 const JOURNAL: &str = "";
 /// The name under which the number of a process of `-sf` or `-st` comes that is to be stopped. It gets no answer.
@@ -157,7 +160,7 @@ impl Clerk {
         let failed = |error: io::Error| error.to_string();
         let (ours, theirs) = Channel::pair().map_err(failed)?;
         let child = Command::itself()
-            .name(KEEPER_WORD)
+            .name(NAME)
             .args([ROLE_WORD, KEEPER_WORD])
             .stdout(Stdio::Null)
             .stderr(Stdio::Null)
@@ -201,9 +204,9 @@ impl proxy::acme::Keeper for Clerk {
 
 /// The child: writes files, and perhaps the journal, until the proxy has ended; returns the exit status.
 pub(crate) fn run() -> u8 {
-    sys::process::set_name(KEEPER_WORD);
+    sys::process::set_name(NAME);
     let serve = || -> io::Result<()> {
-        // `pkill -HUP haproxy` and `-sf $(pgrep haproxy)` find this process too. It ends with the proxy.
+        // `killall /usr/sbin/haproxy` and signals for a group find this process too. It ends with the proxy.
         let _signals = Signals::block(&Signal::HAPROXY)?;
         let channel = sys::inherited::take(CHANNEL).and_then(Channel::from_fd)?;
         let mut events = EventLoop::new(Clock::Monotonic)?;
