@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod calendar;
+mod called;
 mod check;
 mod cli;
 mod client;
@@ -36,7 +37,6 @@ mod timeline;
 mod trying;
 
 use std::io::Write as _;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -54,8 +54,8 @@ fn main() -> ExitCode {
     sys::process::remember_program();
     let args: Vec<String> =
         std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let name = args.first().map_or("", String::as_str);
-    let name = Path::new(name).file_name().map_or("", |name| name.to_str().unwrap_or(""));
+    let name = called::name();
+    let name = called::original(&name).unwrap_or(&name);
     let words: Vec<&str> = args.iter().skip(1).map(String::as_str).collect();
     if words == [supervisor::ROLE_WORD, supervisor::queries::ANSWER_WORD] {
         return ExitCode::from(supervisor::queries::answer());

@@ -8,7 +8,6 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
 use sys::signals::Signal;
 
-use super::PROCESS_NAME;
 use super::relief::Wait;
 use super::watched::WatchSocket;
 use super::worker::{self, CHANNEL, WORKER_WORD};
@@ -44,7 +43,7 @@ impl Worker {
         let theirs: OwnedFd = theirs.as_fd().try_clone_to_owned()?;
         let (files, their_files) = Channel::pair()?;
         let mut command = Command::itself()
-            .name(PROCESS_NAME)
+            .name(crate::called::name())
             .args([ROLE_WORD, WORKER_WORD])
             // In the background the worker closes it itself.
             .stdout(Stdio::Inherit)

@@ -58,9 +58,6 @@ pub(crate) use keeper::{KEEPER_WORD, run as keeper};
 pub(crate) use virtual_ips::VirtualIps;
 pub(crate) use worker::{WORKER_WORD, run as worker};
 
-/// The name of our processes in `ps`, `pidof` and `killall`.
-const PROCESS_NAME: &str = "haproxy";
-
 /// Runs the program; returns its exit status.
 pub(crate) fn run(args: &[String]) -> u8 {
     match parse(args) {

@@ -14,7 +14,7 @@ use super::passing::{self, Generation};
 use super::record::{Record, Recorder, Renewed};
 use super::relief::Wait;
 use super::virtual_ips::VirtualIps;
-use super::{PROCESS_NAME, orders, start};
+use super::{orders, start};
 use crate::cli::haproxy::Options;
 use crate::successor::{self, Trial};
 
@@ -64,7 +64,7 @@ impl Master {
         }
         // A worker of the program before may not understand us, and has other sockets.
         if self.is_behind || sys::process::is_outdated() || successor::has_old_libraries() {
-            match Trial::begin(PROCESS_NAME, &self.directory, &[], &self.events, TRIED) {
+            match Trial::begin("haproxy", &self.directory, &[], &self.events, TRIED) {
                 Ok(trial) => return self.upgrading = Some(Upgrading::Asked(trial)),
                 Err(reason) => stay(&reason),
             }

@@ -23,7 +23,7 @@ use super::serve::Server;
 use super::upgrade::Predecessor;
 use super::virtual_ips::VirtualIps;
 use super::watched::WatchSocket;
-use super::{PROCESS_NAME, history, inherit, master, say};
+use super::{history, inherit, master, say};
 use crate::cli::haproxy::Options;
 
 /// Number and interval of attempts to bind an address that an old process still holds.
@@ -237,7 +237,7 @@ pub(super) fn run(mut options: Options) -> u8 {
     for old in [&mut options.finish, &mut options.terminate] {
         old.retain(|pid| !sys::init::is_own(*pid));
     }
-    sys::process::set_name(PROCESS_NAME);
+    sys::process::set_name(&crate::called::name());
     proxy::run::heed_panics();
     let signals = match Signals::block(&Signal::HAPROXY) {
         Ok(signals) => signals,

@@ -11,7 +11,7 @@ use sys::signals::{Signal, Signals};
 use super::keeper::Clerk;
 use super::passing::{Heard, Inbox};
 use super::serve::Server;
-use super::{PROCESS_NAME, say, start};
+use super::{say, start};
 
 /// The hidden argument after `role` that starts a worker.
 pub(crate) const WORKER_WORD: &str = "haproxy";
@@ -30,7 +30,7 @@ const MOST_STATES: u64 = 1 << 28;
 
 /// Serves; returns the exit status.
 pub(crate) fn run() -> u8 {
-    sys::process::set_name(PROCESS_NAME);
+    sys::process::set_name(&crate::called::name());
     start::allow_descriptors();
     say::start(false, false);
     proxy::run::heed_panics();

@@ -71,8 +71,14 @@ const SIGNALS: Token = Token(1);
 /// tables.
 const OTHERS_READY: Duration = Duration::from_secs(5);
 
-/// The default name of our processes.
-const PROCESS_NAME: &str = "keepalived";
+/// The program whose place we take.
+const ORIGINAL: &str = "keepalived";
+
+/// The default name of our processes: that of the original, or of a link that stands for it.
+fn process_name() -> String {
+    let name = crate::called::name();
+    if crate::called::original(&name) == Some(ORIGINAL) { name } else { ORIGINAL.to_owned() }
+}
 
 /// Exit statuses of the daemon, as in Keepalived.
 pub(crate) mod exit {
@@ -310,7 +316,7 @@ impl Supervisor {
             return Err(exit::OK);
         }
         // Scripts search for the process by this name, whatever the name of the program's file.
-        sys::process::set_name(settings.name.as_deref().unwrap_or(PROCESS_NAME));
+        sys::process::set_name(&settings.name.clone().unwrap_or_else(process_name));
         if options.core_dump
             && let Err(error) = sys::limits::allow_core_dumps()
         {

@@ -10,8 +10,8 @@ use sys::channel::{Channel, Incoming};
 use sys::event_loop::{EventLoop, Interest};
 use sys::process::{Child, Command, Stdio};
 
-use super::PROCESS_NAME;
 use super::kind::{Kind, Sign};
+use super::process_name;
 use super::sockets::Sockets;
 
 /// SIGKILL's number.
@@ -57,7 +57,7 @@ impl Process {
         birth.sockets.pass(&ours)?;
         let inherited: OwnedFd = theirs.as_fd().try_clone_to_owned()?;
         let child = Command::itself()
-            .name(birth.name.unwrap_or(PROCESS_NAME))
+            .name(birth.name.map_or_else(process_name, str::to_owned))
             .args([ROLE_WORD, birth.kind.word])
             .stdout(output())
             .stderr(output())

@@ -26,7 +26,7 @@ use super::kind::Kind;
 use super::orders::Asker;
 use super::process::Process;
 use super::reload::missing;
-use super::{PROCESS_NAME, Supervisor, queries};
+use super::{ORIGINAL, Supervisor, queries};
 use crate::cli::keepalived::{Action, parse};
 use crate::reading::{self, Read, Text};
 use crate::successor::{self, Trial};
@@ -134,7 +134,7 @@ impl Supervisor {
         let begun = self.can_be_replaced().and_then(|read| {
             let mut missing = missing(&read.model);
             missing.extend(self.known.unusable.iter().map(|(what, _)| what.clone()));
-            Trial::begin(PROCESS_NAME, &self.directory, &missing, &self.events, TRIED)
+            Trial::begin(ORIGINAL, &self.directory, &missing, &self.events, TRIED)
         });
         match begun {
             Ok(trial) => self.upgrading = Some(Upgrading::Asked { trial, asker }),

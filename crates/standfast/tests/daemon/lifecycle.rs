@@ -32,6 +32,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("startup_and_shutdown_scripts_run_and_time_out", scripts),
     ("signals_are_heard_during_the_startup_script", startup_signals),
     ("processes_have_the_names_that_scripts_look_for", process_names),
+    ("a_link_with_a_name_of_its_own_starts_the_daemon", linked_name),
     ("the_service_manager_is_told", service_manager),
     ("an_empty_file_runs_idle", empty_file),
     ("a_network_namespace_by_name", network_namespace),
@@ -355,6 +356,19 @@ fn process_names(stage: &mut Stage) {
     stage.wait_line("Startup complete");
     let role = stage.wait_role(None);
     assert_eq!((&*name(stage.daemon().pid()), &*name(role)), ("boss\n", "keepalived_vrrp\n"));
+}
+
+fn linked_name(stage: &mut Stage) {
+    let link = stage.lab.node(1).outside("/run/lab/keepalived_b");
+    std::os::unix::fs::symlink("keepalived", link).expect("a link");
+    stage.write(CONFIG_PATH, CONFIG);
+    let _child =
+        Reaped(stage.spawn("keepalived_b", &["--dont-fork", "-G", "-f", CONFIG_PATH], &[]));
+    stage.wait_vip();
+    for pid in ["/run/keepalived.pid", "/run/vrrp.pid"].map(|file| stage.wait_pid(file)) {
+        let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).expect("a process");
+        assert_eq!(name, "keepalived_b\n");
+    }
 }
 
 fn service_manager(stage: &mut Stage) {
