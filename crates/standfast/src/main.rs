@@ -73,7 +73,7 @@ fn main() -> ExitCode {
         return ExitCode::from(historian::run(journals));
     }
     let role = match words.as_slice() {
-        [supervisor::ROLE_WORD, kind] => Kind::called(kind),
+        [supervisor::ROLE_WORD, kind, ..] => Kind::called(kind),
         _ => None,
     };
     if let Some(kind) = role {

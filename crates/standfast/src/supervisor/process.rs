@@ -59,6 +59,8 @@ impl Process {
         let child = Command::itself()
             .name(birth.name.map_or_else(process_name, str::to_owned))
             .args([ROLE_WORD, birth.kind.word])
+            // The role does not read them. Who watches it may: Neutron looks for the id of its router there.
+            .args(std::env::args_os().skip(1))
             .stdout(output())
             .stderr(output())
             .descriptor(inherited, fd::CHANNEL)

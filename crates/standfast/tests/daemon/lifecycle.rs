@@ -33,6 +33,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("signals_are_heard_during_the_startup_script", startup_signals),
     ("processes_have_the_names_that_scripts_look_for", process_names),
     ("a_link_with_a_name_of_its_own_starts_the_daemon", linked_name),
+    ("the_process_of_the_vrrp_pid_file_shows_the_options", options_of_role),
     ("the_service_manager_is_told", service_manager),
     ("an_empty_file_runs_idle", empty_file),
     ("a_network_namespace_by_name", network_namespace),
@@ -369,6 +370,13 @@ fn linked_name(stage: &mut Stage) {
         let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).expect("a process");
         assert_eq!(name, "keepalived_b\n");
     }
+}
+
+fn options_of_role(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let role = stage.wait_pid("/run/vrrp.pid");
+    let line = std::fs::read_to_string(format!("/proc/{role}/cmdline")).expect("a process");
+    assert!(line.contains(CONFIG_PATH), "{line}");
 }
 
 fn service_manager(stage: &mut Stage) {
