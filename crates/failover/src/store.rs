@@ -302,6 +302,7 @@ mod tests {
             last_advert: None,
             best: None,
             preempt_at: None,
+            lost_by_bfd: None,
         }
     }
 

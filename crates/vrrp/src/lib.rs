@@ -60,7 +60,7 @@ pub use io::{
     Announced, Datagram, Input, MasterPath, Notify, NotifyKind, Output, PathState, Subject,
     Transmit,
 };
-pub use path::Watch;
+pub use path::{LostMaster, Watch};
 pub use peers::{Peer, RejectedSender};
 pub use record::{Recorded, Repeated, Step};
 pub use replay::replay;

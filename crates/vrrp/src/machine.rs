@@ -257,12 +257,10 @@ impl Engine {
         router.told_nobody |= alone;
         router.end_handover();
         router.acting_254 = false;
+        router.lost_by_bfd = router.lost_master();
         router.master = None;
         router.master_interval = router.config.advert_interval;
-        router.lost_by_bfd = match router.pending.take() {
-            Some(Cause::PathLost { master, .. }) => Some(master),
-            _ => None,
-        };
+        router.pending = None;
         router.preempt_at = None;
         router.discarding = None;
         router.rival = None;

@@ -10,6 +10,7 @@
 //! a better one ask leaves the addresses to it.
 
 use std::cmp::Ordering;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,14 @@ pub struct Watch {
     /// From when the master is to be told again that we have had its addresses.
     #[serde(skip)]
     reminder: Option<Time>,
+}
+
+/// A master from which a router has taken over because BFD lost it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostMaster {
+    address: IpAddr,
+    /// When adverts alone would have missed it. If it is back before, it has only stood still.
+    pub(crate) missed_at: Time,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +120,12 @@ impl Router {
         // With the same `mcast_src_ip` on both nodes the master has no address to call.
         let source = self.source.filter(|source| *source != master)?;
         useful.then_some(MasterPath { interface, source, master })
+    }
+
+    /// The master of a BACKUP, if BFD has lost it and it does not answer.
+    pub(crate) fn lost_master(&self) -> Option<LostMaster> {
+        let Some(Cause::PathLost { master, .. }) = self.pending else { return None };
+        Some(LostMaster { address: master, missed_at: self.silent_since + self.down_time() })
     }
 
     /// Skew_Time if the master is missed by BFD instead of after three adverts.
@@ -326,8 +341,8 @@ impl Engine {
     pub(crate) fn judge_takeover(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
-        let is_in_time = now.since(router.silent_since) < router.down_time();
-        if router.lost_by_bfd != Some(advert.from) || !is_in_time {
+        let is_back = |lost: LostMaster| lost.address == advert.from && now < lost.missed_at;
+        if !router.lost_by_bfd.is_some_and(is_back) {
             return;
         }
         // In strict mode it announces nothing, and our advert would only draw a virtual MAC to us.
@@ -335,7 +350,7 @@ impl Engine {
         router.watch.reminder = announces.then(|| now + router.down_time());
         for member in self.unit_led_by(id) {
             let router = &mut self.routers[member];
-            if let Some(master) = router.lost_by_bfd {
+            if let Some(LostMaster { address: master, .. }) = router.lost_by_bfd {
                 let lasting = router.watch.distrust_from(now, AFTER_TAKEOVER);
                 self.event(member, EventKind::FalseAlarm { master, lasting });
             }

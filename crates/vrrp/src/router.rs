@@ -7,7 +7,7 @@ use crate::auth::Keys;
 use crate::config::{Auth, Family, RouterConfig, RouterId, Transport, Version};
 use crate::event::{Cause, Difference, FaultReason, State, Term, YieldReason};
 use crate::handover::BestPriorities;
-use crate::path::Watch;
+use crate::path::{LostMaster, Watch};
 use crate::peers::{Peers, RejectedSender};
 use crate::save::RouterKey;
 use crate::snapshot::TransitionRecord;
@@ -62,7 +62,7 @@ pub(crate) struct Router {
     /// How the path to the master is watched.
     pub(crate) watch: Watch,
     /// While MASTER: the master before, if it was missed by BFD. A member that follows its group has another cause.
-    pub(crate) lost_by_bfd: Option<IpAddr>,
+    pub(crate) lost_by_bfd: Option<LostMaster>,
     /// The lower-priority master whose adverts we ignore; reported once.
     pub(crate) discarding: Option<IpAddr>,
     /// Owners: from then on another owner makes us use priority 254.

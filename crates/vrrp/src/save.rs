@@ -11,7 +11,7 @@ use crate::event::{Cause, EventKind, FaultReason, State, YieldReason};
 use crate::handover::BestPriorities;
 use crate::io::Output;
 use crate::machine::OWNER_START;
-use crate::path::Watch;
+use crate::path::{LostMaster, Watch};
 use crate::peers::Peer;
 use crate::snapshot::TransitionRecord;
 use crate::stats::Statistics;
@@ -81,6 +81,9 @@ pub struct SavedRouter {
     /// When `preempt_delay` ends, or has ended.
     #[serde(default)]
     pub preempt_at: Option<Time>,
+    /// The master before, if it was missed by BFD.
+    #[serde(default)]
+    pub lost_by_bfd: Option<LostMaster>,
 }
 
 impl Engine {
@@ -200,6 +203,7 @@ impl Engine {
         router.last_transition.clone_from(&saved.last_transition);
         router.stats = saved.statistics;
         router.watch = saved.watch;
+        router.lost_by_bfd = saved.lost_by_bfd;
         router.last_advert = saved.last_advert;
         router.pending = saved.is_starting.then_some(Cause::Owner);
         if router.state == State::Fault {
@@ -234,6 +238,7 @@ impl Engine {
             last_advert: router.last_advert,
             best: router.best,
             preempt_at: router.preempt_at,
+            lost_by_bfd: router.lost_by_bfd,
         })
     }
 }

@@ -221,6 +221,18 @@ fn a_frozen_master_that_thaws_stays_alone() {
 }
 
 #[test]
+fn a_false_takeover_is_recognised_after_a_crash() {
+    for (pause, expected) in [(1_000, &[3 * 3600][..]), (3_900, &[])] {
+        let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
+        lan.pause(0, ms(pause));
+        lan.run(ms(900));
+        lan.crash_and_resume(1);
+        lan.run(ms(10_000));
+        assert_eq!((lan.holders(V), &*false_alarms(&lan, 1)), (vec![0], expected));
+    }
+}
+
+#[test]
 fn a_backup_that_was_suspended_asks_before_it_takes_over() {
     let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
     // All that came meanwhile is lost, as in a machine that was moved.
