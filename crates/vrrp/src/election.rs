@@ -163,7 +163,7 @@ impl Engine {
             return;
         }
         let router = &mut self.routers[id];
-        let ours = router.effective;
+        let ours = router.priority_as_master();
         let higher_address = router.source.is_some_and(|source| from > source);
         let is_equal = theirs == ours && ours != 255 && router.source != Some(from);
         if is_equal && router.preempts() && router.equal.replace(from) != Some(from) {
@@ -225,7 +225,7 @@ impl Engine {
         let now = self.now.mono;
         let (from, theirs) = (advert.from, advert.priority);
         let router = &mut self.routers[id];
-        let ours = router.effective;
+        let ours = router.priority_as_master();
         let answered = !router.config.lower_prio_no_advert;
         // At most once per interval, however many adverts it sends.
         let often = router.config.advert_interval / 2;

@@ -113,6 +113,7 @@ impl Engine {
                 Timer::Yield => self.yield_over(id),
                 Timer::Turn => self.advertise_in_turn(id),
                 Timer::Path => self.path_due(id),
+                Timer::StandIn => self.stand_in_over(id),
                 Timer::GarpSecond
                 | Timer::GarpRivalGone
                 | Timer::GarpLowerPrio
@@ -358,7 +359,7 @@ impl Engine {
         let (address, now) = (packet.from, self.now.mono);
         let router = &mut self.routers[id];
         let priority = packet.vrrp.priority();
-        if router.state == State::Master && priority == router.effective {
+        if router.state == State::Master && priority == router.priority_as_master() {
             if router.peers.tell(address, SenderProblem::Loop, now) {
                 self.event(id, EventKind::PossibleLoop { address });
             }

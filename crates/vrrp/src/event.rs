@@ -305,6 +305,11 @@ pub enum EventKind {
     /// The router does not preempt (as with `nopreempt`) until the master fails or it is told to
     /// reclaim.
     HandedOver,
+    /// The router took over from its successor because of BFD, and that has not come back.
+    HandoverEnded {
+        /// Who was MASTER before.
+        successor: IpAddr,
+    },
     /// It takes part in elections again.
     Reclaimed,
     /// State restored after a crash.

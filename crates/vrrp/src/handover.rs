@@ -3,10 +3,18 @@
 //! A check with a weight moves the addresses only by preemption. Without that, a master whose service has failed would
 //! keep them beside a healthy BACKUP. So after a handover the two routers change places: what would have cost us the
 //! addresses when we were MASTER, now costs the successor.
+//!
+//! A successor that BFD has lost may only stand still. The router takes the addresses, but it just stands in: it remains
+//! handed over, and says a lower priority than the successor's, until adverts alone would have missed that.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+
+use crate::config::RouterId;
+use crate::engine::Engine;
+use crate::event::{EventKind, State};
+use crate::timers::Timer;
 
 /// The highest priorities that a master and a handed-over router have had since it follows that master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,5 +43,28 @@ impl BestPriorities {
         // A priority ends at 1, however large the weight is.
         let is_at_bottom = theirs == 1 && their_loss > our_loss;
         is_at_bottom || their_loss.saturating_sub(our_loss) > lead
+    }
+}
+
+impl Engine {
+    /// Sets the time until which a MASTER stands in, if it is still handed over.
+    pub(crate) fn wait_for_lost_master(&mut self, id: RouterId) {
+        let router = &self.routers[id];
+        let lost = router.lost_by_bfd.filter(|_| router.handed_over);
+        self.arm(id, Timer::StandIn, lost.map(|lost| lost.missed_at));
+    }
+
+    /// [`Timer::StandIn`]: the successor is gone indeed. The whole unit says its own priority from now on.
+    pub(crate) fn stand_in_over(&mut self, lead: RouterId) {
+        for id in self.unit_led_by(lead) {
+            let router = &mut self.routers[id];
+            if router.state == State::Master
+                && let Some(lost) = router.lost_by_bfd
+                && router.end_handover()
+            {
+                self.event(id, EventKind::HandoverEnded { successor: lost.address });
+                self.advertise(id);
+            }
+        }
     }
 }

@@ -229,10 +229,14 @@ impl Engine {
     /// All members that are not MASTER yet become MASTER.
     pub(crate) fn unit_to_master(&mut self, lead: RouterId, cause: Cause) {
         let unit = self.unit_led_by(lead);
+        let is_by_bfd = unit.iter().all(|&member| self.routers[member].lost_master().is_some());
         let mut told = false;
         for &member in &unit {
             if self.routers[member].state != State::Backup {
                 continue;
+            }
+            if !is_by_bfd {
+                self.routers[member].end_handover();
             }
             if member != lead && !told {
                 self.tell_group(lead, State::Master);
@@ -255,7 +259,6 @@ impl Engine {
         let is_succession = cause.names_a_living_master();
         router.stats.count_master(&cause);
         router.told_nobody |= alone;
-        router.end_handover();
         router.acting_254 = false;
         router.lost_by_bfd = router.lost_master();
         router.master = None;
@@ -274,6 +277,7 @@ impl Engine {
             router.effective = 255;
         }
         self.arm(id, Timer::MasterDown, None);
+        self.wait_for_lost_master(id);
         self.transition(id, State::Master, cause);
         self.advertise(id);
         self.out(Output::Hold { router: id });
@@ -289,7 +293,7 @@ impl Engine {
 
     /// Sends an advert and sets the timer for the next one.
     pub(crate) fn advertise(&mut self, id: RouterId) {
-        let priority = self.routers[id].effective;
+        let priority = self.routers[id].priority_as_master();
         self.send_advert(id, priority);
         let interval = self.routers[id].config.advert_interval;
         self.arm(id, Timer::Advert, Some(self.now.mono + interval));

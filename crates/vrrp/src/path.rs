@@ -65,7 +65,9 @@ pub struct Watch {
 /// A master from which a router has taken over because BFD lost it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostMaster {
-    address: IpAddr,
+    pub(crate) address: IpAddr,
+    /// The priority in its last advert.
+    priority: u8,
     /// When adverts alone would have missed it. If it is back before, it has only stood still.
     pub(crate) missed_at: Time,
 }
@@ -125,7 +127,15 @@ impl Router {
     /// The master of a BACKUP, if BFD has lost it and it does not answer.
     pub(crate) fn lost_master(&self) -> Option<LostMaster> {
         let Some(Cause::PathLost { master, .. }) = self.pending else { return None };
-        Some(LostMaster { address: master, missed_at: self.silent_since + self.down_time() })
+        let (_, priority) = self.master_as_heard()?;
+        let missed_at = self.silent_since + self.down_time();
+        Some(LostMaster { address: master, priority, missed_at })
+    }
+
+    /// The priority in the adverts of a MASTER. One that is still handed over stays below the master that it has lost.
+    pub(crate) fn priority_as_master(&self) -> u8 {
+        let lost = self.lost_by_bfd.filter(|_| self.handed_over);
+        lost.map_or(self.effective, |lost| self.asking_priority(lost.priority))
     }
 
     /// Skew_Time if the master is missed by BFD instead of after three adverts.

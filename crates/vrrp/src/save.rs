@@ -138,6 +138,7 @@ impl Engine {
                 State::Master if !engine.holds(id) => {}
                 State::Master if engine.is_yielding(id) => engine.out(Output::Hold { router: id }),
                 State::Master => {
+                    engine.wait_for_lost_master(id);
                     engine.advertise(id);
                     engine.out(Output::Hold { router: id });
                     // The process before may have died before it announced, or another router may have had

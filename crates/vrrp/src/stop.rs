@@ -86,6 +86,8 @@ impl Engine {
             yielding.why = why;
             return;
         }
+        // If it stands in for a lost master, this is a new attempt.
+        router.end_handover();
         let has_let_go = router.config.is_exclusive;
         router.yielding = Some(Yielding { why, since: now, has_let_go });
         let longest = router.yield_time();

@@ -27,6 +27,7 @@ impl Event {
             | EventKind::OldChecksum { .. }
             | EventKind::ClockSkew { .. }
             | EventKind::FalseAlarm { .. }
+            | EventKind::HandoverEnded { .. }
             | EventKind::HandoverFailed { .. } => Severity::Warning,
             EventKind::Transition { to: State::Fault, .. } => Severity::Error,
             _ => Severity::Info,
@@ -67,6 +68,7 @@ impl Event {
             EventKind::Yielded { .. } => "yielded",
             EventKind::HandoverFailed { .. } => "handover-failed",
             EventKind::HandedOver => "handed-over",
+            EventKind::HandoverEnded { .. } => "handover-ended",
             EventKind::Reclaimed => "reclaimed",
             EventKind::Resumed { .. } => "resumed",
             EventKind::Added => "added",
@@ -410,6 +412,9 @@ impl fmt::Display for EventKind {
             ),
             Self::HandedOver => {
                 write!(f, "handed over: BACKUP until the master fails or it is reclaimed")
+            }
+            Self::HandoverEnded { successor } => {
+                write!(f, "the handover has ended: {successor} is not MASTER again")
             }
             Self::Reclaimed => write!(f, "reclaimed: takes part in elections again"),
             Self::Resumed { state } => write!(f, "resumed as {state}"),

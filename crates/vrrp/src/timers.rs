@@ -26,12 +26,15 @@ pub(crate) enum Timer {
     Yield,
     /// BACKUP: a master that BFD lost has not answered, or BFD is trusted again.
     Path,
+    /// MASTER that is still handed over: adverts alone would have missed the master before.
+    StandIn,
 }
 
 impl Timer {
     /// All timers. If several are due at the same time, the first in this list is handled first.
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Yield,
+        Self::StandIn,
         Self::Advert,
         Self::Turn,
         Self::MasterDown,

@@ -44,9 +44,8 @@ fn rank(moment: &Moment) -> Rank {
         | "yielded" | "handed-over" | "reclaimed" | "handover-failed" | "resumed" | "restarted"
         | "stopped" | "server-up" | "server-down" | "quorum-gained" | "quorum-lost"
         | "sorry-server-in" | "sorry-server-out" | "pool-added" | "pool-removed" | "backend-up"
-        | "backend-down" | "script-failed" | "weight-changed" | "removed" | "added" | "changed" => {
-            Rank::Consequence
-        }
+        | "backend-down" | "script-failed" | "weight-changed" | "removed" | "added" | "changed"
+        | "handover-ended" => Rank::Consequence,
         _ => Rank::Sign,
     }
 }

@@ -265,6 +265,97 @@ fn a_handed_over_router_takes_over_as_fast() {
     assert!(waited < 250.0, "{waited}");
 }
 
+/// The first node hands over to the second, and watches it.
+fn hand_over(lan: &mut Lan) {
+    let router = lan.id(0, V);
+    lan.input(0, Input::Handover { router });
+    lan.run(ms(5_000));
+    assert!(lan.holders(V) == [1] && lan.bfd.is_up(0));
+    lan.nodes.iter_mut().for_each(|node| node.events.clear());
+}
+
+fn is_handed_over(lan: &Lan) -> bool {
+    let engine = lan.nodes[0].engine.as_ref().unwrap();
+    let marks: Vec<_> = engine.routers().map(|id| engine.router(id).unwrap().handed_over).collect();
+    assert!(marks.iter().all(|mark| *mark == marks[0]));
+    marks[0]
+}
+
+#[test]
+fn a_handover_outlasts_a_successor_that_stands_still() {
+    let pair = |priorities: [u8; 2], preempt| {
+        let mut routers = routers(&priorities, Version::V2);
+        routers.iter_mut().for_each(|router| router.preempt = preempt);
+        watched(lan(routers))
+    };
+    for (pause, crashes) in [(400, false), (2_000, false), (2_000, true)] {
+        for mut lan in [
+            pair([150, 100], true),
+            pair([150, 100], false),
+            pair([255, 100], true),
+            pair([3, 2], true),
+            watched_group(),
+        ] {
+            hand_over(&mut lan);
+            lan.no_gap = vec![V.into()];
+            lan.pause(1, ms(pause));
+            lan.run(ms(300));
+            assert_eq!(lan.holders(V), [0, 1], "it may be dead");
+            if crashes {
+                lan.crash_and_resume(0);
+            }
+            lan.run(ms(20_000));
+            assert_eq!((lan.holders(V), is_handed_over(&lan), &lan.broken), (vec![1], true, &None));
+            assert_eq!(false_alarms(&lan, 0).first(), Some(&(3 * 3600)));
+            lan.nodes[0].events.clear();
+            assert_eq!(transitions(&lan), 0, "the successor was MASTER all the time");
+        }
+    }
+}
+
+#[test]
+fn a_third_node_and_one_that_stands_in_agree() {
+    for priorities in [[150, 100, 50], [102, 101, 100], [150, 100, 99], [150, 120, 100]] {
+        for pause in [400, 2_000, 3_300, 3_700, 10_000] {
+            let mut lan = watched(lan(routers(&priorities, Version::V2)));
+            hand_over(&mut lan);
+            lan.no_gap = vec![V.into()];
+            lan.pause(1, ms(pause));
+            lan.run(ms(350));
+            assert_eq!(lan.holders(V).len(), 2, "{priorities:?}: one beside the lost master");
+            lan.run(ms(30_000));
+            let holder = usize::from(is_handed_over(&lan));
+            assert_eq!((lan.holders(V), &lan.broken), (vec![holder], &None), "{priorities:?}");
+            assert!(holder == 1 || pause > 2_000, "{priorities:?} {pause}");
+        }
+    }
+}
+
+#[test]
+fn a_handover_ends_if_a_lost_successor_is_not_back_in_time() {
+    let interruptions: [fn(&mut Lan); 4] = [
+        |_| {},
+        |lan| lan.crash_and_resume(0),
+        |lan| {
+            lan.input(0, Input::Handover { router: lan.id(0, V) });
+            lan.run(ms(1_100));
+        },
+        |lan| lan.input(0, Input::Reclaim { router: lan.id(0, V) }),
+    ];
+    for interruption in interruptions {
+        for mut lan in [watched(lan(routers(&[150, 100], Version::V2))), watched_group()] {
+            hand_over(&mut lan);
+            lan.kill(1);
+            lan.run(ms(300));
+            interruption(&mut lan);
+            lan.boot(1);
+            lan.run(ms(20_000));
+            assert_eq!((lan.holders(V), is_handed_over(&lan)), (vec![0], false));
+            assert_eq!(lan.broken, None);
+        }
+    }
+}
+
 #[test]
 fn who_preempts_a_failed_master_is_not_taken_for_a_backup_that_asks() {
     let mut routers = routers(&[150, 100, 50], Version::V2);
