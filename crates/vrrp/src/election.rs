@@ -93,8 +93,8 @@ impl Engine {
         if old != advert.interval {
             self.log_advert(id, EventKind::IntervalLearned { from: old, to: advert.interval });
         }
-        let reminds = self.routers[id].watch.take_reminder(now);
-        if advert.priority > 1 && (reminds || before.is_none() && self.was_late_master(id)) {
+        self.plan_reminder(id);
+        if advert.priority > 1 && before.is_none() && self.was_late_master(id) {
             // The lowest priority: the master's may have fallen since this advert.
             self.send_advert_as_backup(id, 1);
         }

@@ -113,6 +113,7 @@ impl Engine {
                 Timer::Yield => self.yield_over(id),
                 Timer::Turn => self.advertise_in_turn(id),
                 Timer::Path => self.path_due(id),
+                Timer::Reminder => self.remind(id),
                 Timer::StandIn => self.stand_in_over(id),
                 Timer::GarpSecond
                 | Timer::GarpRivalGone

@@ -41,6 +41,9 @@ const AFTER_ALARM: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(
 /// as hypervisors let machines do each night, and its connections were lost for that.
 const AFTER_TAKEOVER: [Duration; 2] =
     [Duration::from_secs(3 * 3600), Duration::from_secs(7 * 86_400)];
+/// How often a master that does not answer is told of a false takeover, each time after twice as long: for a quarter
+/// of an hour with the usual interval.
+const REMINDERS: u32 = 8;
 
 /// How the path to a router's master is watched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,9 +60,9 @@ pub struct Watch {
     answered: Option<Time>,
     /// How long BFD was not trusted after the last false alarm, and when that ends.
     distrust: Option<(Duration, Time)>,
-    /// From when the master is to be told again that we have had its addresses.
+    /// From when the master is to be told again that we have had its addresses, and how often it was.
     #[serde(skip)]
-    reminder: Option<Time>,
+    reminder: Option<(Time, u32)>,
 }
 
 /// A master from which a router has taken over because BFD lost it.
@@ -93,11 +96,6 @@ impl Watch {
     /// Until when BFD is not trusted.
     pub(crate) fn distrusted(&self, now: Time) -> Option<Time> {
         self.distrust.map(|(_, until)| until).filter(|&until| now < until)
-    }
-
-    /// Whether the master is to be told now that we have had its addresses. Says so once.
-    pub(crate) fn take_reminder(&mut self, now: Time) -> bool {
-        self.reminder.take_if(|at| *at <= now).is_some()
     }
 
     fn distrust_from(&mut self, now: Time, [least, most]: [Duration; 2]) -> Duration {
@@ -347,7 +345,7 @@ impl Engine {
     /// the other router, that was a false alarm, for its whole group.
     ///
     /// What silenced that router, a firewall that is being loaded for instance, may still keep it from hearing us. It
-    /// would never announce its addresses again, and clients would stay with us. So it gets another advert later.
+    /// would never announce its addresses again, and clients would stay with us. So it gets further adverts later.
     pub(crate) fn judge_takeover(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
@@ -357,7 +355,7 @@ impl Engine {
         }
         // In strict mode it announces nothing, and our advert would only draw a virtual MAC to us.
         let announces = router.config.garp.lower_prio_repeat > 0;
-        router.watch.reminder = announces.then(|| now + router.down_time());
+        router.watch.reminder = announces.then(|| (now + router.down_time(), 0));
         for member in self.unit_led_by(id) {
             let router = &mut self.routers[member];
             if let Some(LostMaster { address: master, .. }) = router.lost_by_bfd {
@@ -365,6 +363,32 @@ impl Engine {
                 self.event(member, EventKind::FalseAlarm { master, lasting });
             }
         }
+    }
+
+    /// A BACKUP has heard its master. A reminder leaves halfway between two adverts, where an answer can be told from them.
+    pub(crate) fn plan_reminder(&mut self, id: RouterId) {
+        let now = self.now.mono;
+        let router = &mut self.routers[id];
+        let Some((at, sent)) = router.watch.reminder else { return };
+        let interval = router.master_interval;
+        if sent > 0 && router.last_advert.is_some_and(|last| now.since(last) < interval / 4) {
+            router.watch.reminder = None;
+        } else if at <= now {
+            self.arm(id, Timer::Reminder, Some(now + interval / 2));
+        }
+    }
+
+    /// [`Timer::Reminder`]
+    pub(crate) fn remind(&mut self, id: RouterId) {
+        let router = &mut self.routers[id];
+        let has_master = router.master.is_some_and(|(_, priority)| priority > 1);
+        let is_following = router.state == State::Backup && has_master && router.pending.is_none();
+        let Some((_, before)) = router.watch.reminder.filter(|_| is_following) else { return };
+        let sent = before + 1;
+        let next = self.now.mono + router.down_time() * (1 << sent);
+        router.watch.reminder = (sent < REMINDERS).then_some((next, sent));
+        // The lowest priority: the master's may have fallen since its advert.
+        self.send_advert_as_backup(id, 1);
     }
 
     /// Asks the caller to watch the path to the router's master, if that has changed.

@@ -28,17 +28,20 @@ pub(crate) enum Timer {
     Path,
     /// MASTER that is still handed over: adverts alone would have missed the master before.
     StandIn,
+    /// BACKUP: the master is told again that we have had its addresses.
+    Reminder,
 }
 
 impl Timer {
     /// All timers. If several are due at the same time, the first in this list is handled first.
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Yield,
         Self::StandIn,
         Self::Advert,
         Self::Turn,
         Self::MasterDown,
         Self::Path,
+        Self::Reminder,
         Self::GarpSecond,
         Self::GarpRivalGone,
         Self::GarpLowerPrio,

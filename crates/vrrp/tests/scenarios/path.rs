@@ -472,6 +472,24 @@ fn a_master_that_was_deaf_during_a_false_takeover_is_told_later() {
     assert_eq!((told(&lan), transitions(&lan)), (1, 2));
 }
 
+#[test]
+fn a_master_that_stays_deaf_is_told_until_it_answers() {
+    for (deaf, most, answers) in [(8_000, 2, 1), (300_000, 7, 1), (7_200_000, 8, 0)] {
+        let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
+        (lan.faults[0].deaf[0], lan.faults[0].mute[0]) = (true, true);
+        lan.run(ms(400));
+        lan.faults[0].mute[0] = false;
+        lan.run(ms(2_000));
+        let before = lan.nodes[1].sent;
+        lan.run(ms(deaf));
+        lan.faults[0].deaf[0] = false;
+        lan.nodes[0].announced.clear();
+        lan.run(ms(1_000_000));
+        assert_eq!(usize::from(!lan.nodes[0].announced.is_empty()), answers, "{deaf}");
+        assert_eq!((lan.nodes[1].sent - before, transitions(&lan)), (most, 2));
+    }
+}
+
 /// The kernel of a daemon that was killed goes on answering for the addresses, until the next daemon removes them.
 #[test]
 fn a_master_that_was_killed_and_is_back_causes_an_announcement() {
