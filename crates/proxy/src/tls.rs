@@ -154,7 +154,7 @@ pub(crate) fn failure(error: &io::Error) -> (u8, u32) {
     const OPENSSL: u32 = 20 << 23;
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let reason = match inner {
-        None if error.kind() == io::ErrorKind::UnexpectedEof => return (24, 0),
+        None if error.kind() == io::ErrorKind::UnexpectedEof && !Left::is(error) => return (24, 0),
         None => return (34, 0),
         Some(Error::AlertReceived(alert)) => 1000 + u32::from(u8::from(*alert)),
         Some(Error::NoCertificatesPresented) => 199,
@@ -242,6 +242,17 @@ impl Proven {
     }
 }
 
+/// The client has hung up after its hello, as some do that refuse the certificate: it was not silent.
+#[derive(Debug, thiserror::Error)]
+#[error("the client has left the handshake")]
+struct Left;
+
+impl Left {
+    fn is(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|inner| inner.downcast_ref::<Self>().is_some())
+    }
+}
+
 /// Does the handshake with a client. What a socket has heard of it, expressions can see.
 ///
 /// # Errors
@@ -281,7 +292,10 @@ pub async fn accept(
     if has_early_data {
         early::pass_over(Arc::make_mut(&mut config));
     }
-    let mut stream = start.into_stream(config).await?;
+    let mut stream = start.into_stream(config).await.map_err(|error| match error.kind() {
+        kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, Left),
+        _ => error,
+    })?;
     let heard = stream.get_mut().0.heard();
     let session = stream.get_ref().1;
     let mut tls = txn(session);
