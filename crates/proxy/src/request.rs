@@ -415,9 +415,6 @@ impl Session {
         txn.record.bytes_uploaded = size(request);
         txn.rewriting[0].came = Rewriting::taken(request, txn.record.bytes_uploaded);
         headers::capture(&front.config.captured_request, request, &mut txn.captured_request);
-        if let Some((name, begins, length)) = &front.config.captured_cookie {
-            txn.record.request_cookie = headers::cookie(request, b"cookie", name, *begins, *length);
-        }
     }
 
     /// An authority that makes a certificate asks whether a name is ours.
@@ -602,7 +599,8 @@ impl Session {
     }
 
     /// A rule of this proxy denied the request.
-    fn denied(&self, proxy: &ProxyState) {
+    fn denied(&mut self, proxy: &ProxyState) {
+        self.txn.capture_cookie();
         self.txn.count_front(|counters| &counters.denied_requests);
         if !Arc::ptr_eq(&proxy.front, &self.txn.front.front) {
             count(&proxy.back.denied_requests);
@@ -662,6 +660,7 @@ impl Session {
 
     /// What we add to a request before it goes to a server, and what only concerns us.
     fn prepare(&mut self, front: &ProxyState, back: &ProxyState) {
+        self.txn.capture_cookie();
         let mut affinity = Affinity::by_rule(&self.txn, back);
         if let Some(cookie) = &back.config.cookie {
             let letter;

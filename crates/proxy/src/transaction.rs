@@ -296,6 +296,14 @@ impl Transaction {
         ];
     }
 
+    /// `capture cookie`. Unlike fields it is taken behind the rules, which may have masked it.
+    pub(crate) fn capture_cookie(&mut self) {
+        if let Some((name, begins, length)) = &self.front.config.captured_cookie {
+            self.record.request_cookie =
+                crate::headers::cookie(&self.request, b"cookie", name, *begins, *length);
+        }
+    }
+
     /// How long the client may be silent during this request.
     pub(crate) fn client_timeout(&self) -> Millis {
         let usual = || clock::span(self.front.config.timeouts.client);
