@@ -132,7 +132,7 @@ impl Session {
         })
     }
 
-    /// A stream was reset at once because what came is no request: log and counters know it as any other one.
+    /// A stream or the connection was ended because what came is no request: log and counters know it as any other one.
     fn tell_malformed(&self) {
         let mut txn = self.txn.of_stream(self.ready);
         txn.record.http = true;

@@ -385,7 +385,8 @@ impl<W: Default> Connection<W> {
         self.out.extend_from_slice(&(reason as u32).to_be_bytes());
     }
 
-    /// How many requests were reset since the last call because they were none: nobody serves these.
+    /// How many requests were reset since the last call because they were none: nobody serves these. What has ended
+    /// the connection counts as one too.
     pub fn take_malformed(&mut self) -> u32 {
         std::mem::take(&mut self.malformed)
     }

@@ -18,7 +18,10 @@ impl<W: Default> Connection<W> {
             match self.step(&input[at..]) {
                 Ok(0) => break,
                 Ok(length) => at += length,
-                Err(reason) => self.end(reason),
+                Err(reason) => {
+                    self.malformed += 1;
+                    self.end(reason);
+                }
             }
         }
         if self.ended { input.len() } else { at }
