@@ -662,9 +662,9 @@ pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<S
     };
     let ip = address.host.ip(context.environment);
     let ip = ip.ok_or_else(|| bad(word, format!("'source' : invalid address: '{}'", word.text)))?;
-    let any = ip.is_unspecified() && port == 0;
     let mut source = Source {
-        address: (!any).then_some((ip, port).into()),
+        // As in HAProxy, ports count only together with an address.
+        address: (!ip.is_unspecified()).then_some((ip, port).into()),
         last_port,
         as_client: None,
         interface: None,
