@@ -325,8 +325,14 @@ fn endpoints(
     let address = address::parse(text, context.environment).map_err(wrong)?;
     let is_quic = keyword == "bind"
         && address.foreign.as_deref().is_some_and(|protocol| protocol.starts_with("quic"));
+    let takes_datagrams = keyword == "dgram-bind";
+    if takes_datagrams && matches!(address.host, Host::Unix(_) | Host::Abstract(_)) {
+        context.not_acted_on("dgram-bind to a unix socket", word.place);
+        return Ok(());
+    }
     if let Some(protocol) = &address.foreign
         && !is_quic
+        && !(takes_datagrams && protocol.starts_with("udp"))
     {
         context.not_acted_on(&format!("{keyword} {protocol}@"), word.place);
         return Ok(());
