@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::slice;
 use std::sync::Arc;
 
 use findings::source::Span;
@@ -14,12 +15,12 @@ use crate::diagnostics::{Finding, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option, options};
 use crate::lexer::Word;
 use crate::model::bind::{
-    Bind, Certificate, Endpoint, Quic, ServerTls, TicketKeys, Verify, Versions,
+    Bind, Certificate, Congestion, Endpoint, Quic, ServerTls, TicketKeys, Verify, Versions,
 };
 use crate::tls;
 use crate::value::{
-    CHOICE, COUNT, FILE, LIMIT, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME, put, range, set, text,
-    words,
+    CHOICE, COUNT, Choice as _, FILE, LIMIT, NAME, NUMBER, OFF, ON, PROTOCOLS, TIME, put, range,
+    set, text, words,
 };
 
 /// A line while it is read.
@@ -82,7 +83,15 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("proto", text("h1|h2", "a protocol"), |it| &mut it.bind.protocol),
     // ---- HTTP/3 -------------------------------------------------------------------------------
     field("quic-force-retry", ON, |it| &mut it.quic.proof),
-    field("quic-cc-algo", CHOICE, |it| &mut it.quic.congestion),
+    option("quic-cc-algo", "cubic|newreno|bbr[(<window>)]", |context, it, args| {
+        let mut word = args.need("an algorithm")?.clone();
+        if let Some((name, _)) = word.text.split_once('(') {
+            context.not_acted_on("the window of quic-cc-algo", word.place);
+            word = word.with_text(name);
+        }
+        let mut name = Args::new(&args.keyword, args.place, slice::from_ref(&word), args.prefix);
+        put(&mut it.quic.congestion, name.choice(Congestion::WORDS)?)
+    }),
     // ---- TLS ----------------------------------------------------------------------------------
     field("ssl", ON, |it| &mut it.ssl),
     option("crt", "<file or folder> [acme <name> domains <domains>]", |context, it, args| {

@@ -33,6 +33,12 @@ fn listen(lines: &str) -> Arc<Proxy> {
 }
 
 #[test]
+fn a_window_may_follow_the_algorithm_of_quic() {
+    listen("bind :81 quic-cc-algo cubic(1m)");
+    assert!(read("listen a\n bind :81 quic-cc-algo cubix(1m)").config.is_none());
+}
+
+#[test]
 fn a_file_of_a_tutorial_becomes_a_model() {
     let loaded = read(
         "global\n maxconn 4000\n user www\ndefaults base\n mode http\n timeout client 1m\n \
