@@ -385,8 +385,12 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.sndbuf.server", SIZE.or_none(), |it| &mut it.tune.server_send),
     field("tune.idle-pool.shared", ON_OFF, |it| &mut it.tune.shared_idle),
     // ---- scripts ------------------------------------------------------------------------------
-    key("lua-load", "<file>", ANY, |context, it, args| script(context, it, args, true)),
-    key("lua-load-per-thread", "<file>", ANY, |context, it, args| script(context, it, args, false)),
+    key("lua-load", "<file> [<argument>…]", ANY, |context, it, args| {
+        script(context, it, args, true)
+    }),
+    key("lua-load-per-thread", "<file> [<argument>…]", ANY, |context, it, args| {
+        script(context, it, args, false)
+    }),
     key("lua-prepend-path", "<pattern> [path|cpath]", ANY, |_, it, args| {
         let pattern = args.text("a path")?;
         let is_c = args.peek().is_some() && args.choice(&[("path", false), ("cpath", true)])?;
@@ -458,9 +462,10 @@ fn script(
     args: &mut Args<'_>,
     shared: bool,
 ) -> Result<(), Fault> {
-    let word = args.need("one argument: a file name")?;
+    let word = args.need("a file name")?;
+    let arguments = args.rest().iter().map(|word| word.text.clone()).collect();
     context.lua_moments.push(context.overlay.moment());
-    it.lua_files.push((Path::new(&word.text).to_owned(), shared, word.place));
+    it.lua_files.push((Path::new(&word.text).to_owned(), arguments, shared, word.place));
     Ok(())
 }
 

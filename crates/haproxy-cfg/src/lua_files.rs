@@ -25,11 +25,11 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
     }
     let mut scripts = Scripts::new(global.lua.clone());
     let (overlay, moments) = (context.overlay, std::mem::take(&mut context.lua_moments));
-    for ((path, shared, place), moment) in global.lua_files.iter().zip(moments) {
+    for ((path, arguments, shared, place), moment) in global.lua_files.iter().zip(moments) {
         let loaded = overlay.back_at(moment, || {
             let text = context.environment.read(path).map_err(|error| error.to_string())?;
             let mut host = Loading { context, config: None };
-            scripts.load(*shared, &path.to_string_lossy(), &text, &mut host)
+            scripts.load(*shared, &path.to_string_lossy(), &text, arguments, &mut host)
         });
         if let Err(why) = loaded {
             let message = format!("lua file '{}' : {why}", path.display());
@@ -53,7 +53,7 @@ pub(crate) fn initialize(context: &mut Context<'_>, config: &Config) {
     }
     let threads = config.global.wanted_threads();
     if let Err(why) = scripts.initialize(threads, &mut Loading { context, config: Some(config) }) {
-        let place = config.global.lua_files.first().map_or(Span::NOWHERE, |(_, _, place)| *place);
+        let place = config.global.lua_files.first().map_or(Span::NOWHERE, |(.., place)| *place);
         let message = format!("lua init : {why}");
         context.findings.push(Finding::error(Usage::Value, message).at(place, ""));
     }

@@ -28,7 +28,14 @@ impl Scripts {
     ///
     /// # Errors
     /// Always.
-    pub fn load(&mut self, _: bool, _: &str, _: &[u8], _: &mut dyn Host) -> Result<(), String> {
+    pub fn load(
+        &mut self,
+        _: bool,
+        _: &str,
+        _: &[u8],
+        _: &[String],
+        _: &mut dyn Host,
+    ) -> Result<(), String> {
         Err("this program was built without Lua (feature 'lua')".to_owned())
     }
 

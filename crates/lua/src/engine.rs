@@ -76,7 +76,7 @@ pub struct Scripts {
     first: Option<Arc<State>>,
     others: OnceLock<Vec<Arc<State>>>,
     /// What each thread loads.
-    files: Vec<(String, Vec<u8>)>,
+    files: Vec<(String, Vec<u8>, Vec<String>)>,
     /// And the lines `filter` that it reads then.
     lines: Mutex<Vec<(String, Vec<String>)>>,
     functions: Vec<Function>,
@@ -138,7 +138,7 @@ impl Scripts {
         Self { settings, ..Self::default() }
     }
 
-    /// Loads and runs a file: for all threads together, or for each.
+    /// Loads and runs a file with its arguments: for all threads together, or for each.
     ///
     /// # Errors
     /// What is wrong with it.
@@ -147,6 +147,7 @@ impl Scripts {
         shared: bool,
         name: &str,
         text: &[u8],
+        arguments: &[String],
         host: &mut dyn Host,
     ) -> Result<(), String> {
         let place = if shared { &mut self.shared } else { &mut self.first };
@@ -154,14 +155,14 @@ impl Scripts {
             Some(state) => state,
             None => place.insert(State::new(u32::from(!shared), &self.settings)?),
         };
-        state.load(name, text, host)?;
+        state.load(name, text, arguments, host)?;
         for function in state.registered(shared)? {
             let same = |it: &Function| it.kind == function.kind && it.name == function.name;
             self.functions.retain(|it| !same(it));
             self.functions.push(function);
         }
         if !shared {
-            self.files.push((name.to_owned(), text.to_vec()));
+            self.files.push((name.to_owned(), text.to_vec(), arguments.to_vec()));
         }
         Ok(())
     }
@@ -173,8 +174,8 @@ impl Scripts {
         }
         let make = |number| {
             let state = State::new(number, &self.settings)?;
-            for (name, text) in &self.files {
-                state.load(name, text, host)?;
+            for (name, text, arguments) in &self.files {
+                state.load(name, text, arguments, host)?;
             }
             for (name, args) in &*lock(&self.lines) {
                 state.configure(name, args, host)?;
@@ -479,10 +480,17 @@ impl State {
         })
     }
 
-    fn load(&self, name: &str, text: &[u8], host: &mut dyn Host) -> Result<(), String> {
+    fn load(
+        &self,
+        name: &str,
+        text: &[u8],
+        arguments: &[String],
+        host: &mut dyn Host,
+    ) -> Result<(), String> {
         self.enter(&Turn::new(self), host, || {
             self.watch.begin(None, false, 0);
-            chunk(&self.lua, text, name).exec()
+            let arguments = arguments.iter().map(String::as_str);
+            chunk(&self.lua, text, name).call(arguments.collect::<mlua::Variadic<_>>())
         })
     }
 

@@ -28,7 +28,7 @@ impl Host for Echo {
 fn load(text: &str) -> Scripts {
     let settings = Settings { session: Some(Duration::from_millis(50)), ..Settings::default() };
     let mut scripts = Scripts::new(settings);
-    scripts.load(true, "test.lua", text.as_bytes(), &mut Echo).unwrap();
+    scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
     scripts
 }
 
@@ -104,7 +104,7 @@ fn what_went_wrong_is_said_with_its_place() {
     let (Step::Failed(why), _) = run(&scripts, "asks") else { panic!() };
     assert!(why.contains("no set tos here"), "{why}");
     let mut other = Scripts::new(Settings::default());
-    let wrong = other.load(true, "test.lua", b"x = = 1", &mut Echo).unwrap_err();
+    let wrong = other.load(true, "test.lua", b"x = = 1", &[], &mut Echo).unwrap_err();
     assert!(wrong.contains("test.lua:1:"), "{wrong}");
 }
 
@@ -117,7 +117,7 @@ fn modules_come_from_the_host_and_each_thread_has_its_own_globals() {
             return known.word .. count .. core.thread
         end)";
     let mut scripts = Scripts::new(Settings::default());
-    scripts.load(false, "test.lua", text.as_bytes(), &mut Echo).unwrap();
+    scripts.load(false, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
     scripts.initialize(2, &mut Echo).unwrap();
     let count = |thread| {
         let mut run = scripts.begin(Kind::Action, "http-req count", thread).unwrap();
@@ -136,7 +136,7 @@ fn a_script_may_be_stopped_between_any_two_instructions() {
             for _ = 1, 100 do core.Info('x') end
             return 'done'
         end)";
-    scripts.load(true, "test.lua", text.as_bytes(), &mut Echo).unwrap();
+    scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
     let (step, steps) = run(&scripts, "asks");
     assert!(step == Step::Done(vec!["done".into()]) && steps > 100, "{step:?}");
 }
@@ -202,7 +202,7 @@ fn memory_has_a_limit() {
             while true do all[#all + 1] = string.rep('x', 10000) .. #all end
         end)";
     let mut scripts = Scripts::new(Settings { memory: 4 << 20, ..Settings::default() });
-    scripts.load(true, "test.lua", text.as_bytes(), &mut Echo).unwrap();
+    scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
     assert!(matches!(run(&scripts, "eat").0, Step::Failed(why) if why.contains("memory")));
 }
 
@@ -280,7 +280,7 @@ fn nobody_sees_the_list_of_proxies_while_another_script_makes_it() {
     let text = "core.register_action('finds', { 'http-req' }, function() return core.proxies.web.name end)";
     for steps in 1.. {
         let mut scripts = Scripts::new(Settings { forced_yield: 1, ..Settings::default() });
-        scripts.load(true, "test.lua", text.as_bytes(), &mut Echo).unwrap();
+        scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
         let mut first = scripts.begin(Kind::Action, "http-req finds", 0).unwrap();
         let mut answers = vec!["action".into(), "http-req finds".into(), true.into()];
         let mut step = || first.go(&mut Echo, &mut None, std::mem::take(&mut answers));
@@ -297,7 +297,7 @@ fn a_short_script_keeps_its_turn_through_the_work_of_our_classes() {
             return #core.tokenize(('name=value;'):rep(400), ';', true)
         end)";
     let mut scripts = Scripts::new(Settings::default());
-    scripts.load(true, "test.lua", text.as_bytes(), &mut Echo).unwrap();
+    scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
     assert_eq!(run(&scripts, "splits"), (Step::Done(vec![Datum::Int(400)]), 0));
 }
 

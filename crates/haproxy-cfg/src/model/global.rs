@@ -126,8 +126,8 @@ pub struct Global {
     pub lua: lua::Settings,
     /// `tune.lua.bool-sample-conversion normal`: scripts get `true` and `false` from expressions, not 1 and 0.
     pub lua_booleans: bool,
-    /// `lua-load` and `lua-load-per-thread`: the file, and whether all threads share its state.
-    pub lua_files: Vec<(PathBuf, bool, Span)>,
+    /// `lua-load` and `lua-load-per-thread`: the file, its arguments, and whether all threads share its state.
+    pub lua_files: Vec<(PathBuf, Vec<String>, bool, Span)>,
     /// What those files registered; `None`: there are none.
     pub scripts: Option<Arc<lua::Scripts>>,
     /// `close-spread-time`: clients are sent away within this time, not all at once; [`Duration::MAX`]: they may
