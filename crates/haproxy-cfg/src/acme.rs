@@ -243,8 +243,8 @@ pub(crate) fn finish(context: &mut Context<'_>, config: &mut Config) {
     if config.authorities.is_empty() && config.managed.is_empty() {
         return;
     }
-    let default = config.resolvers.iter().find(|it| it.name == "default");
-    let resolvers = default.cloned().unwrap_or_else(|| resolvers("default"));
+    let resolvers =
+        config.resolvers_of_own_requests().cloned().unwrap_or_else(|| resolvers("default"));
     for authority in &mut config.authorities {
         Arc::make_mut(authority).resolvers.clone_from(&resolvers);
     }

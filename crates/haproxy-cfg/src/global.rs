@@ -121,6 +121,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("httpclient.ssl.verify", words(&[("none", true), ("required", false)]), |it| {
         &mut it.tls.trusting_scripts
     }),
+    key("httpclient.resolvers.id", "<section>", ANY, |_, it, args| {
+        set(&mut it.own_resolvers, args.text("a 'resolvers' section").map(|it| (it, args.place)))
+    }),
     field("httpclient.ssl.ca-file", FILE, |it| &mut it.tls.authorities_of_scripts),
     key("tune.ssl.maxrecord", "<bytes>", ANY, |context, _: &mut Global, args| {
         put(&mut context.bind_tls.record, args.amount(16384)? as usize)
@@ -600,7 +603,6 @@ const IDLE: &[&str] = &[
     "force-cfg-parser-pause",
     "h1-do-not-close-on-insecure-transfer-encoding",
     "httpclient.resolvers.disabled",
-    "httpclient.resolvers.id",
     "httpclient.resolvers.prefer",
     "httpclient.retries",
     "httpclient.timeout.connect",

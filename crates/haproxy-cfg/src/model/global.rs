@@ -122,6 +122,8 @@ pub struct Global {
     pub header_case: Vec<(String, String)>,
     /// `set-var`, `set-var-fmt`: variables of the process.
     pub variables: Vec<(Name, super::action::Set, Conditions)>,
+    /// `httpclient.resolvers.id`, and where it stands.
+    pub own_resolvers: Option<(String, Span)>,
     /// `tune.lua.*` and `lua-prepend-path`
     pub lua: lua::Settings,
     /// `tune.lua.bool-sample-conversion normal`: scripts get `true` and `false` from expressions, not 1 and 0.

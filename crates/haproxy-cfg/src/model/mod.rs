@@ -112,6 +112,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// Who knows the hosts that the proxy itself connects to: for scripts, OCSP and ACME.
+    pub fn resolvers_of_own_requests(&self) -> Option<&section::Resolvers> {
+        let name = self.global.own_resolvers.as_ref().map_or("default", |(name, _)| name);
+        self.resolvers.iter().find(|it| it.name == name)
+    }
+
     /// Whether there is an address that somebody can reach: a client, who asks the runtime API, another peer, or a
     /// program that logs.
     pub fn listens(&self) -> bool {

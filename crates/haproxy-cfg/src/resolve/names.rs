@@ -17,6 +17,13 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
             .any(|it| it.name == section && it.tables.iter().any(|(name, _)| name == table)),
         None => config.proxies.iter().any(|it| *it.name == *name && it.stick_table.is_some()),
     };
+    if let Some((name, place)) = &config.global.own_resolvers
+        && name != "default"
+        && config.resolvers_of_own_requests().is_none()
+    {
+        let message = format!("unable to find required resolvers '{name}'");
+        wrong(context, Consistency::Undefined, *place, message);
+    }
     for word in std::mem::take(&mut context.tables) {
         if !has(&word.text) {
             let message = format!("unable to find stick-table '{}'", word.text);

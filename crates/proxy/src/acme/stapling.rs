@@ -395,7 +395,7 @@ impl Question {
         let (addresses, target) = match config.global.tls.ocsp.proxy {
             Some(proxy) => (vec![proxy], &*self.url),
             None => {
-                let resolvers = config.resolvers.iter().find(|it| it.name == "default");
+                let resolvers = config.resolvers_of_own_requests();
                 (names::look_up_anywhere(resolvers, url.host, url.port).await, url.target)
             }
         };

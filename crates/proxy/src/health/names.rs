@@ -542,13 +542,18 @@ pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &s
 }
 
 /// The addresses of a host. After `chroot` the system finds no names any more; the name servers of the configuration do.
-/// Where it does, its `/etc/hosts` goes first.
+/// Where it does, its `/etc/hosts` goes first. A section that was chosen for this is asked alone.
 pub(crate) async fn look_up_anywhere(
     section: Option<&Resolvers>,
     host: &str,
     port: u16,
 ) -> Vec<SocketAddr> {
-    let mut addresses = sys::blocking::look_up(host, port).await.unwrap_or_default();
+    let is_chosen =
+        section.is_some_and(|it| it.name != "default") && host.parse::<IpAddr>().is_err();
+    let mut addresses = match is_chosen {
+        true => Vec::new(),
+        false => sys::blocking::look_up(host, port).await.unwrap_or_default(),
+    };
     if let Some(section) = section.filter(|_| addresses.is_empty()) {
         let found = look_up_host(section, true, host).await;
         addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, port)));

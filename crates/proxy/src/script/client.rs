@@ -44,15 +44,15 @@ pub(super) async fn ask(args: &[Datum]) -> Vec<Datum> {
 
 /// How servers are asked who they are: `httpclient.ssl.verify` and `httpclient.ssl.ca-file`.
 static TLS: RwLock<Option<Arc<tls::Connector>>> = RwLock::new(None);
-/// Who knows the addresses of servers: `resolvers default`.
+/// Who knows the addresses of servers: `httpclient.resolvers.id`, or `resolvers default`.
 static RESOLVERS: RwLock<Option<Arc<Resolvers>>> = RwLock::new(None);
 
 /// Takes over what the configuration says.
 pub(crate) fn configure(config: &Config) {
     let global = &config.global;
-    let default = config.resolvers.iter().find(|it| it.name == "default");
+    let section = config.resolvers_of_own_requests();
     *RESOLVERS.write().unwrap_or_else(PoisonError::into_inner) =
-        default.filter(|_| global.scripts.is_some()).cloned().map(Arc::new);
+        section.filter(|_| global.scripts.is_some()).cloned().map(Arc::new);
     let (trusting, authorities) = (global.tls.trusting_scripts, &global.tls.authorities_of_scripts);
     let settings = ClientTls {
         traffic: true,
