@@ -45,6 +45,13 @@ pub(crate) fn parse(text: &str, environment: &dyn Environment) -> Result<Address
     parse_plain(&expand(text, environment))
 }
 
+/// Whether it asks for a stream, where an address would mean datagrams.
+pub(crate) fn is_stream(text: &str) -> bool {
+    text.split_once('@').is_some_and(|(prefix, _)| {
+        matches!(prefix, "tcp" | "tcp4" | "tcp6" | "uxst") || prefix.starts_with("stream+")
+    })
+}
+
 fn expand<'a>(text: &'a str, environment: &dyn Environment) -> Cow<'a, str> {
     let Some((before, mut rest)) = text.split_once('$') else { return Cow::Borrowed(text) };
     let mut whole = before.to_owned();

@@ -8,13 +8,17 @@ use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::global::socket;
 use crate::keyword::{Keyword, SectionInfo, apply, done, field, ignored, key, place::ANY};
+use crate::lexer::Word;
 use crate::model::Config;
 use crate::model::bind::Endpoint;
-use crate::model::section::{Hold, LogForward, Mailers, Program, Resolvers, Ring, RingServer};
+use crate::model::section::{
+    Hold, LogForward, Mailers, Program, Resolvers, Ring, RingServer, SecuredNameServer,
+};
+use crate::model::server::ClientTls;
 use crate::reader::{Prefix, Section};
 use crate::rule::Answer;
 use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, TIME, TIMEOUT, put, range, set};
-use crate::{bind, log, reply, server};
+use crate::{address, bind, log, reply, server};
 
 /// Words that begin a section.
 pub(crate) const KINDS: &[&str] = &[
@@ -82,15 +86,7 @@ pub(crate) fn lines<T>(
 
 /// `resolvers`
 pub(crate) static RESOLVERS: &[&[Keyword<Resolvers>]] = &[&[
-    key("nameserver", "<id> <address>[:<port>]", ANY, |context, it, args| {
-        let name = args.text("<id> and <addr>[:<port>] as arguments")?;
-        let prefix = args.peek().and_then(|word| word.split_once('@'));
-        let by_tcp = matches!(prefix, Some(("tcp" | "tcp4" | "tcp6", _)));
-        let address = socket(context, args, Some(53))?;
-        it.by_tcp.extend(by_tcp.then_some(address));
-        it.servers.push((name, address));
-        Ok(())
-    }),
+    key("nameserver", "<id> <address>[:<port>] [<option>…]", ANY, name_server),
     key("parse-resolv-conf", "", ANY, |context, it, args| {
         let found = system_servers(context);
         it.servers.extend(found.ok_or_else(|| args.missing("/etc/resolv.conf to be readable"))?);
@@ -107,6 +103,31 @@ pub(crate) static RESOLVERS: &[&[Keyword<Resolvers>]] = &[&[
     field("hold other", TIME, |it| &mut it.hold.other),
     field("accepted_payload_size", range(512, 65535), |it| &mut it.payload),
 ]];
+
+/// One that is asked by TCP may have the options of other servers.
+fn name_server(
+    context: &mut Context<'_>,
+    section: &mut Resolvers,
+    args: &mut Args<'_>,
+) -> Result<(), Fault> {
+    let name = args.need("<id> and <addr>[:<port>] as arguments")?;
+    let by_tcp = args.peek().is_some_and(address::is_stream);
+    let address = socket(context, args, Some(53))?;
+    section.servers.push((name.text.clone(), address));
+    if !by_tcp {
+        return Ok(());
+    }
+    section.by_tcp.push(address);
+    if args.peek().is_none() {
+        return Ok(());
+    }
+    let mut words = vec![name.clone(), name.with_text(address.to_string())];
+    words.extend_from_slice(args.rest());
+    context.begin("resolvers", &section.name);
+    let tls = tls_of_server(context, args, &words, "a name server")?;
+    section.by_tls.extend(tls.map(|tls| SecuredNameServer { address, tls: tls.into() }));
+    Ok(())
+}
 
 /// The name servers that the system uses. `None`: nobody may know them.
 fn system_servers(context: &Context<'_>) -> Option<Vec<(String, SocketAddr)>> {
@@ -139,6 +160,7 @@ pub(crate) fn resolvers(name: &str) -> Resolvers {
         name: name.to_owned(),
         servers: Vec::new(),
         by_tcp: Vec::new(),
+        by_tls: Vec::new(),
         retries: 3,
         interval: Duration::from_secs(1),
         timeout: Duration::from_secs(1),
@@ -190,7 +212,7 @@ pub(crate) static RING: &[&[Keyword<Ring>]] = &[&[
     ignored(&["backing-file"], ANY),
 ]];
 
-/// Of the options of other servers those of TLS count.
+/// A `server` of a `ring`.
 fn ring_server(
     context: &mut Context<'_>,
     ring: &mut Ring,
@@ -207,7 +229,19 @@ fn ring_server(
         }
     }
     context.begin("ring", &ring.name);
-    let mut line = Args::new("server", args.place, &words, Prefix::None);
+    let tls = tls_of_server(context, args, &words, "a ring's server")?;
+    ring.servers.push(RingServer { address, counted, tls });
+    Ok(())
+}
+
+/// Reads the words of a `server` line, of whose options those of TLS count. `whose`: for people.
+fn tls_of_server(
+    context: &mut Context<'_>,
+    args: &mut Args<'_>,
+    words: &[Word],
+    whose: &str,
+) -> Result<Option<Box<ClientTls>>, Fault> {
+    let mut line = Args::new("server", args.place, words, Prefix::None);
     let server = server::line(&server::Draft::new(), context, &mut line)?;
     args.warnings.append(&mut line.warnings);
     let tls = server.tls.filter(|tls| tls.traffic);
@@ -221,10 +255,9 @@ fn ring_server(
         ("source", server.source.is_some()),
     ];
     for (what, _) in others.iter().filter(|(_, is_asked)| *is_asked) {
-        context.not_acted_on(&format!("{what} of a ring's server"), args.place);
+        context.not_acted_on(&format!("{what} of {whose}"), args.place);
     }
-    ring.servers.push(RingServer { address, counted, tls });
-    Ok(())
+    Ok(tls)
 }
 
 /// `log-forward`

@@ -505,9 +505,8 @@ fn server_state(
             .map_or_else(Arc::default, |old| Arc::clone(&old.idle)),
         tls: server.tls.as_ref().filter(|tls| tls.traffic).map(|tls| {
             // Certificates are read anew only where settings changed, and sessions can go on.
-            let same = old.filter(|old| {
-                old.config.tls.as_ref().is_some_and(|old| crate::tls::is_same(old, tls))
-            });
+            let same =
+                old.filter(|old| old.config.tls.as_ref().is_some_and(|old| old.is_same(tls)));
             let same = same.and_then(|old| old.tls.clone());
             same.unwrap_or_else(|| crate::tls::connecting(tls))
         }),

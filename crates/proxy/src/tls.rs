@@ -437,20 +437,6 @@ impl ResolvesClientCert for Only {
     }
 }
 
-/// Whether [`connecting`] makes the same of both.
-pub fn is_same(one: &ClientTls, other: &ClientTls) -> bool {
-    let pem = |tls: &ClientTls| tls.certificate.as_ref().map(|own| Arc::clone(&own.pem));
-    one.verify == other.verify
-        && one.authorities == other.authorities
-        && one.revoked == other.revoked
-        && pem(one) == pem(other)
-        && one.host == other.host
-        && one.alpn == other.alpn
-        && one.versions == other.versions
-        && one.no_reuse == other.no_reuse
-        && one.no_tickets == other.no_tickets
-}
-
 /// What rustls gets for a server without a name. It wants one at any rate, and tells a server only names.
 fn unnamed() -> ServerName<'static> {
     IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()

@@ -1,12 +1,13 @@
 //! The smaller sections.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Name;
 use super::bind::Bind;
 use super::log::{LineFormat, Target};
-use super::server::Server;
+use super::server::{ClientTls, Server};
 
 /// `cache`: responses that are kept in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +35,8 @@ pub struct Resolvers {
     pub servers: Vec<(String, SocketAddr)>,
     /// Those of them that are asked by TCP alone (`tcp@`).
     pub by_tcp: Vec<SocketAddr>,
+    /// Those of these that have `ssl`.
+    pub by_tls: Vec<SecuredNameServer>,
     /// `resolve_retries`
     pub retries: u32,
     /// `timeout resolve`: between two questions for a name.
@@ -47,6 +50,25 @@ pub struct Resolvers {
     /// See [`super::Global::only_ipv4`].
     pub only_ipv4: Option<bool>,
 }
+
+/// A `nameserver` that is asked by TLS (RFC 7858).
+#[derive(Clone, Debug)]
+pub struct SecuredNameServer {
+    /// Where it is.
+    pub address: SocketAddr,
+    /// `ssl` and what belongs to it.
+    pub tls: Arc<ClientTls>,
+}
+
+impl PartialEq for SecuredNameServer {
+    fn eq(&self, other: &Self) -> bool {
+        self.address == other.address
+            && self.tls.is_same(&other.tls)
+            && self.tls.sni == other.tls.sni
+    }
+}
+
+impl Eq for SecuredNameServer {}
 
 /// `hold`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,5 +177,5 @@ pub struct RingServer {
     /// `log-proto octet-count`
     pub counted: bool,
     /// `ssl` and what belongs to it.
-    pub tls: Option<Box<super::server::ClientTls>>,
+    pub tls: Option<Box<ClientTls>>,
 }

@@ -281,6 +281,22 @@ pub struct ClientTls {
     pub no_tickets: bool,
 }
 
+impl ClientTls {
+    /// Whether one connector serves for both. `sni` does not count for that.
+    pub fn is_same(&self, other: &Self) -> bool {
+        let pem = |tls: &Self| tls.certificate.as_ref().map(|own| std::sync::Arc::clone(&own.pem));
+        self.verify == other.verify
+            && self.authorities == other.authorities
+            && self.revoked == other.revoked
+            && pem(self) == pem(other)
+            && self.host == other.host
+            && self.alpn == other.alpn
+            && self.versions == other.versions
+            && self.no_reuse == other.no_reuse
+            && self.no_tickets == other.no_tickets
+    }
+}
+
 /// `cookie NAME …`
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cookie {

@@ -6,6 +6,7 @@
 
 mod client;
 mod lookup;
+mod secured;
 mod share;
 
 use std::collections::{BTreeSet, HashMap};

@@ -127,7 +127,7 @@ impl Outlet {
     pub(super) fn is(&self, sink: &Sink, tls: Option<&ClientTls>) -> bool {
         self.sink == *sink
             && match (self.tls.as_deref().map(lock), tls) {
-                (Some(own), Some(tls)) => crate::tls::is_same(&own, tls) && own.sni == tls.sni,
+                (Some(own), Some(tls)) => own.is_same(tls) && own.sni == tls.sni,
                 (own, tls) => own.is_none() && tls.is_none(),
             }
     }

@@ -130,7 +130,7 @@ impl Plan {
                 && one.iter().zip(two).all(|(one, two)| {
                     let tls = match (&one.server.tls, &two.server.tls) {
                         (None, None) => true,
-                        (Some(one), Some(two)) => tls::is_same(one, two),
+                        (Some(one), Some(two)) => one.is_same(two),
                         _ => false,
                     };
                     one.name == two.name && one.address == two.address && tls

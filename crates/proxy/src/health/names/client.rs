@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use super::Trouble;
+use super::secured::Secured;
 use crate::accept::is_exhausted;
 
 /// Answers of this length by UDP are asked for at least: every network carries them.
@@ -29,7 +30,7 @@ const LEAST_PAYLOAD: u16 = 1232;
 /// How often an alias is asked for in turn.
 const MOST_ALIASES: usize = 8;
 /// So many connections to a name server stay open at most: some serve only ten or twenty at a time.
-const KEPT: usize = 8;
+pub(super) const KEPT: usize = 8;
 
 /// Connects when it is needed, and again when the connection has ended.
 type Connection = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
@@ -39,6 +40,8 @@ pub(super) struct Client {
     /// `None`: it speaks TCP alone.
     by_udp: Option<SocketAddr>,
     by_tcp: NameServerConfig,
+    /// If it speaks TLS, nothing is asked in another way.
+    by_tls: Option<Secured>,
     context: Arc<PoolContext>,
     /// Each has one question at a time: a name server may answer in order, and be slow with one name.
     kept: [Mutex<Option<Connection>>; KEPT],
@@ -60,7 +63,9 @@ impl Client {
         let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
         // `resolve_retries` counts the first question too.
         let tries = section.retries.max(1);
+        let secured = section.by_tls.iter().find(|it| it.address == address);
         Ok(Self {
+            by_tls: secured.map(Secured::new).transpose()?,
             by_udp: (!section.by_tcp.contains(&address)).then_some(address),
             by_tcp: server,
             context,
@@ -103,6 +108,12 @@ impl Client {
         let mut question = Message::query();
         question.metadata.recursion_desired = true;
         question.add_query(query).set_edns(edns);
+        if let Some(secured) = &self.by_tls {
+            return secured
+                .ask(&question, self.tries, self.patience)
+                .await
+                .map_err(|it| unsent(&it));
+        }
         let part = match self.by_udp {
             Some(to) => match self.datagrams(to, &question).await.map_err(|it| unsent(&it))? {
                 Some(answer) if !answer.truncation => return Ok(answer),

@@ -1,0 +1,128 @@
+//! Questions to a name server by TLS (RFC 7858).
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use haproxy_cfg::model::section::SecuredNameServer;
+use haproxy_cfg::model::server::ClientTls;
+use hickory_resolver::proto::op::Message;
+use rustls::pki_types::ServerName;
+use sample::Expression;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::client::KEPT;
+use crate::state::lock;
+use crate::tls;
+
+type Connection = tokio_rustls::client::TlsStream<TcpStream>;
+
+/// What is known of each line. `do-resolve` begins anew for each request, and reading authorities takes long.
+static KNOWN: Mutex<Vec<(Weak<ClientTls>, Arc<Shared>)>> = Mutex::new(Vec::new());
+
+struct Shared {
+    connector: Arc<tls::Connector>,
+    name: ServerName<'static>,
+    /// The log has told that handshakes fail.
+    has_complained: AtomicBool,
+}
+
+/// The way to one name server.
+pub(super) struct Secured {
+    address: SocketAddr,
+    shared: Arc<Shared>,
+    /// Connections that have no question.
+    idle: Mutex<Vec<Connection>>,
+    /// A permit for each connection that may stay.
+    free: Semaphore,
+}
+
+impl Secured {
+    /// # Errors
+    /// The settings of TLS cannot be used.
+    pub(super) fn new(server: &SecuredNameServer) -> io::Result<Self> {
+        let mut known = lock(&KNOWN);
+        known.retain(|(line, _)| line.strong_count() > 0);
+        let line = Arc::downgrade(&server.tls);
+        let found = known.iter().find(|(own, _)| own.ptr_eq(&line));
+        let shared = if let Some((_, shared)) = found {
+            Arc::clone(shared)
+        } else {
+            let shared = Arc::new(Shared {
+                connector: tls::connecting(&server.tls).map_err(io::Error::other)?,
+                name: tls::server_name(server.tls.sni.as_ref().and_then(Expression::constant)),
+                has_complained: AtomicBool::new(false),
+            });
+            known.push((line, Arc::clone(&shared)));
+            shared
+        };
+        let free = Semaphore::new(KEPT);
+        Ok(Self { address: server.address, shared, idle: Mutex::default(), free })
+    }
+
+    /// Asks over a connection that is kept, or over at most so many new ones.
+    pub(super) async fn ask(
+        &self,
+        question: &Message,
+        tries: u32,
+        patience: Duration,
+    ) -> io::Result<Message> {
+        // If slow names hold all connections, this one gets another that ends with the answer.
+        let permit = timeout(patience, self.free.acquire()).await;
+        let mut kept = lock(&self.idle).pop_if(|_| permit.is_ok());
+        let mut failure = ErrorKind::TimedOut.into();
+        // The name server may have closed the one that was kept.
+        for _ in 0..tries.saturating_add(kept.is_some().into()) {
+            let asking = async {
+                let mut connection = match kept.take() {
+                    Some(connection) => connection,
+                    None => timeout(patience, self.connect()).await??,
+                };
+                let answer = timeout(patience, exchange(&mut connection, question)).await??;
+                lock(&self.idle).extend(permit.is_ok().then_some(connection));
+                io::Result::Ok(answer)
+            };
+            match asking.await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn connect(&self) -> io::Result<Connection> {
+        let Shared { connector, name, has_complained } = &*self.shared;
+        let socket = TcpStream::connect(self.address).await?;
+        socket.set_nodelay(true)?;
+        let made = TlsConnector::from(connector.config()).connect(name.clone(), socket).await;
+        let is_news = !has_complained.swap(made.is_err(), Ordering::Relaxed);
+        made.inspect_err(|error| {
+            connector.forget(name);
+            if is_news {
+                log::warn!(
+                    "name server {} cannot be asked: {}",
+                    self.address,
+                    tls::objection(error)
+                );
+            }
+        })
+    }
+}
+
+/// Each message has its length before it.
+async fn exchange(connection: &mut Connection, question: &Message) -> io::Result<Message> {
+    let bytes = question.to_vec().map_err(io::Error::other)?;
+    let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;
+    connection.write_all(&[&length.to_be_bytes()[..], &bytes].concat()).await?;
+    connection.flush().await?;
+    let mut bytes = vec![0; connection.read_u16().await?.into()];
+    connection.read_exact(&mut bytes).await?;
+    let answer = Message::from_vec(&bytes).ok().filter(|it| it.id == question.id);
+    answer.ok_or_else(|| ErrorKind::InvalidData.into())
+}
