@@ -83,6 +83,9 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
             let text = word.text.strip_prefix("udp@").unwrap_or(&word.text);
             let address = address::parse(text, context.environment).map_err(wrong)?;
             match (&address.host, address.port) {
+                (Host::Unix(path), _) if address::is_stream(text) => {
+                    Sink::UnixStream(path.clone(), false)
+                }
                 (Host::Unix(path), _) => Sink::Unix(path.clone()),
                 (Host::Descriptor(number), _) => Sink::Descriptor(*number),
                 (Host::Abstract(name), _) => Sink::Abstract(name.clone()),

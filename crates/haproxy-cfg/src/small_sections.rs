@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::address::{self, Host};
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::global::socket;
@@ -11,6 +12,7 @@ use crate::keyword::{Keyword, SectionInfo, apply, done, field, ignored, key, pla
 use crate::lexer::Word;
 use crate::model::Config;
 use crate::model::bind::Endpoint;
+use crate::model::log::Sink;
 use crate::model::section::{
     Hold, LogForward, Mailers, Program, Resolvers, Ring, RingServer, SecuredNameServer,
 };
@@ -18,7 +20,7 @@ use crate::model::server::ClientTls;
 use crate::reader::{Prefix, Section};
 use crate::rule::Answer;
 use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, TIME, TIMEOUT, put, range, set};
-use crate::{address, bind, log, reply, server};
+use crate::{bind, log, reply, server};
 
 /// Words that begin a section.
 pub(crate) const KINDS: &[&str] = &[
@@ -219,8 +221,14 @@ fn ring_server(
     args: &mut Args<'_>,
 ) -> Result<(), Fault> {
     let name = args.need("<name> and <addr>[:<port>] as arguments")?;
-    let address = socket(context, args, Some(514))?;
-    let mut words = vec![name.clone(), name.with_text(address.to_string())];
+    let host = args.peek().and_then(|text| address::parse(text, context.environment).ok());
+    let (mut sink, address) = if let Some(Host::Unix(path)) = host.map(|it| it.host) {
+        (Sink::UnixStream(path, false), args.text("an address")?)
+    } else {
+        let address = socket(context, args, Some(514))?;
+        (Sink::Tcp(address, false), address.to_string())
+    };
+    let mut words = vec![name.clone(), name.with_text(address)];
     let mut counted = false;
     while let Some(word) = args.word() {
         match word.text.as_str() {
@@ -228,9 +236,12 @@ fn ring_server(
             _ => words.push(word.clone()),
         }
     }
+    if let Sink::Tcp(_, own) | Sink::UnixStream(_, own) = &mut sink {
+        *own = counted;
+    }
     context.begin("ring", &ring.name);
     let tls = tls_of_server(context, args, &words, "a ring's server")?;
-    ring.servers.push(RingServer { address, counted, tls });
+    ring.servers.push(RingServer { sink, tls });
     Ok(())
 }
 

@@ -90,8 +90,7 @@ impl Logger {
         self.renew_followers(config);
         let followers = config.rings.iter().map(|ring| {
             let servers = ring.servers.iter();
-            let outlets = servers
-                .map(|it| self.outlet(&Sink::Tcp(it.address, it.counted), it.tls.as_deref()));
+            let outlets = servers.map(|it| self.outlet(&it.sink, it.tls.as_deref()));
             (ring.name.clone(), outlets.inspect(|it| it.make_room(ring.size)).collect())
         });
         *self.0.followers.write().unwrap_or_else(PoisonError::into_inner) = followers.collect();
@@ -122,15 +121,13 @@ impl Logger {
     fn renew_followers(&self, config: &Config) {
         let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
         let secured = config.rings.iter().flat_map(|ring| {
-            ring.servers.iter().filter_map(|it| {
-                Some((&ring.name, Sink::Tcp(it.address, it.counted), it.tls.as_deref()?))
-            })
+            ring.servers.iter().filter_map(|it| Some((&ring.name, &it.sink, it.tls.as_deref()?)))
         });
         for (ring, sink, tls) in secured.clone() {
             for outlet in followers.get(ring).into_iter().flatten() {
                 // Another ring may share it, and still want it as it is.
-                if !secured.clone().any(|(_, sink, tls)| outlet.is(&sink, Some(tls))) {
-                    outlet.renew(&sink, tls);
+                if !secured.clone().any(|(_, sink, tls)| outlet.is(sink, Some(tls))) {
+                    outlet.renew(sink, tls);
                 }
             }
         }

@@ -50,6 +50,8 @@ pub enum Sink {
     Abstract(Vec<u8>),
     /// A stream to this address; `true`: with the length before each line.
     Tcp(SocketAddr, bool),
+    /// Likewise, to this socket.
+    UnixStream(PathBuf, bool),
     /// `stdout`, `stderr`, `fd@n`
     Descriptor(i32),
     /// `ring@name`

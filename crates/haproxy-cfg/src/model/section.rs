@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Name;
 use super::bind::Bind;
-use super::log::{LineFormat, Target};
+use super::log::{LineFormat, Sink, Target};
 use super::server::{ClientTls, Server};
 
 /// `cache`: responses that are kept in memory.
@@ -165,17 +165,15 @@ pub struct Ring {
     pub format: Option<LineFormat>,
     /// `maxlen`
     pub length: usize,
-    /// `server` lines, which get all lines by TCP.
+    /// `server` lines, which get all lines as a stream.
     pub servers: Vec<RingServer>,
 }
 
 /// A `server` of a `ring`.
 #[derive(Clone, Debug)]
 pub struct RingServer {
-    /// Where it is.
-    pub address: SocketAddr,
-    /// `log-proto octet-count`
-    pub counted: bool,
+    /// Where it is, and whether it has `log-proto octet-count`.
+    pub sink: Sink,
     /// `ssl` and what belongs to it.
     pub tls: Option<Box<ClientTls>>,
 }

@@ -17,7 +17,7 @@ use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, sendmmsg};
 use tokio::sync::Notify;
 
-use super::stream::{Renewable, Stream};
+use super::stream::{Renewable, Stream, To};
 use crate::state::lock;
 
 /// Bytes that may wait for a target, unless it is the server of a larger ring.
@@ -229,7 +229,7 @@ enum Way {
     Udp(Option<UdpSocket>, SocketAddr),
     Unix(Option<UnixDatagram>, UnixAddress),
     File(Option<Box<dyn io::Write + Send>>),
-    Tcp(Stream),
+    Stream(Stream),
     Ring(Arc<Rings>, String),
 }
 
@@ -251,8 +251,10 @@ impl Way {
             }
             // Settings that cannot be used were refused with their file.
             Sink::Tcp(to, counted) => {
-                Stream::new(*to, *counted, tls).map_or(Self::File(None), Self::Tcp)
+                Stream::new(To::Ip(*to), *counted, tls).map_or(Self::File(None), Self::Stream)
             }
+            Sink::UnixStream(path, counted) => Stream::new(To::Unix(path.clone()), *counted, tls)
+                .map_or(Self::File(None), Self::Stream),
             // Each of its servers has an outlet.
             Sink::Backend(_) => Self::File(None),
             Sink::Ring(name) => {
@@ -322,7 +324,7 @@ impl Way {
                     all
                 }
             }
-            Self::Tcp(stream) => all - stream.send(batch.lines(), over),
+            Self::Stream(stream) => all - stream.send(batch.lines(), over),
             Self::Ring(rings, name) => {
                 rings.push(name, batch.lines());
                 0

@@ -1,8 +1,10 @@
-//! Log lines for a syslog server that takes them by TCP, with or without TLS. They wait until it takes them.
+//! Log lines for a syslog server that takes them by TCP or a unix socket, with or without TLS. They wait until it takes them.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::mem::MaybeUninit;
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
+use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
@@ -10,6 +12,7 @@ use haproxy_cfg::model::server::ClientTls;
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 use sample::Expression;
+use socket2::{SockAddr, Socket, Type};
 
 use super::ends::{Ends, Entry};
 use crate::state::lock;
@@ -34,9 +37,24 @@ pub(super) static OWN: LazyLock<Ends> = LazyLock::new(Ends::default);
 /// How TLS is spoken with a server. Certificates may be replaced while lines wait.
 pub(super) type Renewable = Arc<Mutex<Arc<ClientTls>>>;
 
+/// Where a server is.
+pub(super) enum To {
+    Ip(SocketAddr),
+    Unix(PathBuf),
+}
+
+impl std::fmt::Display for To {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Ip(address) => address.fmt(formatter),
+            Self::Unix(path) => path.display().fmt(formatter),
+        }
+    }
+}
+
 /// The way to one server.
 pub(super) struct Stream {
-    to: SocketAddr,
+    to: To,
     /// The length of each line is told, instead of an end of line.
     counted: bool,
     tls: Option<Secure>,
@@ -54,19 +72,15 @@ struct Secure {
 }
 
 struct Connection {
-    socket: TcpStream,
+    socket: Socket,
     tls: Option<Box<ClientConnection>>,
-    _own: Entry,
+    _own: Option<Entry>,
 }
 
 impl Stream {
     /// # Errors
     /// The settings of TLS cannot be used.
-    pub(super) fn new(
-        to: SocketAddr,
-        counted: bool,
-        tls: Option<&Renewable>,
-    ) -> Result<Self, String> {
+    pub(super) fn new(to: To, counted: bool, tls: Option<&Renewable>) -> Result<Self, String> {
         let tls = tls.map(Secure::new).transpose()?;
         Ok(Self { to, counted, tls, open: None, has_complained: false })
     }
@@ -131,8 +145,13 @@ impl Stream {
     }
 
     fn connect(&mut self) -> io::Result<Connection> {
-        let mut socket = TcpStream::connect_timeout(&self.to, PATIENCE)?;
-        let own = OWN.enter(socket.local_addr()?);
+        let to = match &self.to {
+            To::Ip(address) => SockAddr::from(*address),
+            To::Unix(path) => SockAddr::unix(path)?,
+        };
+        let mut socket = Socket::new(to.domain(), Type::STREAM, None)?;
+        socket.connect_timeout(&to, PATIENCE)?;
+        let own = socket.local_addr()?.as_socket().map(|from| OWN.enter(from));
         socket.set_write_timeout(Some(PATIENCE))?;
         socket.set_read_timeout(Some(PATIENCE))?;
         if let Some(old) = self.tls.as_mut().filter(|it| it.is_old()) {
@@ -203,7 +222,7 @@ impl Connection {
         let _ = self.socket.set_nonblocking(true);
         let heard = match &mut self.tls {
             Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(&mut [0; 512]),
-            None => self.socket.peek(&mut [0]),
+            None => self.socket.peek(&mut [MaybeUninit::uninit()]),
         };
         let _ = self.socket.set_nonblocking(false);
         heard.map_or_else(|error| error.kind() != ErrorKind::WouldBlock, |length| length == 0)
@@ -220,10 +239,10 @@ mod tests {
     #[test]
     fn a_server_that_stalls_gets_each_line_once_and_whole() {
         let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let mut stream = Stream::new(server.local_addr().unwrap(), false, None).unwrap();
+        let mut stream = Stream::new(To::Ip(server.local_addr().unwrap()), false, None).unwrap();
         let open = stream.connect().unwrap();
         open.socket.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
-        socket2::SockRef::from(&open.socket).set_send_buffer_size(1 << 16).unwrap();
+        open.socket.set_send_buffer_size(1 << 16).unwrap();
         stream.open = Some(open);
         let lines: Vec<_> = (0..2000).map(|number| format!("{number:999}\n")).collect();
         let all = lines.concat();
