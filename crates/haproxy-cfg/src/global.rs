@@ -13,11 +13,12 @@ use crate::keyword::{Keyword, done, field, ignored, key, listed, place::ANY};
 use crate::model::Global;
 use crate::model::action::Set;
 use crate::model::bind::Versions;
+use crate::model::global::Capability;
 use crate::overlay::Origin;
 use crate::rule::conditional_variable;
 use crate::value::{
-    ADDRESS, AMOUNT, COUNT, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS, SIZE,
-    SWITCH, TIME, TIMEOUT, Value, push, put, range, set, text, words,
+    ADDRESS, AMOUNT, COUNT, Choice as _, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF,
+    SECONDS, SIZE, SWITCH, TIME, TIMEOUT, Value, push, put, range, set, text, words,
 };
 use crate::{address, bind, log, tls};
 
@@ -55,6 +56,15 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("gid", NUMBER, |it| &mut it.gid),
     key("user", "<name>", ANY, |context, it, args| set(&mut it.uid, context.user(args))),
     key("group", "<name>", ANY, |context, it, args| set(&mut it.gid, context.group(args))),
+    key("setcap", "<capability>[,…]", ANY, |_, it, args| {
+        let word = args.need("a list of capabilities")?;
+        for name in word.text.split_terminator(',') {
+            let name = [word.with_text(name)];
+            let mut name = Args::new("setcap", args.place, &name, args.prefix);
+            it.capabilities.push(name.choice(Capability::WORDS)?);
+        }
+        Ok(())
+    }),
     field("chroot", FOLDER, |it| &mut it.chroot),
     field("pidfile", FILE, |it| &mut it.pid_file),
     key("log", log::ARGUMENTS, ANY, |context, it: &mut Global, args| {
@@ -607,7 +617,6 @@ const IDLE: &[&str] = &[
     "httpclient.retries",
     "httpclient.timeout.connect",
     "profiling.memory",
-    "setcap",
     "shm-stats-file",
     "shm-stats-file-max-objects",
     "ssl-default-bind-client-sigalgs",

@@ -11,6 +11,7 @@ use sample::variables::{Conditions, Name};
 use super::bind::Bind;
 use super::log::Target;
 use crate::WrittenFor;
+use crate::value::Choice;
 
 /// The settings of the process. `None`: not written, the program decides.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +52,8 @@ pub struct Global {
     pub uid: Option<u32>,
     /// `group` or `gid`, resolved.
     pub gid: Option<u32>,
+    /// `setcap`: what that user may still do.
+    pub capabilities: Vec<Capability>,
     /// `chroot`
     pub chroot: Option<PathBuf>,
     /// `pidfile`
@@ -303,4 +306,26 @@ pub struct OcspUpdate {
     /// Certificates of authorities that clients do not get, as PEM: files with `.issuer`, and what
     /// `ssl-skip-self-issued-ca` leaves out.
     pub issuers: Vec<Arc<[u8]>>,
+}
+
+/// A word of `setcap`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Capability {
+    /// For `usesrc` and `set-mark`.
+    NetAdmin,
+    /// For these too, and for `interface`.
+    NetRaw,
+    /// For a `source` with ports below 1024.
+    NetBindService,
+    /// For servers in another `namespace`.
+    SysAdmin,
+}
+
+impl Choice for Capability {
+    const WORDS: &'static [(&'static str, Self)] = &[
+        ("cap_net_admin", Self::NetAdmin),
+        ("cap_net_raw", Self::NetRaw),
+        ("cap_net_bind_service", Self::NetBindService),
+        ("cap_sys_admin", Self::SysAdmin),
+    ];
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
+use haproxy_cfg::model::global::Capability as Asked;
 use haproxy_cfg::{Environment, HaproxyLevel, Verdict, outages};
 use proxy::listen::{self, Listeners};
 use sys::caps::Capability;
@@ -500,8 +501,16 @@ fn become_user(config: &Config) -> io::Result<()> {
     let global = &config.global;
     let change = || sys::users::become_ids(global.uid, global.gid);
     let leaves_root = sys::users::own_ids().0 == 0 && global.uid.is_some_and(|uid| uid != 0);
-    match leaves_root && config.administers_network {
-        true => sys::caps::keep_through(&[Capability::NetAdmin], change)?,
+    let asked = global.capabilities.iter().map(|it| match it {
+        Asked::NetAdmin => Capability::NetAdmin,
+        Asked::NetRaw => Capability::NetRaw,
+        Asked::NetBindService => Capability::NetBindService,
+        Asked::SysAdmin => Capability::SysAdmin,
+    });
+    let kept: Vec<_> =
+        asked.chain(config.administers_network.then_some(Capability::NetAdmin)).collect();
+    match leaves_root && !kept.is_empty() {
+        true => sys::caps::keep_through(&kept, change)?,
         false => change()?,
     }
     let may = sys::caps::has;
@@ -512,7 +521,8 @@ fn become_user(config: &Config) -> io::Result<()> {
     let elsewhere = servers.filter_map(|server| server.namespace.as_deref()).next();
     if let Some(namespace) = elsewhere.filter(|_| !may(Capability::SysAdmin)) {
         log::warn!(
-            "only root can connect to servers from namespace {namespace}: remove `user` from `global`"
+            "only root can connect to servers from namespace {namespace}: remove `user` from `global`, or write \
+             `setcap cap_sys_admin` there"
         );
     }
     Ok(())
