@@ -1,0 +1,181 @@
+//! From a connection to a session: connection rules → PROXY header → TLS → session rules.
+
+use std::sync::Arc;
+
+use sample::Needs;
+
+use super::{BindState, ClientProtocol, Session};
+use crate::accept::is_session_at_once;
+use crate::clock::{self, Millis};
+use crate::flow::Side;
+use crate::phase::boxed;
+use crate::preface::{NoHeader, Preface};
+use crate::rules::{self, Verdict};
+use crate::state::Counted;
+use crate::stream::Stream;
+use crate::timer::{Elapsed, Timer};
+use crate::tls;
+use crate::transaction::{Stage, Transaction};
+
+/// Everything that comes before the first byte of data. `None`: the connection ended there.
+pub(crate) async fn begin(
+    mut stream: Stream,
+    bind_state: &BindState,
+    mut txn: Transaction,
+    counted: Counted,
+) -> Option<Box<Session>> {
+    let process = Arc::clone(&txn.world.process);
+    let front = Arc::clone(&txn.front);
+    let config = Arc::clone(&front.config);
+    let mut timer = Timer::default();
+    timer.served.clone_from(&txn.served);
+    txn.record.tls = bind_state.tls.is_some();
+
+    if let Some(socket) = stream.options().filter(|_| config.options.smart_accept) {
+        let _ = socket.set_tcp_quickack(false);
+    }
+
+    let limits = config.timeouts.handshake.or(config.timeouts.client);
+    let deadline = clock::now().saturating_add(clock::span(limits));
+    // Anybody can ask over QUIC in somebody else's name, until the handshake is over.
+    let is_proven = stream.is_proven();
+    if !is_proven {
+        stream = secure(bind_state, stream, &mut txn, (&mut timer, deadline)).await?;
+    }
+
+    // `tcp-request connection`
+    let bind = &bind_state.bind;
+    let mut preface = Preface { netscaler: bind.accept_netscaler, proxy: bind.accept_proxy };
+    let mut at = 0;
+    loop {
+        match rules::run_early(&config.connection_rules, &mut at, &mut txn) {
+            Verdict::ExpectProxy => preface.proxy = true,
+            Verdict::ExpectNetscaler => {
+                preface.netscaler = Some(bind.accept_netscaler.unwrap_or_default());
+            }
+            Verdict::Pass => break,
+            verdict => {
+                txn.count_front(|counters| &counters.denied_connections);
+                stream.end_on_drop(verdict.disconnect());
+                return None;
+            }
+        }
+    }
+
+    // All others were counted when they were accepted.
+    if !is_session_at_once(&front, bind_state) {
+        process.count_session(bind_state.tls.is_some());
+    }
+
+    // Headers of other proxies, then TLS.
+    txn.stage = Stage::Session;
+    if let Err(NoHeader(number, why)) =
+        preface.read(&mut stream, &mut txn, (&mut timer, deadline)).await
+    {
+        txn.client.error = number;
+        txn.world.logger().refused(&config, &txn.plain(), why);
+        stream.reset_on_drop();
+        return None;
+    }
+    if is_proven {
+        stream = secure(bind_state, stream, &mut txn, (&mut timer, deadline)).await?;
+    }
+    txn.record.handshake = (clock::now() - txn.accepted) as i64;
+
+    // `tcp-request session`
+    match rules::run_early(&config.session_rules, &mut 0, &mut txn) {
+        Verdict::Pass => {}
+        verdict => {
+            txn.count_front(|counters| &counters.denied_sessions);
+            // HAProxy logs a connection that has begun with a header or a handshake, and names the error of these.
+            if preface.proxy || preface.netscaler.is_some() || bind_state.tls.is_some() {
+                txn.world.logger().refused(&config, &txn.plain(), "Success");
+            }
+            stream.end_on_drop(verdict.disconnect());
+            return None;
+        }
+    }
+    txn.stage = Stage::Request;
+    front.front.count_session();
+    txn.count(balance::stick::Data::SessionCount, 1);
+    let alpn = txn.client.tls.as_ref().and_then(|tls| tls.alpn.as_deref());
+    let speaks = match (bind_state.bind.protocol.as_deref(), alpn) {
+        (Some(protocol), _) if bind_state.bind.quic.is_none() => ClientProtocol::only(protocol),
+        (_, Some(b"h2" | b"h3")) => ClientProtocol::Http2,
+        _ if config.options.no_upgrade => ClientProtocol::Http1,
+        _ => ClientProtocol::Any,
+    };
+    let mut client = Side::new(stream);
+    client.listens = config.options.independent_streams;
+    let mut session = boxed(|| Session::new(txn, client, timer, (Some(counted), None)));
+    session.speaks = speaks;
+    Some(session)
+}
+
+/// Does the handshake with a client, if the line asks for TLS. `None`: it failed.
+async fn secure(
+    bind_state: &BindState,
+    mut stream: Stream,
+    txn: &mut Transaction,
+    (timer, deadline): (&mut Timer, Millis),
+) -> Option<Stream> {
+    let Some(acceptor) = &bind_state.tls else { return Some(stream) };
+    let config = &txn.world.config;
+    if let Stream::Plain(socket) = &mut stream
+        && config.needs.contains(Needs::KEYS)
+    {
+        socket.listen_in();
+    }
+    let tells_secrets = config.global.tls.key_log;
+    let process = &txn.world.process;
+    match timer.within(deadline, Box::pin(shake_hands(acceptor, stream))).await {
+        Ok(Ok((stream, mut session))) => {
+            if let Some(keys) = session.keys.as_mut().filter(|_| !tells_secrets) {
+                keys.secrets.retain(|(label, _)| label == "CLIENT_RANDOM");
+            }
+            txn.count_front(|counters| &counters.tls[0]);
+            match session.resumed {
+                true => txn.count_front(|counters| &counters.tls[1]),
+                false => process.key_rate.count(),
+            }
+            txn.client.tls = Some(session);
+            Some(stream)
+        }
+        Ok(Err(error)) if tls::Proven::is(&error) => None,
+        failed => {
+            let mut hint = None;
+            (txn.client.error, txn.client.tls_error) = match failed {
+                Err(Elapsed) => (26, 0),
+                Ok(Err(error)) => {
+                    txn.front.front.failures.handshake(&error);
+                    hint = tls::peculiarity(&error);
+                    tls::failure(&error)
+                }
+                Ok(Ok(_)) => (34, 0),
+            };
+            let why = txn.client.error_text();
+            let explained = hint.map(|hint| format!("{why} ({hint})"));
+            let why = explained.as_deref().unwrap_or(why);
+            txn.count_front(|counters| &counters.tls[2]);
+            txn.world.logger().refused(&txn.front.config, &txn.plain(), why);
+            None
+        }
+    }
+}
+
+/// Does the handshake with a client.
+async fn shake_hands(
+    acceptor: &tls::Acceptor,
+    stream: Stream,
+) -> std::io::Result<(Stream, Box<sample::inputs::Tls>)> {
+    match stream {
+        Stream::Plain(socket) => tls::accept(acceptor, socket).await,
+        // It has begun before the connection was accepted.
+        #[cfg(feature = "http3")]
+        Stream::Quic(mut connection) => {
+            let txn = connection.handshake().await?;
+            Ok((Stream::Quic(connection), txn))
+        }
+        _ => Err(std::io::ErrorKind::Unsupported.into()),
+    }
+}
