@@ -118,8 +118,6 @@ impl Status {
     }
 }
 
-const REFUSED: &str = "Connection refused";
-
 /// The outcome of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
@@ -129,6 +127,8 @@ pub struct Verdict {
     pub code: i64,
     /// What the server, the system or the configuration says of it; often nothing.
     pub info: String,
+    /// The error of the system that has ended it, as far as it is known.
+    pub error: Option<io::ErrorKind>,
     /// How long it took.
     pub took: Duration,
 }
@@ -136,17 +136,18 @@ pub struct Verdict {
 impl Verdict {
     /// A status alone. How long it took is filled in at the end of the check.
     pub fn new(status: Status) -> Self {
-        Self { status, code: 0, info: String::new(), took: Duration::ZERO }
+        Self { status, code: 0, info: String::new(), error: None, took: Duration::ZERO }
     }
 
     /// Nobody listens at the port.
     pub fn refused() -> Self {
-        Self::new(Status::L4Connection).info(REFUSED)
+        let error = Some(io::ErrorKind::ConnectionRefused);
+        Self { error, ..Self::new(Status::L4Connection).info("Connection refused") }
     }
 
-    /// Whether it is that of [`Self::refused`].
+    /// Whether nobody listens at the port, or at the unix socket.
     pub fn is_refused(&self) -> bool {
-        self.status == Status::L4Connection && self.info == REFUSED
+        self.status == Status::L4Connection && self.error == Some(io::ErrorKind::ConnectionRefused)
     }
 
     /// With a code.
@@ -162,7 +163,8 @@ impl Verdict {
     /// An error of the system.
     pub fn error(status: Status, error: &io::Error) -> Self {
         let text = error.to_string();
-        Self::new(status).info(text.split(" (os error").next().unwrap_or(&text))
+        let error = error.raw_os_error().map(|_| error.kind());
+        Self { error, ..Self::new(status).info(text.split(" (os error").next().unwrap_or(&text)) }
     }
 }
 
@@ -218,6 +220,15 @@ mod tests {
             let verdict = Verdict { took: Duration::from_millis(2), ..verdict };
             assert_eq!(verdict.to_string(), expected);
         }
+    }
+
+    #[test]
+    fn only_the_system_says_that_nobody_listens() {
+        let failed = |error| Verdict::error(Status::L4Connection, &error);
+        assert_eq!(failed(io::Error::from_raw_os_error(111)), Verdict::refused());
+        assert!(Verdict::refused().info("in other words").is_refused());
+        // As a SOCKS proxy does.
+        assert!(!failed(io::ErrorKind::ConnectionRefused.into()).is_refused());
     }
 
     #[test]
