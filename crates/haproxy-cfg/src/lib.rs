@@ -145,8 +145,6 @@ pub struct Loaded {
     pub sources: SourceMap,
     /// What was read and is not acted on: to be said at the start.
     pub not_acted_on: Vec<NotActedOn>,
-    /// What `setenv`, `presetenv` and `unsetenv` have changed: `None` removes a variable.
-    pub environment: Vec<(String, Option<String>)>,
     zero_warning: bool,
 }
 

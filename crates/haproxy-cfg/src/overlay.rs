@@ -29,21 +29,15 @@ pub(crate) enum Origin {
 /// What a line has seen, for a script that is loaded later than its line is read.
 pub(crate) struct Moment {
     folder: PathBuf,
-    changes: BTreeMap<String, Option<String>>,
-    kept: Option<Vec<String>>,
+    variables: Variables,
 }
 
 pub(crate) struct Overlay<'a> {
     /// The environment without these changes.
     pub(crate) outer: &'a dyn Environment,
-    /// Set by the program; child processes see them too.
-    own: BTreeMap<&'static str, String>,
-    /// Changes by the file: `None`: removed.
-    pub(crate) changes: RefCell<BTreeMap<String, Option<String>>>,
+    variables: RefCell<Variables>,
     /// The command line has named this node: `localpeer` does not count.
     pub(crate) has_local_peer: bool,
-    /// `resetenv` without these names; `None`: everything is there.
-    kept: RefCell<Option<Vec<String>>>,
     origin: RefCell<Origin>,
     /// The folder of the file that is read.
     folder: RefCell<PathBuf>,
@@ -52,13 +46,12 @@ pub(crate) struct Overlay<'a> {
 impl<'a> Overlay<'a> {
     /// `own`: variables that the program sets itself.
     pub(crate) fn new(outer: &'a dyn Environment, own: BTreeMap<&'static str, String>) -> Self {
-        let (changes, kept) = (RefCell::default(), RefCell::default());
+        let mut variables = Variables::default();
+        variables.own = own;
         Self {
             outer,
-            own,
-            changes,
+            variables: RefCell::new(variables),
             has_local_peer: false,
-            kept,
             origin: RefCell::default(),
             folder: RefCell::default(),
         }
@@ -69,13 +62,13 @@ impl<'a> Overlay<'a> {
         let text = |at: usize| words.get(at).map(|word| word.text.as_str());
         match (text(0), text(1), text(2)) {
             (Some("localpeer"), Some(name), _) if !self.has_local_peer => {
-                self.own.insert("HAPROXY_LOCALPEER", name.to_owned());
+                self.variables.get_mut().own.insert("HAPROXY_LOCALPEER", name.to_owned());
             }
             (Some("stats"), Some("socket"), Some(address)) => {
                 self.list_socket("HAPROXY_CLI", address);
             }
             (Some("master-worker"), ..) => {
-                self.own.insert("HAPROXY_MWORKER", "1".to_owned());
+                self.variables.get_mut().own.insert("HAPROXY_MWORKER", "1".to_owned());
             }
             _ => self.set(words),
         }
@@ -85,30 +78,22 @@ impl<'a> Overlay<'a> {
     pub(crate) fn set(&self, words: &[Word]) {
         let text = |at: usize| words.get(at).map(|word| word.text.clone());
         let (Some(keyword), name) = (words.first(), text(1)) else { return };
-        let changes = || self.changes.borrow_mut();
+        let variables = || self.variables.borrow_mut();
+        let names = words[1..].iter().map(|word| word.text.clone());
         match (keyword.text.as_str(), name, text(2)) {
-            ("setenv", Some(name), Some(value)) => {
-                changes().insert(name, Some(value));
-            }
+            ("setenv", Some(name), Some(value)) => variables().set(name, Some(value)),
             ("presetenv", Some(name), Some(value)) if self.variable(&name).is_none() => {
-                changes().insert(name, Some(value));
+                variables().set(name, Some(value));
             }
-            ("unsetenv", ..) => {
-                changes().extend(words[1..].iter().map(|word| (word.text.clone(), None)));
-            }
-            ("resetenv", ..) => {
-                let kept: Vec<String> = words[1..].iter().map(|word| word.text.clone()).collect();
-                changes().retain(|name, _| kept.contains(name));
-                self.kept.replace(Some(kept));
-            }
+            ("unsetenv", ..) => names.for_each(|name| variables().set(name, None)),
+            ("resetenv", ..) => variables().reset(names.collect()),
             _ => {}
         }
     }
 
     /// Undoes what they did, for who goes through the lines again.
     pub(crate) fn rewind(&self) {
-        self.changes.take();
-        self.kept.take();
+        self.variables.borrow_mut().rewind();
     }
 
     /// Adds an address to a variable that lists sockets, each with its family: `unix@/run/a;ipv4@127.0.0.1:9999`.
@@ -119,16 +104,14 @@ impl<'a> Overlay<'a> {
             0 | 1 => "ipv4@",
             _ => "ipv6@",
         };
-        let all = self.own.entry(name).or_default();
+        let all = self.variables.get_mut().own.entry(name).or_default();
         let separator = if all.is_empty() { "" } else { ";" };
         all.extend([separator, family, address]);
     }
 
     /// What the program and the file have set.
     pub(crate) fn variables(&self) -> Variables {
-        let own = self.own.iter().map(|(name, value)| ((*name).to_owned(), Some(value.clone())));
-        let changes = own.chain(self.changes.borrow().clone()).collect();
-        Variables { changes, kept: self.kept.borrow().clone() }
+        self.variables.borrow().clone()
     }
 
     /// Relative paths begin there from now on.
@@ -164,17 +147,14 @@ impl<'a> Overlay<'a> {
 
     /// The variables and the folder of the line that is read.
     pub(crate) fn moment(&self) -> Moment {
-        let (changes, kept) = (self.changes.borrow().clone(), self.kept.borrow().clone());
-        Moment { folder: self.base(), changes, kept }
+        Moment { folder: self.base(), variables: self.variables() }
     }
 
     /// Reads something with those of an earlier line.
     pub(crate) fn back_at<T>(&self, moment: Moment, read: impl FnOnce() -> T) -> T {
-        let (changes, kept) =
-            (self.changes.replace(moment.changes), self.kept.replace(moment.kept));
+        let variables = self.variables.replace(moment.variables);
         let found = self.within(moment.folder, read);
-        self.changes.replace(changes);
-        self.kept.replace(kept);
+        self.variables.replace(variables);
         found
     }
 
@@ -203,16 +183,7 @@ impl Environment for Overlay<'_> {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        if let Some(change) = self.changes.borrow().get(name) {
-            return change.clone();
-        }
-        if let Some(value) = self.own.get(name) {
-            return Some(value.clone());
-        }
-        if self.kept.borrow().as_ref().is_some_and(|kept| !kept.iter().any(|it| it == name)) {
-            return None;
-        }
-        self.outer.variable(name)
+        self.variables.borrow().value(name, || self.outer.variable(name))
     }
 
     fn user(&self, name: &str) -> Option<u32> {

@@ -112,7 +112,6 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     for program in &mut config.programs {
         program.environment.clone_from(&config.environment);
     }
-    let environment = environment.changes.into_inner().into_iter().collect();
     config.sources = sources.clone();
     for finding in findings.iter_mut().filter(|it| it.class == HaproxyLevel::Alert) {
         invisible::explain(finding, &sources);
@@ -124,7 +123,6 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
         findings,
         sources,
         not_acted_on,
-        environment,
         zero_warning: options.zero_warning,
     }
 }

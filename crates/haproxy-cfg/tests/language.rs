@@ -343,7 +343,8 @@ fn conditional_lines_and_variables_of_the_file() {
     let lines = loaded.lines(1);
     assert_eq!(lines.lines().count(), 2, "{lines}");
     assert!(lines.contains("negation/default is not supported for option 'httplog'"), "{lines}");
-    assert_eq!(loaded.environment, [("NAME".to_owned(), Some("x".to_owned()))]);
+    let config = read("global\n setenv NAME x\nlisten l\n bind :1").config.unwrap();
+    assert_eq!(config.environment.value("NAME", || None).as_deref(), Some("x"));
 }
 
 #[test]

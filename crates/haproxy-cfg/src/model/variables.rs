@@ -1,23 +1,26 @@
 //! The environment of the proxy and its children, as the program and the file have changed it.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 /// What the program has set, and what `setenv` and its siblings have done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variables {
-    /// `None`: removed.
-    pub(crate) changes: BTreeMap<String, Option<String>>,
+    /// Set by the program.
+    pub(crate) own: BTreeMap<&'static str, String>,
+    /// By the file. `None`: removed.
+    changes: BTreeMap<String, Option<String>>,
     /// The inherited variables that `resetenv` has spared; `None`: all.
-    pub(crate) kept: Option<Vec<String>>,
+    kept: Option<Vec<String>>,
 }
 
 impl Variables {
     /// The value of one, given the value that the process has `inherited`.
     pub fn value(&self, name: &str, inherited: impl FnOnce() -> Option<String>) -> Option<String> {
-        match self.changes.get(name) {
-            Some(changed) => changed.clone(),
-            None => self.keeps(name).then(inherited).flatten(),
+        match (self.changes.get(name), self.own.get(name)) {
+            (Some(changed), _) => changed.clone(),
+            (None, Some(own)) => Some(own.clone()),
+            (None, None) => self.keeps(name).then(inherited).flatten(),
         }
     }
 
@@ -26,11 +29,32 @@ impl Variables {
         &self,
         inherited: impl Iterator<Item = (OsString, OsString)>,
     ) -> BTreeMap<OsString, OsString> {
-        let is_untouched = |name: &str| self.keeps(name) && !self.changes.contains_key(name);
-        let untouched = inherited.filter(|(name, _)| is_untouched(&name.to_string_lossy()));
-        let changes = self.changes.iter();
-        let set = changes.filter_map(|(name, value)| Some((name.into(), value.as_ref()?.into())));
-        untouched.chain(set).collect()
+        let mut all: BTreeMap<_, _> = inherited.collect();
+        all.retain(|name, _| self.keeps(&name.to_string_lossy()));
+        for name in self.own.keys().copied().chain(self.changes.keys().map(String::as_str)) {
+            match self.value(name, || None) {
+                Some(value) => all.insert(name.into(), value.into()),
+                None => all.remove(OsStr::new(name)),
+            };
+        }
+        all
+    }
+
+    /// `setenv`, or with `None` `unsetenv`.
+    pub(crate) fn set(&mut self, name: String, value: Option<String>) {
+        self.changes.insert(name, value);
+    }
+
+    /// `resetenv`
+    pub(crate) fn reset(&mut self, kept: Vec<String>) {
+        self.changes.retain(|name, _| kept.contains(name));
+        self.kept = Some(kept);
+    }
+
+    /// Undoes what the file has done.
+    pub(crate) fn rewind(&mut self) {
+        self.changes.clear();
+        self.kept = None;
     }
 
     fn keeps(&self, name: &str) -> bool {

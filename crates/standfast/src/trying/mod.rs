@@ -13,6 +13,7 @@ mod question;
 mod report;
 mod secrets;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use findings::render::{self, Style};
@@ -21,7 +22,6 @@ use haproxy_cfg::{Environment, HaproxyLevel};
 use proxy::trial::Trial;
 
 use self::report::Report;
-use self::secrets::Variables;
 use crate::check::{Texts, World};
 use crate::cli::standfast::{Client, Trying};
 use crate::{services, terminal};
@@ -35,7 +35,8 @@ const WRONG: u8 = 2;
 struct Subject {
     trial: Trial,
     sources: SourceMap,
-    variables: Variables,
+    /// The values of the variables that it names.
+    variables: BTreeMap<String, String>,
 }
 
 /// `standfast try`.
@@ -101,7 +102,7 @@ impl Subject {
                 texts.join("\n\n") + "\n\nthe configuration has errors: no request was tried"
             );
         };
-        let variables = Variables::new(&loaded.sources, &loaded.environment, world);
+        let variables = secrets::named(&loaded.sources, &config.environment, world);
         Ok(Self { trial: Trial::new(config), sources: loaded.sources, variables })
     }
 

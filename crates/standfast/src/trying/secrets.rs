@@ -5,32 +5,26 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use findings::render::names_secret;
 use findings::source::SourceMap;
 use haproxy_cfg::Environment;
+use haproxy_cfg::model::Variables;
 
 /// Shorter values are not searched for: they are part of too many others.
 const SHORTEST: usize = 6;
 
 /// The variables of the environment that a configuration names, with their values.
-pub(super) struct Variables(BTreeMap<String, String>);
-
-impl Variables {
-    /// `changes`: what the configuration has made of those of the `world`.
-    pub(super) fn new(
-        sources: &SourceMap,
-        changes: &[(String, Option<String>)],
-        world: &dyn Environment,
-    ) -> Self {
-        let texts = sources.texts();
-        let uses =
-            texts.iter().flat_map(|text| text.split('$').skip(1).chain(text.split("env(").skip(1)));
-        let is_end = |c: char| !c.is_ascii_alphanumeric() && c != '_';
-        let names = uses.filter_map(|rest| rest.trim_start_matches('{').split(is_end).next());
-        let value = |name: &str| {
-            let changed = changes.iter().find(|(it, _)| it == name);
-            changed.and_then(|(_, value)| value.clone()).or_else(|| world.variable(name))
-        };
-        let names = names.filter(|name| !name.is_empty());
-        Self(names.filter_map(|name| Some((name.to_owned(), value(name)?))).collect())
-    }
+pub(super) fn named(
+    sources: &SourceMap,
+    variables: &Variables,
+    world: &dyn Environment,
+) -> BTreeMap<String, String> {
+    let texts = sources.texts();
+    let uses =
+        texts.iter().flat_map(|text| text.split('$').skip(1).chain(text.split("env(").skip(1)));
+    let is_end = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+    let names = uses.filter_map(|rest| rest.trim_start_matches('{').split(is_end).next());
+    // One that is removed may have been used above that line.
+    let value = |name: &str| variables.value(name, || None).or_else(|| world.variable(name));
+    let names = names.filter(|name| !name.is_empty());
+    names.filter_map(|name| Some((name.to_owned(), value(name)?))).collect()
 }
 
 /// Values that are not shown. A file may have thousands, and as many texts are searched for them.
@@ -45,11 +39,11 @@ impl Secrets {
     /// is none: that is shown as it was given.
     pub(super) fn new(
         lines: impl Iterator<Item = String>,
-        variables: &Variables,
+        variables: &BTreeMap<String, String>,
         request: &str,
     ) -> Self {
-        let variable = |name: &str| variables.0.get(name).cloned();
-        let named = variables.0.iter().filter(|(name, _)| names_secret(name));
+        let variable = |name: &str| variables.get(name).cloned();
+        let named = variables.iter().filter(|(name, _)| names_secret(name));
         let written = lines.flat_map(|line| haproxy_cfg::secrets_of(&line, &variable));
         let all = written.chain(named.map(|(_, value)| value.clone()));
         let values: HashSet<_> =
