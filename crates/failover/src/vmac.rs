@@ -208,7 +208,7 @@ impl Devices {
         );
         self.with_ipv6.remove(*name);
         // Also one for IPv6 would answer for the machine's own IPv4 addresses.
-        self.set(&format!("net/ipv4/conf/{name}/arp_ignore"), "1", false);
+        self.pin(&format!("net/ipv4/conf/{name}/arp_ignore"), "1");
         if !families.contains(&Family::V4) {
             return;
         }
@@ -216,7 +216,7 @@ impl Devices {
         for (key, value) in
             [("accept_local", "1"), ("rp_filter", "0"), ("promote_secondaries", "1")]
         {
-            self.set(&format!("net/ipv4/conf/{name}/{key}"), value, false);
+            self.pin(&format!("net/ipv4/conf/{name}/{key}"), value);
         }
         self.settings_below(device);
     }
@@ -311,6 +311,14 @@ impl Devices {
             }
         }
         true
+    }
+
+    /// Gives one of our interfaces an IPv4 setting, also if it has inherited that value. Until it is written, or the
+    /// interface gets an address, the kernel replaces it with each new `default`, and tells nobody.
+    fn pin(&mut self, key: &str, value: &str) {
+        if sys::sysctl::write(key, value).is_err() {
+            self.set(key, value, false);
+        }
     }
 
     /// Sets `promote_secondaries` on an interface; `false` if the kernel refuses.

@@ -24,9 +24,17 @@ pub fn read(key: &str) -> io::Result<String> {
 pub fn swap(key: &str, value: &str) -> io::Result<String> {
     let old = read(key)?;
     if old != value {
-        std::fs::write(path(key)?, value)?;
+        write(key, value)?;
     }
     Ok(old)
+}
+
+/// Writes a setting, whatever it is now.
+///
+/// # Errors
+/// As [`swap`].
+pub fn write(key: &str, value: &str) -> io::Result<()> {
+    std::fs::write(path(key)?, value)
 }
 
 fn path(key: &str) -> io::Result<PathBuf> {

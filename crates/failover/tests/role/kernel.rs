@@ -317,6 +317,26 @@ pub(crate) fn others_keep_their_rp_filter() {
     assert_eq!(levels(["all", "default", "near", "far"]), ["1", "0", "0", "2"]);
 }
 
+/// A BACKUP with a VMAC, and what tells the `rp_filter` of that.
+fn backup_with_vmac() -> (Node, impl Fn() -> Option<String>) {
+    let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
+    let mut node = Node::start(&text.replace("advert_int 0.1", "advert_int 40"));
+    let of_vmac = |key: &str| sys::sysctl::read(&format!("net/ipv4/conf/vrrp.51/{key}")).ok();
+    // The answer comes in a later turn than the settings.
+    node.await_that(|_| of_vmac("arp_ignore").is_some_and(|it| it == "1"));
+    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
+    node.await_word(&FromRole::RefusalNoted);
+    (node, move || of_vmac("rp_filter"))
+}
+
+/// The kernel copies `default` to interfaces that never had an address, and tells nobody. The BACKUP would be deaf.
+pub(crate) fn backup_takes_no_default() {
+    sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "0").unwrap();
+    let (_node, level) = backup_with_vmac();
+    sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "1").unwrap();
+    assert_eq!(level().unwrap(), "0");
+}
+
 /// There /proc/sys is read-only. Without `arp_ignore` the VMAC of a BACKUP answers for the machine's own address.
 pub(crate) fn settings_are_made_in_a_container() {
     let of = |name: &str, keys: &[&str]| -> String {
