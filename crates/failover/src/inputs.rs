@@ -128,10 +128,10 @@ impl Role {
                 MonitorEvent::RuleRemoved(rule) => self.kernel.rule_removed(&rule, by, now),
                 MonitorEvent::RouteAdded(route) => self.kernel.route_added(&route),
                 MonitorEvent::RuleAdded(_) => self.kernel.rule_added(),
-                MonitorEvent::StrictPathFilter(None) => {
+                MonitorEvent::PathFilter(None) => {
                     self.timers.path_filter = Some(now + SYSCTL_RUN);
                 }
-                MonitorEvent::StrictPathFilter(Some(index)) => {
+                MonitorEvent::PathFilter(Some(index)) => {
                     if let Some(link) = self.kernel.link_at(index) {
                         self.devices.lift_path_filter(&self.model, &link.name);
                     }

@@ -114,7 +114,7 @@ pub(crate) struct Timers {
     pub(crate) stop: Option<Time>,
     /// Until when a MASTER keeps a source address that is gone.
     pub(crate) source: Option<Time>,
-    /// When `all/rp_filter` is looked at, which somebody has made strict.
+    /// When `all/rp_filter` is looked at, which somebody has switched on.
     pub(crate) path_filter: Option<Time>,
     /// Routers whose addresses are removed shortly after a successor took over.
     pub(crate) lingering: Vec<(Time, RouterId)>,

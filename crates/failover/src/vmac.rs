@@ -221,26 +221,32 @@ impl Devices {
         self.settings_below(device);
     }
 
-    /// An interface has got a strict `rp_filter`: udev applies the lines of `sysctl.d` to each new one, a moment after we
-    /// have set it up. One of ours would drop all clients, because the route to them leads through its parent.
+    /// An interface has got an `rp_filter`: udev applies the lines of `sysctl.d` to each new one, a moment after we have
+    /// set it up. With a strict one ours would drop all clients, because the route to them leads through its parent. A
+    /// loose one is as strict while it has no address: a BACKUP would hear no adverts.
     pub(crate) fn lift_path_filter(&mut self, model: &Model, name: &str) {
         let is_it = |it: &Device<'_>| it.name == name && it.families.contains(&Family::V4);
         let key = format!("net/ipv4/conf/{name}/rp_filter");
         // A new interface is told of with the value that it has inherited.
-        let is_strict = || sys::sysctl::read(&key).is_ok_and(|level| level == "1");
-        if self.made(name) && is_strict() && wanted(model).iter().any(is_it) {
-            log::info!("{name}: somebody has set rp_filter to 1, which may drop clients: 0 again");
+        if self.made(name)
+            && let Some(level) = path_filter(&key)
+            && wanted(model).iter().any(is_it)
+        {
+            log::info!(
+                "{name}: somebody has set rp_filter to {level}, which may drop clients and adverts: 0 again"
+            );
             self.set(&key, "0", false);
         }
     }
 
-    /// `all/rp_filter` may have become strict again, as by each `sysctl -p` on a hardened machine.
+    /// `all/rp_filter` may have been switched on again, as by each `sysctl -p` on a hardened machine.
     pub(crate) fn lift_common_path_filter(&mut self, model: &Model, kernel: &KernelState) {
         let suffers = |it: &Device<'_>| self.made(it.name) && it.families.contains(&Family::V4);
-        let is_strict = sys::sysctl::read("net/ipv4/conf/all/rp_filter").is_ok_and(|it| it == "1");
-        if is_strict && let Some(device) = wanted(model).into_iter().find(suffers) {
+        if let Some(level) = path_filter("net/ipv4/conf/all/rp_filter")
+            && let Some(device) = wanted(model).into_iter().find(suffers)
+        {
             log::info!(
-                "{}: somebody has set all/rp_filter to 1, which may drop clients: 0 again, and 1 for the other interfaces",
+                "{}: somebody has set all/rp_filter to {level}, which may drop clients and adverts: 0 again, and {level} for the other interfaces",
                 device.name
             );
             self.spread_rp_filter(kernel);
@@ -455,6 +461,11 @@ fn swap(key: &str, value: &str) -> std::io::Result<String> {
         Netlink::open().ok()?.apply(&[request]).pop()?.ok().map(|()| old)
     };
     sys::sysctl::swap(key, value).or_else(|error| by_netlink().ok_or(error))
+}
+
+/// The value of an `rp_filter` that is on.
+fn path_filter(key: &str) -> Option<String> {
+    sys::sysctl::read(key).ok().filter(|level| level != "0")
 }
 
 /// How many interfaces of the old configuration the new one does not have like this.

@@ -63,8 +63,8 @@ pub enum MonitorEvent {
     RuleAdded(Rule),
     /// A rule was removed.
     RuleRemoved(Rule),
-    /// The interface with this index has got a strict reverse path filter (`rp_filter` 1); `None`: `all` has.
-    StrictPathFilter(Option<u32>),
+    /// The interface with this index has got a reverse path filter (`rp_filter` 1 or 2); `None`: `all` has.
+    PathFilter(Option<u32>),
     /// Events were lost: dump and compare. Those that follow are newer than this one.
     Overrun,
 }
@@ -203,18 +203,18 @@ fn event(message: &Message<'_>) -> Option<MonitorEvent> {
         route::RTM_DELROUTE => route::parse(message).map(MonitorEvent::RouteRemoved),
         rule::RTM_NEWRULE => rule::parse(message).map(MonitorEvent::RuleAdded),
         rule::RTM_DELRULE => rule::parse(message).map(MonitorEvent::RuleRemoved),
-        RTM_NEWNETCONF => strictly_filtered(message).map(|index| {
-            MonitorEvent::StrictPathFilter((index != NETCONFA_IFINDEX_ALL).then_some(index))
+        RTM_NEWNETCONF => filtered(message).map(|index| {
+            MonitorEvent::PathFilter((index != NETCONFA_IFINDEX_ALL).then_some(index))
         }),
         _ => None,
     }
 }
 
-/// The interface of which a message tells that its `rp_filter` is 1.
-fn strictly_filtered(message: &Message<'_>) -> Option<u32> {
+/// The interface of which a message tells that its `rp_filter` is on.
+fn filtered(message: &Message<'_>) -> Option<u32> {
     // `struct netconfmsg` is the family, padded.
     let value = |kind| message.split(4)?.1.find(|it| it.kind == kind)?.u32();
-    value(NETCONFA_IFINDEX).filter(|_| value(NETCONFA_RP_FILTER) == Some(1))
+    value(NETCONFA_IFINDEX).filter(|_| value(NETCONFA_RP_FILTER) > Some(0))
 }
 
 #[cfg(test)]

@@ -100,7 +100,7 @@ impl Bench {
                 MonitorEvent::Overrun => self.read_again(now),
                 MonitorEvent::RouteAdded(route) => self.state.route_added(&route),
                 MonitorEvent::RuleAdded(_) => self.state.rule_added(),
-                MonitorEvent::StrictPathFilter(_) => {}
+                MonitorEvent::PathFilter(_) => {}
             }
         }
     }

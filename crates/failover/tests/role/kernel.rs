@@ -337,6 +337,17 @@ pub(crate) fn backup_takes_no_default() {
     assert_eq!(level().unwrap(), "0");
 }
 
+/// On an interface without addresses a loose filter drops what a strict one does: the adverts of the MASTER.
+pub(crate) fn backup_keeps_no_loose_filter() {
+    let (mut node, _) = backup_with_vmac();
+    for name in ["vrrp.51", "all"] {
+        let key = format!("net/ipv4/conf/{name}/rp_filter");
+        sys::sysctl::swap(&key, "2").unwrap();
+        node.await_that(|_| sys::sysctl::read(&key).unwrap() == "0");
+    }
+    assert_eq!(sys::sysctl::read("net/ipv4/conf/near/rp_filter").unwrap(), "2");
+}
+
 /// There /proc/sys is read-only. Without `arp_ignore` the VMAC of a BACKUP answers for the machine's own address.
 pub(crate) fn settings_are_made_in_a_container() {
     let of = |name: &str, keys: &[&str]| -> String {
