@@ -129,7 +129,9 @@ impl Role {
                 MonitorEvent::RouteAdded(route) => self.kernel.route_added(&route),
                 MonitorEvent::RuleAdded(_) => self.kernel.rule_added(),
                 MonitorEvent::PathFilter(None) => {
-                    self.timers.path_filter = Some(now + SYSCTL_RUN);
+                    // A BACKUP hears no adverts meanwhile.
+                    let intervals = self.model.vrrp.iter().map(|it| it.advert_interval);
+                    self.timers.path_filter = Some(now + intervals.fold(SYSCTL_RUN, Duration::min));
                 }
                 MonitorEvent::PathFilter(Some(index)) => {
                     if let Some(link) = self.kernel.link_at(index) {

@@ -294,8 +294,8 @@ pub(crate) fn others_keep_their_rp_filter() {
     for (name, level) in [("default", "0"), ("near", "0"), ("far", "2"), ("all", "1")] {
         sys::sysctl::swap(&key(name), level).unwrap();
     }
-    let mut node =
-        Node::start(&instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {"));
+    let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
+    let mut node = Node::start(&text.replace("advert_int 0.1", "advert_int 0.25"));
     node.await_address("198.51.100.100", true);
     assert_eq!(levels(["all", "default", "near", "far"]), ["0", "1", "1", "2"]);
     // As `sysctl -p` does.
