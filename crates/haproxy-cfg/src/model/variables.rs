@@ -46,8 +46,9 @@ impl Variables {
     }
 
     /// `resetenv`
-    pub(crate) fn reset(&mut self, kept: Vec<String>) {
+    pub(crate) fn reset(&mut self, mut kept: Vec<String>) {
         self.changes.retain(|name, _| kept.contains(name));
+        kept.retain(|name| self.keeps(name));
         self.kept = Some(kept);
     }
 
