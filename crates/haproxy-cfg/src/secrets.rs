@@ -94,11 +94,18 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
                 hidden.push(next(2));
             }
             "set-header" | "add-header" | "hdr" if names_secret(name) => {
-                // An expression is none.
                 let value = next(if is_scheme(&line[next(2)]) { 3 } else { 2 });
-                let is_plain = !line[value.clone()].trim_start_matches('"').starts_with("%[");
-                hidden.extend(is_plain.then_some(value));
+                // Of an expression only what is written out is one.
+                match line[value.clone()].trim_start_matches('"').starts_with("%[") {
+                    true => hidden.extend(constants(line, value)),
+                    false => hidden.push(value),
+                }
             }
+            // In `global`: `set-var proc.token str(TOKEN)`
+            "set-var" | "set-var-fmt" if names_secret(name) => {
+                hidden.extend(assigned(line, written, next(2)));
+            }
+            text if sets_secret(text) => hidden.extend(assigned(line, written, next(1))),
             // `tcp-check send AUTH\ PASSWORD\r\n`
             "send" | "send-lf" if begins_login(name) => {
                 hidden.extend(behind(line, next(1), ' '));
@@ -147,11 +154,36 @@ fn fetches_secret(word: &str) -> bool {
         let name = name.trim_matches(['"', '\'']);
         let methods = ["_beg", "_end", "_sub", "_reg"];
         let fetch = methods.iter().find_map(|it| fetch.strip_suffix(it)).unwrap_or(fetch);
-        ["hdr", "cook", "url_param", "urlp"].iter().any(|it| fetch.ends_with(it))
+        (fetch == "var"
+            || ["hdr", "cook", "url_param", "urlp"].iter().any(|it| fetch.ends_with(it)))
             && !name.contains(')')
             && names_secret(name)
     };
     matches!(word, "http_auth_pass" | "http_auth_bearer") || fetch.is_some_and(is_named)
+}
+
+/// Whether a word is an action that sets a variable whose name says that it is secret: `set-var(txn.token)`.
+fn sets_secret(word: &str) -> bool {
+    let rest = word.strip_prefix("set-var(").or_else(|| word.strip_prefix("set-var-fmt("));
+    rest.and_then(|it| it.split([',', ')']).next()).is_some_and(names_secret)
+}
+
+/// What is written out in the `value` of `set-var` or `set-var-fmt`, which is the `action`.
+fn assigned(line: &str, action: &str, value: Range<usize>) -> Vec<Range<usize>> {
+    match action.starts_with("set-var-fmt") && !line[value.clone()].contains("%[") {
+        true => vec![value],
+        false => constants(line, value).collect(),
+    }
+}
+
+/// The arguments of `str()` and `bin()` in a word.
+fn constants(line: &str, word: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let text = &line[word.clone()];
+    text.match_indices('(').filter_map(move |(at, _)| {
+        let name = text[..at].rsplit(['[', '"', '\'']).next()?;
+        let end = text[at..].find(')').map_or(text.len(), |length| at + length);
+        matches!(name, "str" | "bin").then(|| word.start + at + 1..word.start + end)
+    })
 }
 
 /// The patterns among the words behind the fetch of an ACL.
@@ -263,6 +295,15 @@ mod tests {
                 r"option httpchk GET / HTTP/1.1\r\nAuthorization:\ x",
                 r"option httpchk GET / HTTP/1.1\r\nAuthorization:***",
             ),
+            ("set-var(txn.token) str(xyz) if a", "set-var(txn.token) str(***) if a"),
+            ("set-var(txn.token,ifnotset) bin(00)", "set-var(txn.token,ifnotset) bin(**)"),
+            ("set-var(txn.token) req.hdr(a)", "set-var(txn.token) req.hdr(a)"),
+            ("set-var(txn.zone) str(xyz)", "set-var(txn.zone) str(xyz)"),
+            ("set-var-fmt(txn.pass) xyz", "set-var-fmt(txn.pass) ***"),
+            ("set-var-fmt(txn.key) a%[src]", "set-var-fmt(txn.key) a%[src]"),
+            (r#"set-var proc.key "str(x y)""#, r#"set-var proc.key "str(***)""#),
+            ("set-header X-Key %[str(xyz),hex]", "set-header X-Key %[str(***),hex]"),
+            ("if { var(txn.token) -m str xyz }", "if { var(txn.token) -m str *** }"),
             ("dynamic-cookie-key xyz", "dynamic-cookie-key ***"),
             (
                 "acl a req.hdr(X-Api-Key) -i -m str x yz # z",

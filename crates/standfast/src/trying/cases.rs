@@ -335,6 +335,7 @@ tcp://db:5432 --data hello
     fn secrets_are_compared_and_not_shown() {
         let text = r#"global
     setenv API_TOKEN hidden-1
+    set-var proc.key str(hidden-5)
 listen web
     mode http
     bind :80
@@ -342,6 +343,9 @@ listen web
     http-request set-header x-a "a${API_TOKEN}"
     http-request set-header x-api-key "$K"
     http-request set-header x-b %[env(ORIGIN_SECRET)]
+    http-request set-var(txn.token) str(hidden-6)
+    http-request set-header x-c %[var(txn.token)]%[var(proc.key)]
+    http-request set-header x-token %[str(HIDDEN-7),lower]
     http-request set-header x-zone "$ZONE"
     http-request deny if { path,hmac(sha256,"$H"),hex -m str aa }
     http-request deny unless { req.hdr(x-api-key) -m str "$K" }

@@ -144,8 +144,9 @@ impl Report {
         });
         let because = because(subject, front, back.map(|back| &**back), &course);
         let caveats = caveats(&front.binds[question.bind.1], &course);
-        let judged = course.steps.iter().map(|step| plain_line(subject, step.place).2);
-        let secrets = Secrets::new(judged, &subject.variables, &request.join(" "));
+        let judged =
+            course.steps.iter().map(|step| (plain_line(subject, step.place).2, &*step.changes));
+        let secrets = Secrets::new(judged, subject, &request.join(" "));
         let hidden = |all: &[(String, String)]| {
             let shown = |(what, value): &(String, String)| match what.as_str() {
                 "frontend" | "backend" | "server" | "service" => (what.clone(), value.clone()),

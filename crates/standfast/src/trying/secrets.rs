@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use findings::render::names_secret;
 use findings::source::SourceMap;
-use haproxy_cfg::Environment;
 use haproxy_cfg::model::Variables;
+use haproxy_cfg::{Environment, secrets_of};
+use proxy::trial::Change;
+
+use super::Subject;
 
 /// Shorter values are not searched for: they are part of too many others.
 const SHORTEST: usize = 6;
@@ -35,17 +38,28 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Those of these lines, and of variables whose names say that they are secret. What is part of the `request`
-    /// is none: that is shown as it was given.
-    pub(super) fn new(
-        lines: impl Iterator<Item = String>,
-        variables: &BTreeMap<String, String>,
+    /// Those of the lines that were judged, each with what it has changed; those that `global` puts into variables;
+    /// and those of the environment whose names say that they are secret. What is part of the `request` is none: that
+    /// is shown as it was given.
+    pub(super) fn new<'c>(
+        judged: impl Iterator<Item = (String, &'c [Change])>,
+        Subject { sources, variables, .. }: &Subject,
         request: &str,
     ) -> Self {
         let variable = |name: &str| variables.get(name).cloned();
         let named = variables.iter().filter(|(name, _)| names_secret(name));
-        let written = lines.flat_map(|line| haproxy_cfg::secrets_of(&line, &variable));
-        let all = written.chain(named.map(|(_, value)| value.clone()));
+        let texts = sources.texts();
+        let lines = texts.iter().flat_map(|text| text.lines());
+        let of_global = lines.filter(|line| line.trim_start().starts_with("set-var"));
+        let mut all: Vec<_> = of_global.flat_map(|line| secrets_of(line, &variable)).collect();
+        for (line, changes) in judged {
+            let written = secrets_of(&line, &variable);
+            // What is made of one is one too: `%[str(me:PASSWORD),base64]`.
+            let made = changes.iter().filter(|it| !written.is_empty() && names_secret(&it.what));
+            all.extend(made.filter_map(|it| it.after.clone()));
+            all.extend(written);
+        }
+        let all = all.into_iter().chain(named.map(|(_, value)| value.clone()));
         let values: HashSet<_> =
             all.filter(|it| it.len() >= SHORTEST && !request.contains(it)).collect();
         Self { lengths: values.iter().map(String::len).collect(), values }
