@@ -31,6 +31,10 @@ impl Section {
         self.called("bind").into_keys().flat_map(|it| it.split(',')).map(plain)
     }
 
+    fn takes_datagrams(&self) -> bool {
+        self.lines.iter().any(|line| line == "mode udp")
+    }
+
     /// All other lines.
     fn others<'s>(&'s self, keywords: &'s [&str]) -> impl Iterator<Item = &'s String> {
         let first = |line: &str| line.split(' ').next().unwrap_or_default().to_owned();
@@ -222,15 +226,17 @@ fn rivals(old: &BTreeMap<String, Section>, new: &BTreeMap<String, Section>) -> V
     for (head, section) in new {
         let before: BTreeSet<&str> =
             old.get(head).into_iter().flat_map(Section::addresses).collect();
+        let is_udp = section.takes_datagrams();
         for address in section.addresses() {
             match before.contains(address) {
-                true => _ = kept.insert(address, head),
-                false => added.push((address, head)),
+                true => _ = kept.insert((address, is_udp), head),
+                false => added.push((address, is_udp, head)),
             }
         }
     }
-    let change = |(address, head): (&str, &String)| {
-        let other = kept.get(address).or_else(|| kept.get(wildcard(address)))?;
+    let change = |(address, is_udp, head): (&str, bool, &String)| {
+        let other =
+            [address, wildcard(address)].into_iter().find_map(|it| kept.get(&(it, is_udp)))?;
         let what = format!("bind {address} takes clients away from {other}");
         (*other != head).then(|| Change::added(head, what).interrupts_if(true))
     };
@@ -320,6 +326,8 @@ mod tests {
             assert!(said.contains(&line), "{said:?}");
         }
         let said = told(&BEFORE.replace("bind :80", "bind :80,:82"));
+        assert!(said.iter().all(|line| !line.starts_with('!')), "{said:?}");
+        let said = told(&format!("{BEFORE}frontend b\n mode udp\n bind :80\n"));
         assert!(said.iter().all(|line| !line.starts_with('!')), "{said:?}");
         assert!(is_bound("198.51.100.1:80", &[":80"].into()));
         assert!(!is_bound(":80", &["198.51.100.1:80"].into()));
