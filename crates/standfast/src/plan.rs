@@ -232,6 +232,9 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
             let of_it = configuration.proxies.iter().find(|it| it.pid == proxy.pid);
             of_it.map(|it| (proxy, it.files.as_slice()))
         });
+        if let (Some((_, old)), Some(new)) = (old, &file.config) {
+            changes.extend(proxies::in_use(old, new));
+        }
         changes.extend(match old {
             Some((proxy, old)) => proxies::compare(old, &new, proxy),
             None if status.proxies.iter().any(|it| it.silent) => {

@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
+use std::ops::RangeInclusive;
 
+use haproxy_cfg::Config;
+use proxy::listen::BindError;
 use status::daemon::ConfigurationFile;
 use status::proxy::{Backend, ProxyStatus, Server};
 
@@ -121,6 +124,34 @@ pub(super) fn compare(
         binds(head, &nothing, after, &bound, &mut changes);
     }
     changes
+}
+
+/// The ports of `new` that another program has in use. Those that the `old` files may name are the proxy's own.
+pub(super) fn in_use(old: &[ConfigurationFile], new: &Config) -> Vec<Change> {
+    let old = sections(lines(old));
+    let is_own = |address: &str| {
+        let mut own = old.values().flat_map(Section::addresses);
+        ports(address).is_none_or(|it| own.any(|own| may_have(own, *it.start())))
+    };
+    let foreign = proxy::listen::taken(new).into_iter().filter(|it| !is_own(&it.address));
+    let change = |BindError { owner, address, .. }| {
+        let what =
+            format!("{address} is in use: it cannot be bound, or its clients are shared out");
+        Change::added(owner, what).interrupts_if(true)
+    };
+    foreign.map(change).collect()
+}
+
+/// The ports of an address of `bind`, if they are written out.
+fn ports(address: &str) -> Option<RangeInclusive<u16>> {
+    let (_, ports) = address.trim_matches(['"', '\'']).rsplit_once(':')?;
+    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+    Some(first.parse().ok()?..=last.parse().ok()?)
+}
+
+/// A variable or an inherited socket may stand for any port.
+fn may_have(address: &str, port: u16) -> bool {
+    ports(address).map_or(address.contains('$') || address.contains("fd@"), |it| it.contains(&port))
 }
 
 fn differences(
@@ -331,6 +362,23 @@ mod tests {
         assert!(said.iter().all(|line| !line.starts_with('!')), "{said:?}");
         assert!(is_bound("198.51.100.1:80", &[":80"].into()));
         assert!(!is_bound(":80", &["198.51.100.1:80"].into()));
+    }
+
+    #[test]
+    fn a_port_of_another_program_is_told() {
+        let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = other.local_addr().unwrap();
+        let text = format!("frontend www\n bind {address}\n");
+        let world = haproxy_cfg::Memory::new().with("h", text);
+        let loaded = haproxy_cfg::load(&["h".into()], &haproxy_cfg::Options::default(), &world);
+        let new = loaded.config.unwrap();
+        let count = |bind: &str| {
+            let text = format!("frontend www\n bind {bind}\n");
+            in_use(&[ConfigurationFile { path: "h".into(), text }], &new).len()
+        };
+        assert_eq!([":80", "/run/a"].map(count), [1, 1]);
+        let own = format!(":80,*:{}", address.port());
+        assert_eq!([&own, ":1024-65535", "\":${PORT}\""].map(count), [0, 0, 0]);
     }
 
     #[test]
