@@ -76,6 +76,13 @@ pub(crate) fn unit(service: &str) -> String {
     fs::read_to_string(format!("{UNITS}/{service}.service")).unwrap_or_default()
 }
 
+/// The unit that a package, or `make install`, has brought.
+fn shipped(service: &str) -> String {
+    let read =
+        |folder| fs::read_to_string(format!("{folder}/systemd/system/{service}.service")).ok();
+    ["/usr/local/lib", "/usr/lib", "/lib"].into_iter().find_map(read).unwrap_or_default()
+}
+
 /// Whether the administrator has made `name` another name of `service`. Then what is said of one holds for both.
 pub(crate) fn is_alias(name: &str, service: &str) -> bool {
     let target = fs::read_link(format!("{UNITS}/{name}.service"));
@@ -101,11 +108,15 @@ fn settings(own: &str, original: &str) -> String {
     }
 }
 
-/// What the administrator has written for these services, the file that they share with the original one, and those
-/// of `EnvironmentFile=`: the later counts more.
+/// The original's unit if it is among these services, what the administrator has written for them, the file that they
+/// share with the original one, and those of `EnvironmentFile=`: the later counts more.
 fn settings_of(services: &[&str], original: &str) -> String {
     let read = |path: String| fs::read_to_string(path).unwrap_or_default();
-    let units: Vec<String> = services.iter().flat_map(|it| [unit(it), added(it)]).collect();
+    // That of RHEL and Fedora reads /etc/haproxy/conf.d too.
+    let is_in_force = services.contains(&original) && unit(original).is_empty();
+    let written = services.iter().flat_map(|it| [unit(it), added(it)]);
+    let units: Vec<String> =
+        is_in_force.then(|| shipped(original)).into_iter().chain(written).collect();
     let shared = FOLDERS.map(|folder| format!("{folder}/{original}"));
     let lines = units.iter().flat_map(|it| it.lines());
     let named = lines.filter_map(|it| it.trim().strip_prefix("EnvironmentFile="));

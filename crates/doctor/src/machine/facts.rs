@@ -66,7 +66,7 @@ pub struct Facts {
     pub daemon_answers: bool,
     /// Services that start with the machine: `keepalived`, `standfast`, `haproxy`, `standfast-proxy`.
     pub enabled: BTreeSet<String>,
-    /// Of these four those with settings or files by `systemctl edit` that the service in their place lacks.
+    /// Of these four those with files, or settings by `systemctl edit`, that the service in their place lacks.
     pub edited: Vec<&'static str>,
     /// Enabled services of any name, each with one of the four that its administrator has made it need: the service or its program.
     pub tied: Vec<(String, &'static str)>,

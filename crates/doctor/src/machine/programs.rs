@@ -154,7 +154,7 @@ fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complain
         found.push(
             Complaint::warning(
                 "settings-of-another-service",
-                format!("{used}.service lacks what `systemctl edit {former}` has added"),
+                format!("{used}.service lacks settings or files that {former}.service has"),
                 "A password in `Environment=` is empty here, limits are others, and files behind another `-f` are not read.",
             )
             .mend(format!("systemctl cat {former}"))

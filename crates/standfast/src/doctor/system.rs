@@ -181,7 +181,7 @@ fn called(name: &str, value: &str) -> Option<&'static str> {
     PAIRS.map(|(original, _)| original).into_iter().find(is_it).filter(|_| name.starts_with("Exec"))
 }
 
-/// Services with settings or files that their administrator has added, and that the other one of their pair lacks.
+/// Services with files, or with settings that their administrator has added, that the other one of their pair lacks.
 pub(super) fn edited() -> Vec<&'static str> {
     let mut edited = Vec::new();
     for (original, own) in PAIRS.into_iter().filter(|it| !services::is_alias(it.0, it.1)) {
@@ -190,7 +190,8 @@ pub(super) fn edited() -> Vec<&'static str> {
                 .map(|it| &settings(&services::added(it)) | &own_settings(&services::unit(it)));
             let [files, read] = [service, other].map(|it| services::files(&[it], original));
             let usual = services::files(&[], original);
-            let is_lost = |file: &PathBuf| !read.contains(file) && !usual.contains(file);
+            let is_empty = |folder| fs::read_dir(folder).is_ok_and(|mut it| it.next().is_none());
+            let is_lost = |file| !read.contains(file) && !usual.contains(file) && !is_empty(file);
             if !set.is_subset(&known) || files.iter().any(is_lost) {
                 edited.push(service);
             }
