@@ -40,16 +40,15 @@ fn absent(facts: &Facts, found: &mut Vec<Complaint>) {
     }
 }
 
-/// The proxy's service lives on what it has read once.
-fn without_file(facts: &Facts, found: &mut Vec<Complaint>) {
-    let service = proxy_service(facts);
+/// A service lives on what it has read once.
+fn without_file(facts: &Facts, service: &str, found: &mut Vec<Complaint>) {
     let mut its_own = facts.programs.iter().filter(|it| it.service.as_deref() == Some(service));
     let Some(file) = its_own.find_map(|it| it.lost_file.as_ref()) else { return };
     found.push(
         Complaint::error(
             "configuration-gone",
             format!("{service}.service runs with {}, which does not exist any more", file.display()),
-            "It will not start again. A purge of Debian's package haproxy deletes this file, and the user haproxy.",
+            "It will not start again. A purge of the original's package deletes this file; `dnf remove` leaves it as .rpmsave.",
         )
         .mend("restore the file from the other node or a backup")
         .mend("standfast check"),
@@ -80,8 +79,9 @@ fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
 pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let facts = subject.facts;
     absent(facts, found);
-    without_file(facts, found);
     for (original, own) in SERVICES {
+        without_file(facts, original, found);
+        without_file(facts, own, found);
         outdated(facts, original, found);
         let running = |is_ours| {
             facts.programs.iter().find(move |it| it.role == original && it.is_ours == is_ours)

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use doctor::machine::facts::{Bond, Modules, Program, Routing};
 
-use crate::cli::haproxy;
+use crate::cli::{haproxy, keepalived};
 use crate::machine::is_ours;
 use crate::services::{self, enabled};
 
@@ -286,8 +286,9 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
     let most = most.and_then(|it| it.split_whitespace().next()?.parse().ok());
     let used = fs::read_dir(folder.join("fd")).ok().map(|it| it.count() as u64);
     let service = read(folder.join("cgroup")).and_then(|groups| service(&groups));
-    let lost_file =
-        read(folder.join("cmdline")).filter(|_| role == "haproxy").and_then(|it| lost_file(&it));
+    // Where Keepalived looks for its file depends on how it was built.
+    let command_line = read(folder.join("cmdline")).filter(|_| role == "haproxy" || is_ours(&file));
+    let lost_file = command_line.and_then(|it| lost_file(role, &it));
     Some(Program {
         role,
         pid,
@@ -305,12 +306,19 @@ fn is_replaced(program: &Path) -> bool {
     name.is_some_and(|it| Path::new(it).exists())
 }
 
-/// The first file of a proxy's command line that is gone.
-fn lost_file(command_line: &str) -> Option<PathBuf> {
+/// The first file of a daemon's command line that is gone.
+fn lost_file(role: &str, command_line: &str) -> Option<PathBuf> {
     let args: Vec<String> =
         command_line.split_terminator('\0').skip(1).map(str::to_owned).collect();
-    let Ok(haproxy::Action::Run(options)) = haproxy::parse(&args) else { return None };
-    options.files.into_iter().find(|it| it.is_absolute() && matches!(it.try_exists(), Ok(false)))
+    let files = if role == "haproxy" {
+        let Ok(haproxy::Action::Run(options)) = haproxy::parse(&args) else { return None };
+        options.files
+    } else {
+        let Ok(keepalived::Action::Run(options)) = keepalived::parse(&args) else { return None };
+        // `keepalived role …` reads no file.
+        options.unexpected.is_empty().then(|| vec![options.config])?
+    };
+    files.into_iter().find(|it| it.is_absolute() && matches!(it.try_exists(), Ok(false)))
 }
 
 /// The service of a process by its control groups.
