@@ -150,6 +150,8 @@ impl ScriptCommand {
     ) -> Result<Child, NotStarted> {
         // As usual, a file without a line such as `#!/bin/sh` is run by the shell.
         let mut start = Command::new(&self.program).args(&self.args).shell_fallback().gives_way();
+        // With it `runc` and `podman` wait until the container that they start says that it is ready: most never do.
+        start = start.env_remove("NOTIFY_SOCKET");
         if let Some(name) = &self.name {
             start = start.name(name);
         }

@@ -393,12 +393,18 @@ fn service_manager(stage: &mut Stage) {
         }
         panic!("no {wanted}");
     };
-    stage.write(CONFIG_PATH, CONFIG);
+    stage.write("/run/tell.sh", "#!/bin/sh\necho \"$1$NOTIFY_SOCKET\" >> /run/told\n");
+    let global = "global_defs {\n script_user root\n startup_script \"/run/tell.sh up\"\n}\n";
+    let notify = "notify_master \"/run/tell.sh master\"\n virtual_router_id";
+    stage.write(CONFIG_PATH, &(global.to_owned() + &CONFIG.replace("virtual_router_id", notify)));
     let arguments = ["--dont-fork", "-G", "-f", CONFIG_PATH];
     let child = stage.spawn("keepalived", &arguments, &[("NOTIFY_SOCKET", "/run/notify")]);
     let mut child = Reaped(child);
     let pid = i32::try_from(child.0.id()).expect("a process id");
     wait("READY=1");
+    // Scripts do not learn of its socket.
+    let told = || Some(stage.lab.read(1, "/run/told")).filter(|it| it.lines().count() == 2);
+    assert_eq!(wait_until(LIMIT, told).as_deref(), Some("up\nmaster\n"));
     for config in [CONFIG, "vrrp_instance A {\n"] {
         // A reload that is refused ends as well.
         stage.write(CONFIG_PATH, config);
