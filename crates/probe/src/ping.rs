@@ -48,7 +48,7 @@ impl Access {
         let protocol = protocol(target.to);
         let mut way = self.way.borrow_mut();
         if !matches!(*way, PingSocket::Raw) {
-            match connect::make(&portless(target), Type::DGRAM, protocol) {
+            match connect::make(&for_echo(target), Type::DGRAM, protocol) {
                 Err(Cause::Socket { step: Socket::Make, error }) if forbidden(error) => {}
                 other => return other.map(|socket| (socket, false)),
             }
@@ -56,12 +56,12 @@ impl Access {
                 && let Ok((before, after)) = widen()
             {
                 *way = PingSocket::Widened { before, after };
-                if let Ok(socket) = connect::make(&portless(target), Type::DGRAM, protocol) {
+                if let Ok(socket) = connect::make(&for_echo(target), Type::DGRAM, protocol) {
                     return Ok((socket, false));
                 }
             }
         }
-        let socket = connect::make(&portless(target), Type::RAW, protocol)?;
+        let socket = connect::make(&for_echo(target), Type::RAW, protocol)?;
         if !matches!(*way, PingSocket::Widened { .. }) {
             *way = PingSocket::Raw;
         }
@@ -88,7 +88,7 @@ pub async fn run(target: &Target, access: &Access) -> Result<Success, Failure> {
     let began = Instant::now();
     let fail = |cause: Cause| Failure::new(cause, target.to, began.elapsed());
     let (socket, raw) = access.socket(target).map_err(fail)?;
-    socket.connect(&portless(target).to.into()).map_err(|error| fail(Cause::of(&error)))?;
+    socket.connect(&for_echo(target).to.into()).map_err(|error| fail(Cause::of(&error)))?;
     // Send and receive work the same on every datagram socket.
     let socket = UdpSocket::from_std(socket.into())
         .map_err(|error| fail(Cause::Socket { step: Socket::Make, error: Errno::of(&error) }))?;
@@ -168,10 +168,12 @@ fn protocol(to: SocketAddr) -> Protocol {
     if to.is_ipv6() { Protocol::ICMPV6 } else { Protocol::ICMPV4 }
 }
 
-/// Echo requests have no ports; the socket would use the port as identifier.
-fn portless(target: &Target) -> Target {
+/// Echo requests have no ports; the socket would use the port as identifier. Our address is the kernel's choice,
+/// as in Keepalived: files have worked with one that is not here, or that servers have themselves (DR).
+fn for_echo(target: &Target) -> Target {
     let mut target = target.clone();
     target.to.set_port(0);
+    target.bind_address = None;
     target.bind_port = None;
     target
 }

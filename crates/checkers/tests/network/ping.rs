@@ -12,6 +12,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("ping_v6_works_alike", v6_works_alike),
     ("ping_widens_the_group_range_and_puts_it_back", group_range),
     ("ping_is_down_when_nobody_has_the_address", nobody_has_it),
+    ("ping_ignores_bindto_as_2_2_7", ignores_bindto),
 ];
 
 const RANGE: &str = "net/ipv4/ping_group_range";
@@ -74,5 +75,14 @@ fn nobody_has_it() {
             Target { timeout: Duration::from_secs(20), ..Target::new(address("198.51.100.9:80")) };
         let mut check = Watched::new(CheckerKind::Ping(target), often());
         assert_eq!(check.down().await, "198.51.100.9:80 is unreachable: No route to host");
+    });
+}
+
+/// The file was copied from the other node, with its address.
+fn ignores_bindto() {
+    run(async {
+        let bind_address = Some(address("198.51.100.77:0").ip());
+        let target = Target { bind_address, ..Target::new(address("127.0.0.1:80")) };
+        Watched::new(CheckerKind::Ping(target), often()).up().await;
     });
 }

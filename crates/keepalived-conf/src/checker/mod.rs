@@ -195,7 +195,12 @@ pub(crate) const BLOCKS: &[Block] = &[
     dns::DNS_CHECK,
     misc::MISC_CHECK,
     udp::UDP_CHECK,
-    checker(Check::Ping, "PING_CHECK", "An echo is answered.", &[CONNECTION, SCHEDULE]),
+    checker(
+        Check::Ping,
+        "PING_CHECK",
+        "An echo is answered; `bindto` is ignored.",
+        &[CONNECTION, SCHEDULE],
+    ),
     file::FILE_CHECK,
     checker(
         Check::Bfd,
