@@ -261,6 +261,9 @@ pub struct RealServer {
     /// `_http._tcp.example.com`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub found_by: Option<String>,
+    /// Other ports that the configuration gives it, which only NAT could send clients to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub written_ports: Vec<u16>,
     /// Its state according to its checks.
     pub state: Health,
     /// When the state last changed.
@@ -458,13 +461,17 @@ impl RealServer {
     }
 
     /// Whether `text` selects this one: its name, `10.0.0.2:80`, `10.0.0.2` (any port), or its DNS
-    /// name, with or without the port.
+    /// name, with or without the port. The port may be one of [`Self::written_ports`].
     pub fn answers_to(&self, text: &str) -> bool {
         let text = text.trim();
         let found_by = self.found_by.as_deref();
         self.name == text
             || found_by == Some(text)
             || found_by.and_then(|name| name.rsplit_once(':')).is_some_and(|(host, _)| host == text)
-            || self.address.is_some_and(|address| ServerPattern::of(text).means(address, ""))
+            || self.address.is_some_and(|address| {
+                let wanted = ServerPattern::of(text);
+                let means = |port: &u16| wanted.means((address.ip(), *port).into(), "");
+                means(&address.port()) || self.written_ports.iter().any(means)
+            })
     }
 }

@@ -197,3 +197,18 @@ fn clients_of_a_drained_server_go_elsewhere_whatever_the_scheduler() {
         assert!(!fallback(&world));
     }
 }
+
+/// Else `drain all ADDRESS:80` leaves it its clients, and whoever waits for that switches it off.
+#[test]
+fn a_server_is_also_called_by_the_ports_that_the_file_gives_it() {
+    for service in ["fwmark 1", "198.51.100.1 80"] {
+        let world = World::new(&format!(
+            "virtual_server {service} {{\n lb_algo rr\n lb_kind DR\n protocol TCP\n \
+             real_server 203.0.113.11 80 {{\n }}\n real_server 203.0.113.11 443 {{\n }}\n}}\n"
+        ));
+        let shown = world.core.snapshot(&mut (), world.now);
+        let finds = |text| shown[0].real_servers_called(text).is_ok();
+        assert!(finds("203.0.113.11:80") && finds("203.0.113.11:443"), "{service}");
+        assert!(!finds("203.0.113.11:8080") && !finds("203.0.113.12:80"), "{service}");
+    }
+}

@@ -184,6 +184,8 @@ pub struct RealServer {
     pub host: Host,
     /// Its port: the service's unless forwarding is NAT. 0: every port, or by an SRV record.
     pub port: u16,
+    /// Other ports that its blocks name, which only NAT could send clients to.
+    pub written_ports: Box<[u16]>,
     /// `weight`, 0..=2³¹−1, here or in the virtual server. `None`: what an SRV record says, or 1.
     pub weight: Option<u32>,
     /// The weights of further blocks that name it with other ports, which only NAT tells apart.
@@ -221,6 +223,7 @@ impl RealServer {
             host: Host::Address(Ipv4Addr::UNSPECIFIED.into()),
             port: 0,
             weight: None,
+            written_ports: Box::default(),
             further_weights: Box::default(),
             forwarding: Forwarding::Nat,
             upper_threshold: 0,
