@@ -3,16 +3,16 @@
 //! A pure function over a small [`FileSystem`], so that the daemon, `standfast check` and tests use
 //! the same code.
 
+mod system;
+
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-pub use keepalived_conf::model::outside::{Kind, Metadata, UserEntry};
+pub use keepalived_conf::model::outside::{Kind, Listed, Metadata, UserEntry};
 use serde::{Deserialize, Serialize};
-use sys::caps::{Capability, has};
 pub use sys::script::Weakness;
 
 use crate::settings::{Credentials, ScriptCommand};
@@ -550,10 +550,13 @@ impl Walk {
     /// Components that the user may not enter or execute.
     fn unexecutable(&self, runner: &Runner) -> Option<Finding> {
         let barred = self.visited.iter().find(|(_, metadata)| {
+            let Listed { users, groups } = &metadata.listed;
             let bits = match (runner.uid, &metadata.kind) {
                 (0, Kind::Directory) => return false,
                 (0, _) => 0o111,
                 (uid, _) if uid == metadata.uid => 0o100,
+                (uid, _) if users.contains(&uid) => return false,
+                _ if runner.groups.iter().any(|gid| groups.contains(gid)) => return false,
                 _ if runner.groups.contains(&metadata.gid) => 0o010,
                 _ => 0o001,
             };
@@ -626,75 +629,4 @@ fn is_shell_syntax(word: &str) -> bool {
         || word.strip_prefix('$').is_some_and(|name| {
             name.starts_with(|c: char| c == '{' || c == '_' || c.is_ascii_alphabetic())
         })
-}
-
-impl FileSystem for RealSystem {
-    fn lstat(&self, path: &Path) -> io::Result<Metadata> {
-        let metadata = std::fs::symlink_metadata(path)?;
-        let kind = if metadata.is_symlink() {
-            Kind::Link(std::fs::read_link(path)?)
-        } else if metadata.is_dir() {
-            Kind::Directory
-        } else if metadata.is_file() {
-            Kind::File
-        } else {
-            Kind::Other
-        };
-        Ok(Metadata {
-            kind,
-            uid: metadata.uid(),
-            gid: metadata.gid(),
-            mode: metadata.mode() & 0o7777,
-        })
-    }
-
-    fn user(&self, name: &str) -> io::Result<Option<UserEntry>> {
-        // A directory service that fails and one without this user are hard to distinguish: both
-        // are common for names that do not exist.
-        let by_name = nix::unistd::User::from_name(name).ok().flatten();
-        let Some(user) = by_name.or_else(|| {
-            let uid = name.parse().ok()?;
-            nix::unistd::User::from_uid(nix::unistd::Uid::from_raw(uid)).ok().flatten()
-        }) else {
-            return Ok(None);
-        };
-        let gid = user.gid.as_raw();
-        let groups = std::ffi::CString::new(user.name)
-            .ok()
-            .filter(|_| self.memberships)
-            .and_then(|name| nix::unistd::getgrouplist(&name, user.gid).ok())
-            .unwrap_or_default();
-        Ok(Some(UserEntry {
-            uid: user.uid.as_raw(),
-            gid,
-            groups: groups.into_iter().map(nix::unistd::Gid::as_raw).collect(),
-        }))
-    }
-
-    fn group(&self, name: &str) -> io::Result<Option<u32>> {
-        let by_name = nix::unistd::Group::from_name(name).ok().flatten();
-        Ok(by_name.map(|group| group.gid.as_raw()).or_else(|| name.parse().ok()))
-    }
-
-    fn own_ids(&self) -> (u32, u32) {
-        (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw())
-    }
-
-    fn keeps_user(&self) -> bool {
-        // Who may not set addresses is not the daemon, and only checks its file.
-        has(Capability::NetAdmin) && !(has(Capability::Setuid) && has(Capability::Setgid))
-    }
-
-    fn current_dir(&self) -> PathBuf {
-        std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"))
-    }
-
-    fn search_path(&self) -> Vec<PathBuf> {
-        match std::env::var_os("PATH") {
-            Some(path) if !path.is_empty() => std::env::split_paths(&path).collect(),
-            _ => ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"]
-                .map(PathBuf::from)
-                .to_vec(),
-        }
-    }
 }

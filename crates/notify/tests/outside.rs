@@ -1,6 +1,6 @@
 //! What was there before and cannot be found out now keeps its last good value.
 
-use keepalived_conf::model::outside::{Absence, Kind, Metadata, UserEntry};
+use keepalived_conf::model::outside::{Absence, Kind, Listed, Metadata, UserEntry};
 use keepalived_conf::model::{Model, Outside};
 use standfast_notify::outside::{Queries, QueryResults};
 use standfast_notify::resolve::Resolver;
@@ -25,7 +25,8 @@ fn machine(programs: &[&str]) -> Outside {
         current_dir: "/".into(),
         ..Outside::default()
     };
-    let entry = |kind| Ok(Metadata { kind, uid: 0, gid: 0, mode: 0o755 });
+    let entry =
+        |kind| Ok(Metadata { kind, uid: 0, gid: 0, mode: 0o755, listed: Listed::default() });
     for directory in ["/", "/bin", "/sbin"] {
         out.files.insert(directory.into(), entry(Kind::Directory));
     }
@@ -108,7 +109,8 @@ fn what_is_not_safe_now_is_not_run_because_it_was_safe() {
     let before = machine(&["/bin/check"]);
     assert!(settle(&model, &before, &Outside::default()).1.is_some());
     let mut now = before.clone();
-    let check = Metadata { kind: Kind::File, uid: 0, gid: 0, mode: 0o777 };
+    let check =
+        Metadata { kind: Kind::File, uid: 0, gid: 0, mode: 0o777, listed: Listed::default() };
     now.files.insert("/bin/check".into(), Ok(check));
     assert_eq!(settle(&model, &now, &before).1, None);
 }

@@ -360,3 +360,46 @@ fn a_script_that_ignores_sigterm_is_killed_soon_after_the_deadline() {
     harness.stop(Duration::from_millis(200));
     assert_eq!(read(&out), "runs\n");
 }
+
+/// `setfacl -m u:nobody:x`, on a directory that is root's alone by its mode.
+#[test]
+fn an_access_control_list_lets_the_user_in() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    const SETFACL: &str = "import os, struct, sys
+tag, who, bits, mask = map(int, sys.argv[2:])
+entries = sorted([(1, 7, 0), (tag, bits, who), (4, 0, 0), (16, mask, 0), (32, 0, 0)])
+packed = struct.pack('<I', 2) + b''.join(struct.pack('<HHI', *it) for it in entries)
+os.setxattr(sys.argv[1], 'system.posix_acl_access', packed)";
+    let (user, group) = (2, 8);
+    if !nix::unistd::geteuid().is_root() {
+        return;
+    }
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    let check = dir.path().join("check");
+    std::os::unix::fs::symlink("/bin/true", &check).unwrap();
+    std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o700)).unwrap();
+    let nobody = UserName { user: Some("nobody".to_owned()), group: Some("4242".to_owned()) };
+    let policy = Policy { use_symlink_paths: true, ..Policy::default() };
+    let words = [check.display().to_string()];
+    for (entry, admits) in [
+        ([user, 65_534, 5, 5], true),
+        ([group, 4242, 1, 7], true),
+        ([user, 4242, 5, 5], false),
+        ([group, 65_534, 5, 5], false),
+        ([user, 65_534, 4, 5], false),
+        ([user, 65_534, 5, 4], false),
+    ] {
+        let mut python = std::process::Command::new("python3");
+        python.args(["-c", SETFACL]).arg(dir.path()).args(entry.map(|it: u32| it.to_string()));
+        let said = python.output().unwrap();
+        if String::from_utf8_lossy(&said.stderr).contains("not supported") {
+            eprintln!("NOT TESTED: /tmp has no access control lists");
+            return;
+        }
+        assert!(said.status.success(), "{said:?}");
+        let command = resolve(&words, Some(&nobody), &policy, &RealSystem::default()).command;
+        let runs = command.map(|command| oneshot::run(&command, PATIENCE).is_success());
+        assert_eq!(runs, admits.then_some(true), "{entry:?}");
+    }
+}

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use keepalived_conf::model::{Command, Model};
 use standfast_notify::resolve::Resolver;
 use standfast_notify::security::{
-    FileSystem, Finding, Kind, Metadata, Policy, Resolved, UserEntry, UserName, Weakness, resolve,
+    FileSystem, Finding, Kind, Listed, Metadata, Policy, Resolved, UserEntry, UserName, Weakness,
+    resolve,
 };
 use standfast_notify::settings::ScriptCommand;
 
@@ -34,7 +35,8 @@ impl Fake {
     }
 
     fn add(&mut self, path: &str, kind: Kind, uid: u32, mode: u32) {
-        self.entries.insert(path.into(), Metadata { kind, uid, gid: 0, mode });
+        self.entries
+            .insert(path.into(), Metadata { kind, uid, gid: 0, mode, listed: Listed::default() });
     }
 
     fn link(&mut self, path: &str, to: &str) {

@@ -9,7 +9,7 @@
 //! | wait for descriptors, a deadline, other threads | [`event_loop`], [`clock`], [`signals`], [`queue`] |
 //! | accept connections | [`accept`] |
 //! | speak VRRP, BFD, ARP and ND | [`vrrp_socket`], [`bfd_socket`], [`arp`], [`who_has`](mod@who_has) |
-//! | start programs, and ourselves again | [`process`], [`script`], [`inherited`], [`users`], [`daemon`] |
+//! | start programs, and ourselves again | [`process`], [`script`], [`inherited`], [`users`], [`acl`], [`daemon`] |
 //! | be the first process of a container | [`init`] |
 //! | end when anything panics | [`panics`] |
 //! | talk and share memory between our processes | [`channel`], [`memfd`] |
@@ -23,6 +23,7 @@
 //! | write files and logs safely | [`pidfile`], [`fsafe`], [`logging`], [`disk`], [`null`] |
 
 pub mod accept;
+pub mod acl;
 pub mod arp;
 pub mod bfd_socket;
 pub mod blocking;

@@ -72,6 +72,18 @@ pub struct Metadata {
     pub gid: u32,
     /// Permission bits, `0o7777`.
     pub mode: u32,
+    /// Who else may enter a directory. Of a file only the mode counts, as in Keepalived.
+    #[serde(default)]
+    pub listed: Listed,
+}
+
+/// Those that an access control list names (`setfacl`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    /// User ids.
+    pub users: Vec<u32>,
+    /// Group ids.
+    pub groups: Vec<u32>,
 }
 
 /// Why nothing is known of a path.
