@@ -119,17 +119,23 @@ impl Exchange<'_> {
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
     ) -> Result<Answer, Cause> {
         self.ask(&mut stream).await?;
-        self.answer(stream).await
+        self.answer(stream, &mut Response::to(self.version)).await
     }
 
-    /// Who fails after we have refused to renegotiate is not to blame.
+    /// Who fails after we have refused to renegotiate is not to blame, unless it says that its application is
+    /// missing.
     async fn over_tls(&self, mut stream: TlsStream<TcpStream>) -> Result<Answer, Cause> {
         self.ask(&mut stream).await?;
         let renegotiates = within(self.step, tls::renegotiates(&stream)).await;
         let renegotiates = renegotiates.ok_or(Cause::NoAnswer { within: self.step })?;
         let renegotiates = renegotiates.map_err(|error| cause(&error))?;
-        match self.answer(stream).await {
-            Err(_) if renegotiates => {
+        if renegotiates {
+            // Apache waits for our handshake. After close_notify it goes on without, if it may.
+            let _ = timeout(self.step, stream.shutdown()).await;
+        }
+        let mut response = Response::to(self.version);
+        match self.answer(stream, &mut response).await {
+            Err(_) if renegotiates && !matches!(response.status(), Some(404 | 502..=504)) => {
                 Err(TlsFailure::Outdated("a second handshake".to_owned()).into())
             }
             answer => answer,
@@ -146,12 +152,12 @@ impl Exchange<'_> {
     async fn answer(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        response: &mut Response,
     ) -> Result<Answer, Cause> {
-        let mut response = Response::to(self.version);
         let mut judge = Judge::new(self.page);
-        let end = self.read(&mut stream, &mut response, &mut judge).await?;
+        let end = self.read(&mut stream, response, &mut judge).await?;
         if self.is_orderly() {
-            self.read_to_the_end(&mut stream, &response).await?;
+            self.read_to_the_end(&mut stream, response).await?;
         }
         // Sends close_notify and FIN; errors do not matter.
         let _ = timeout(self.step.min(Duration::from_secs(1)), stream.shutdown()).await;

@@ -319,8 +319,10 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
 fn a_server_that_renegotiates_is_not_to_blame() {
     let certificates = Certificates::new();
     let server = OpenSsl::start(&certificates, "-tls1_2");
-    let failure =
-        get(server.address, "/reneg").tls().within(5_000).run().expect_err("it cannot be judged");
+    let page = || get(server.address, "/reneg").tls().within(5_000);
+    page().run().expect("it goes on without, when we have closed our side");
+    // With a certificate the answer might have been another.
+    let failure = page().status(204, 204).run().expect_err("it cannot be judged");
     assert!(failure.cause.is_lasting(), "{failure}");
     assert!(failure.cause.to_string().contains("a second handshake"), "{failure}");
     assert!(get(server.address, "/").tls().run().is_ok());
