@@ -168,15 +168,22 @@ impl Session {
             }
         }
         let answers = retry.empty || retry.junk || retry.timeout || !retry.statuses.is_empty();
+        let mut came_whole = false;
         if answers && attempts.left > 0 && !self.txn.overrides.no_retry {
-            up.keep(self.txn.world.config.global.tune.buffer);
+            let most = self.txn.world.config.global.tune.buffer;
+            up.keep(most);
+            came_whole = self.client.has_all_of(framing, most);
         }
         let mut interim = 0;
         loop {
             let began = clock::now();
             (self.client.last, link.side.last) = (began, began);
             let heard = self.hear(back, &mut link, &mut up, rest.upgrade, &mut interim).await;
-            let may_repeat = attempts.left > 0 && up.can_repeat() && self.timer.cut().is_none();
+            // As in HAProxy, no second server gets a request that went out before all of it had come; but for one
+            // whose connection is lost before the end of the body, which no server has then.
+            let is_safe = came_whole || matches!(heard, Err(Halt::Server)) && !up.body.is_done();
+            let may_repeat =
+                is_safe && attempts.left > 0 && up.can_repeat() && self.timer.cut().is_none();
             let nothing = link.side.input.is_empty();
             let answered = heard.is_ok();
             let (failed, again) = match heard {
@@ -199,8 +206,7 @@ impl Session {
                 }
                 Err(Halt::Server) => (Halt::Server, retry.empty),
                 Err(Halt::BadServer) => (Halt::BadServer, retry.junk),
-                // Where the client has not sent everything, the next server would wait for it too.
-                Err(Halt::ServerTimeout) => (Halt::ServerTimeout, retry.timeout && up.is_whole()),
+                Err(Halt::ServerTimeout) => (Halt::ServerTimeout, retry.timeout),
                 Err(halt) => (halt, false),
             };
             // A kept connection may have been closed by the server just now, a new one be full: that is nobody's fault.

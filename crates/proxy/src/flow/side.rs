@@ -3,9 +3,12 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker, ready};
 
+use http::h1::Framing;
+
 use super::Flow;
 use crate::buffer::Buffer;
 use crate::clock::{self, Millis};
+use crate::headers;
 use crate::stream::Stream;
 
 /// A connection with what came over it.
@@ -94,6 +97,23 @@ impl Side {
     /// The same for rules that look at a body without waiting for it.
     pub(crate) fn take_what_came(&mut self) {
         self.take_from_stream(&mut Context::from_waker(Waker::noop()));
+    }
+
+    /// Whether all of a body has come. It does not wait, and reads no more when `most` bytes are there.
+    pub(crate) fn has_all_of(&mut self, body: Framing, most: usize) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        while !headers::is_complete(self.input.bytes(), body) {
+            // An end or a failure is met again by the next read.
+            if self.input.has_enough(most)
+                || !matches!(
+                    self.input.poll_fill(&mut context, &mut self.stream),
+                    Poll::Ready(Ok(1..))
+                )
+            {
+                return false;
+            }
+        }
+        true
     }
 
     /// Until more of an answer is there. 0: nothing more will come.
