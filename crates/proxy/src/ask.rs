@@ -135,7 +135,11 @@ impl Session {
         let mut attempts = self.attempts(back);
         let (mut link, mut slot) = self.reach(back, &mut attempts, rest.body).await?;
         let keys = self.stick_keys(back, None);
-        let idempotent = matches!(self.txn.request.method(), b"GET" | b"HEAD" | b"OPTIONS");
+        let answers = retry.empty || retry.junk || retry.timeout || !retry.statuses.is_empty();
+        // `disable-l7-retry` and `retry-on none` tell that it is not, whatever its method.
+        let idempotent = matches!(self.txn.request.method(), b"GET" | b"HEAD" | b"OPTIONS")
+            && !self.txn.overrides.no_retry
+            && (answers || retry.connect);
         let sent = filter::framing(&self.txn, false, rest.body);
         headers::frame(&mut self.txn.request, sent);
         let bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
@@ -167,7 +171,6 @@ impl Session {
                 return Err(end);
             }
         }
-        let answers = retry.empty || retry.junk || retry.timeout || !retry.statuses.is_empty();
         let mut came_whole = false;
         if answers && attempts.left > 0 && !self.txn.overrides.no_retry {
             let most = self.txn.world.config.global.tune.buffer;
