@@ -60,6 +60,7 @@ impl Session {
         let both = [back, &front];
         let both = if Arc::ptr_eq(&front, back) { &both[..1] } else { &both };
         let txn = &mut self.txn;
+        txn.turn_to_response();
         // As the server sent them.
         headers::capture(
             &front.config.captured_response,
@@ -272,6 +273,7 @@ impl Session {
         if !matches!(end, End::Answer(Some(_))) {
             return end;
         }
+        self.txn.turn_to_response();
         let front = Arc::clone(&self.txn.front);
         let back = self.txn.back.clone().filter(|back| !Arc::ptr_eq(back, &front));
         let both: Vec<_> = back.iter().chain([&front]).collect();

@@ -65,6 +65,7 @@ impl Session {
         let _session = Counted::begin(&back.back);
         let (mut link, _slot) = self.reach(&back, &mut self.attempts(&back), Framing::None).await?;
         self.remember(self.stick_keys(&back, None));
+        self.txn.turn_to_response();
         if self.txn.front.config.options.log_early {
             self.log_early();
         }

@@ -500,6 +500,11 @@ impl Transaction {
         drop(self.record.request_line.take().map(Text::from));
     }
 
+    /// The turn of the response has come: variables of scope `req` end.
+    pub fn turn_to_response(&mut self) {
+        self.variables.get_mut().end(Scope::Request);
+    }
+
     /// What the request tracked and set ends with it.
     pub fn end_request(&mut self) {
         for scope in [Scope::Transaction, Scope::Request, Scope::Response] {
