@@ -18,6 +18,7 @@ use crate::h2::{self, Carrier, News};
 use crate::session::Session;
 use crate::stream::Stream;
 use crate::timer::Timer;
+use crate::transaction::TrackedEntries;
 use crate::worker::here;
 use worker::Streams;
 
@@ -51,7 +52,11 @@ impl Session {
                     served.stay_with_streams(|| streams.has_older(self.txn.world.generation));
                 }
                 let news = carrier.poll(context);
-                (0..carrier.take_malformed()).for_each(|_| self.tell_malformed());
+                let (requests, is_broken) = carrier.take_malformed();
+                (0..requests).for_each(|_| self.tell_malformed(true));
+                if is_broken {
+                    self.tell_malformed(false);
+                }
                 if let Poll::Ready(news) = news {
                     return Poll::Ready(Some(news));
                 }
@@ -133,8 +138,12 @@ impl Session {
     }
 
     /// A stream or the connection was ended because what came is no request: log and counters know it as any other one.
-    fn tell_malformed(&self) {
+    /// Stick tables hear only of a stream: a monitor that speaks HTTP/1 here must not be banned for it.
+    fn tell_malformed(&self, is_stream: bool) {
         let mut txn = self.txn.of_stream(self.ready);
+        if !is_stream {
+            txn.tracked = TrackedEntries::default();
+        }
         txn.record.http = true;
         let nowhere = Side::new(Stream::nowhere());
         let mut session = Self::new(txn, nowhere, Timer::default(), (None, None));
@@ -146,7 +155,7 @@ impl Session {
     fn begin_stream(&mut self, mut stream: h2::Stream) -> Option<(Box<Self>, Parsed)> {
         if stream.is_reset() {
             // A wrong frame came with the head. A session would not hear of that reset, and would ask a server.
-            self.tell_malformed();
+            self.tell_malformed(true);
             return None;
         }
         let (request, parsed) = stream.take_head()?;

@@ -211,13 +211,13 @@ impl Codec {
         }
     }
 
-    /// How many requests were reset since the last call because they were none.
-    pub(super) fn take_malformed(&mut self) -> u32 {
+    /// How many requests were reset since the last call because they were none, and whether the connection was.
+    pub(super) fn take_malformed(&mut self) -> (u32, bool) {
         match self {
             Self::Http2(it) => it.take_malformed(),
-            Self::FastCgi(..) => 0,
+            Self::FastCgi(..) => (0, false),
             #[cfg(feature = "http3")]
-            Self::Http3(it) => it.take_malformed(),
+            Self::Http3(it) => (it.take_malformed(), false),
         }
     }
 

@@ -282,8 +282,8 @@ impl Carrier {
         shared.dropped.is_some() || shared.connection.is_silent()
     }
 
-    /// How many streams were no requests since the last call.
-    pub(crate) fn take_malformed(&self) -> u32 {
+    /// How many streams were no requests since the last call, and whether what came has ended the connection.
+    pub(crate) fn take_malformed(&self) -> (u32, bool) {
         lock(&self.shared).connection.take_malformed()
     }
 

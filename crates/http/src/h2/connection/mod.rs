@@ -174,7 +174,7 @@ pub struct Connection<W> {
     /// See [`Self::set_time`].
     now: u64,
     /// See [`Self::take_malformed`].
-    malformed: u32,
+    malformed: (u32, bool),
 }
 
 impl<W: Default> Connection<W> {
@@ -238,7 +238,7 @@ impl<W: Default> Connection<W> {
             ended: false,
             nuisance: 0,
             now: 0,
-            malformed: 0,
+            malformed: (0, false),
         }
     }
 
@@ -385,9 +385,9 @@ impl<W: Default> Connection<W> {
         self.out.extend_from_slice(&(reason as u32).to_be_bytes());
     }
 
-    /// How many requests were reset since the last call because they were none: nobody serves these. What has ended
-    /// the connection counts as one too.
-    pub fn take_malformed(&mut self) -> u32 {
+    /// How many requests were reset since the last call because they were none: nobody serves these. And whether
+    /// what came since then has ended the connection.
+    pub fn take_malformed(&mut self) -> (u32, bool) {
         std::mem::take(&mut self.malformed)
     }
 

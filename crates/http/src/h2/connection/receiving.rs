@@ -19,7 +19,7 @@ impl<W: Default> Connection<W> {
                 Ok(0) => break,
                 Ok(length) => at += length,
                 Err(reason) => {
-                    self.malformed += 1;
+                    self.malformed.1 = true;
                     self.end(reason);
                 }
             }
@@ -408,7 +408,7 @@ impl<W: Default> Connection<W> {
         let parsed = match read {
             Ok(parsed) if !self.fields.overflow => parsed,
             Err(Flaw::Broken) if !self.fields.overflow => {
-                self.malformed += 1;
+                self.malformed.0 += 1;
                 return self.refuse(id, ends, Reason::Protocol);
             }
             // Without a method: it is refused.
