@@ -56,8 +56,11 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("gid", NUMBER, |it| &mut it.gid),
     key("user", "<name>", ANY, |context, it, args| set(&mut it.uid, context.user(args))),
     key("group", "<name>", ANY, |context, it, args| set(&mut it.gid, context.group(args))),
-    key("setcap", "<capability>[,…]", ANY, |_, it, args| {
+    key("setcap", "<capability>[,…]", ANY, |context, it, args| {
         let word = args.need("a list of capabilities")?;
+        if let Some(more) = args.rest().first() {
+            context.not_acted_on("setcap behind a blank", more.place);
+        }
         for name in word.text.split_terminator(',') {
             let name = [word.with_text(name)];
             let mut name = Args::new("setcap", args.place, &name, args.prefix);

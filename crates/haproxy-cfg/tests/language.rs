@@ -39,6 +39,12 @@ fn a_window_may_follow_the_algorithm_of_quic() {
 }
 
 #[test]
+fn setcap_ends_at_a_blank() {
+    let config = read("global\n setcap cap_net_raw, cap_sys_admin").config.unwrap();
+    assert_eq!(config.global.capabilities.len(), 1);
+}
+
+#[test]
 fn a_file_of_a_tutorial_becomes_a_model() {
     let loaded = read(
         "global\n maxconn 4000\n user www\ndefaults base\n mode http\n timeout client 1m\n \
