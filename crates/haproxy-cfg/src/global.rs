@@ -17,8 +17,8 @@ use crate::model::global::Capability;
 use crate::overlay::Origin;
 use crate::rule::conditional_variable;
 use crate::value::{
-    ADDRESS, AMOUNT, COUNT, Choice as _, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF,
-    SECONDS, SIZE, SWITCH, TIME, TIMEOUT, Value, push, put, range, set, text, words,
+    AMOUNT, COUNT, Choice as _, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS,
+    SIZE, SWITCH, TIME, TIMEOUT, Value, push, put, range, set, text, words,
 };
 use crate::{address, bind, log, tls};
 
@@ -341,7 +341,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("ocsp-update.disable", "on|off", ANY, |_, it, args| {
         lenient(&mut it.tls.ocsp.disabled, args)
     }),
-    field("ocsp-update.httpproxy", ADDRESS, |it| &mut it.tls.ocsp.proxy),
+    key("ocsp-update.httpproxy", "<address>[:<port>]", ANY, |context, it, args| {
+        set(&mut it.tls.ocsp.proxy, socket(context, args, Some(80)))
+    }),
     field("ocsp-update.mindelay", SECONDS.or_none(), |it: &mut Global| {
         &mut it.tls.ocsp.least_delay
     })

@@ -19,7 +19,7 @@ use crate::model::section::{
 use crate::model::server::ClientTls;
 use crate::reader::{Prefix, Section};
 use crate::rule::Answer;
-use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, TIME, TIMEOUT, put, range, set};
+use crate::value::{AMOUNT, CHOICE, SIZE, TIME, TIMEOUT, put, range, set};
 use crate::{bind, log, reply, server};
 
 /// Words that begin a section.
@@ -295,7 +295,7 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<LogForward>]] = &[&[
         }
         Ok(())
     }),
-    field("maxconn", COUNT, |it| &mut it.connections),
+    field("maxconn", AMOUNT, |it| &mut it.connections),
     field("timeout client", TIMEOUT, |it| &mut it.timeout),
     ignored(&["backlog", "option assume-rfc6587-ntf", "option dont-parse-log", "option host"], ANY),
 ]];

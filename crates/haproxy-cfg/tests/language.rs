@@ -45,6 +45,14 @@ fn setcap_ends_at_a_blank() {
 }
 
 #[test]
+fn a_relay_may_take_no_connections_and_a_proxy_for_ocsp_needs_no_port() {
+    let text = "global\n ocsp-update.httpproxy 192.0.2.1\nlog-forward a\n dgram-bind :514\n maxconn 0\n log stdout local0";
+    let config = read(text).config.unwrap();
+    assert_eq!(config.forwards[0].connections, 0);
+    assert_eq!(config.global.tls.ocsp.proxy.unwrap().port(), 80);
+}
+
+#[test]
 fn a_file_of_a_tutorial_becomes_a_model() {
     let loaded = read(
         "global\n maxconn 4000\n user www\ndefaults base\n mode http\n timeout client 1m\n \
