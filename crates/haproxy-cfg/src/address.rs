@@ -47,9 +47,8 @@ pub(crate) fn parse(text: &str, environment: &dyn Environment) -> Result<Address
 
 /// Whether it asks for a stream, where an address would mean datagrams.
 pub(crate) fn is_stream(text: &str) -> bool {
-    text.split_once('@').is_some_and(|(prefix, _)| {
-        matches!(prefix, "tcp" | "tcp4" | "tcp6" | "uxst") || prefix.starts_with("stream+")
-    })
+    text.starts_with("stream+")
+        || matches!(text.split_once('@'), Some(("tcp" | "tcp4" | "tcp6" | "uxst", _)))
 }
 
 fn expand<'a>(text: &'a str, environment: &dyn Environment) -> Cow<'a, str> {
@@ -73,24 +72,24 @@ fn expand<'a>(text: &'a str, environment: &dyn Environment) -> Cow<'a, str> {
 }
 
 fn parse_plain(text: &str) -> Result<Address, String> {
-    let (mut prefix, mut rest) = ("", text);
-    if let Some((before, after)) = text.split_once('@')
+    // Streams are what an address means unless it says otherwise.
+    let datagrams = text.strip_prefix("dgram+");
+    let (mut prefix, mut rest) = ("", datagrams.or(text.strip_prefix("stream+")).unwrap_or(text));
+    if let Some((before, after)) = rest.split_once('@')
         && before.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'+')
     {
         (prefix, rest) = (before, after);
     }
     let local = |host| Ok(Address { host, port: Port::None, foreign: None });
     let path = || PathBuf::from(rest);
-    // Streams are what an address means unless it says otherwise.
-    let family = match prefix.strip_prefix("stream+").unwrap_or(prefix) {
-        "dgram+ip" => "udp",
-        "dgram+ipv4" => "udp4",
-        "dgram+ipv6" => "udp6",
-        "dgram+unix" => "uxdg",
+    let family = match prefix {
+        "" if rest.starts_with('/') => "unix",
+        "" | "ip" if datagrams.is_some() => "udp",
+        "ipv4" if datagrams.is_some() => "udp4",
+        "ipv6" if datagrams.is_some() => "udp6",
         family => family,
     };
     let (v6, foreign) = match family {
-        "" if rest.starts_with('/') => return local(Host::Unix(path())),
         // Who speaks Multipath TCP falls back to TCP by himself.
         "" | "ip" | "tcp" | "mptcp" => (None, None),
         "ipv4" | "tcp4" | "mptcp4" => (Some(false), None),

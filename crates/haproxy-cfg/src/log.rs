@@ -69,12 +69,10 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
         _ if word.text == "stdout" => Sink::Descriptor(1),
         _ if word.text == "stderr" => Sink::Descriptor(2),
         Some(("ring", name)) => Sink::Ring(name.to_owned()),
-        Some(("tcp" | "tcp4" | "tcp6" | "stream+ip" | "stream+ipv4" | "stream+ipv6", address)) => {
-            Sink::Tcp(
-                address::socket(address, Some(514), context.environment).map_err(wrong)?,
-                false,
-            )
-        }
+        Some(("tcp" | "tcp4" | "tcp6", address)) => Sink::Tcp(
+            address::socket(address, Some(514), context.environment).map_err(wrong)?,
+            false,
+        ),
         Some(("backend", name)) => {
             context.log_backends.push(word.with_text(name));
             Sink::Backend(name.to_owned())
@@ -97,7 +95,10 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
                     };
                     let ip = host.ip(context.environment);
                     let ip = ip.ok_or_else(|| wrong(format!("invalid address: '{text}'")))?;
-                    Sink::Udp((ip, port).into())
+                    match address::is_stream(text) {
+                        true => Sink::Tcp((ip, port).into(), false),
+                        false => Sink::Udp((ip, port).into()),
+                    }
                 }
             }
         }

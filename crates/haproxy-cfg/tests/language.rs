@@ -53,6 +53,23 @@ fn a_relay_may_take_no_connections_and_a_proxy_for_ocsp_needs_no_port() {
 }
 
 #[test]
+fn the_kind_of_a_socket_needs_no_family() {
+    use haproxy_cfg::model::log::Sink;
+    let to = "192.0.2.1:514".parse().unwrap();
+    for (address, sink) in [
+        ("stream+192.0.2.1", Sink::Tcp(to, false)),
+        ("stream+ipv4@192.0.2.1:514", Sink::Tcp(to, false)),
+        ("dgram+192.0.2.1:514", Sink::Udp(to)),
+        ("stream+/run/log", Sink::UnixStream("/run/log".into(), false)),
+        ("dgram+/run/log", Sink::Unix("/run/log".into())),
+        ("dgram+fd@1", Sink::Descriptor(1)),
+    ] {
+        let config = read(&format!("global\n log {address} local0")).config.unwrap();
+        assert_eq!(config.global.logs[0].sink, sink);
+    }
+}
+
+#[test]
 fn a_file_of_a_tutorial_becomes_a_model() {
     let loaded = read(
         "global\n maxconn 4000\n user www\ndefaults base\n mode http\n timeout client 1m\n \
