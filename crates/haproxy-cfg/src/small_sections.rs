@@ -16,7 +16,7 @@ use crate::model::log::Sink;
 use crate::model::section::{
     Hold, LogForward, Mailers, Program, Resolvers, Ring, RingServer, SecuredNameServer,
 };
-use crate::model::server::ClientTls;
+use crate::model::server::Server;
 use crate::reader::{Prefix, Section};
 use crate::rule::Answer;
 use crate::value::{AMOUNT, CHOICE, SIZE, TIME, TIMEOUT, put, range, set};
@@ -126,7 +126,13 @@ fn name_server(
     let mut words = vec![name.clone(), name.with_text(address.to_string())];
     words.extend_from_slice(args.rest());
     context.begin("resolvers", &section.name);
-    let tls = tls_of_server(context, args, &words, "a name server")?;
+    let Server { tls, source, .. } = plain_server(context, args, &words, "a name server")?;
+    if let Some(source) = source {
+        section.sources.extend(source.address.map(|from| (address, from.ip())));
+        if source.as_client.is_some() || source.interface.is_some() {
+            context.not_acted_on("usesrc or interface of a name server", args.place);
+        }
+    }
     section.by_tls.extend(tls.map(|tls| SecuredNameServer { address, tls: tls.into() }));
     Ok(())
 }
@@ -163,6 +169,7 @@ pub(crate) fn resolvers(name: &str) -> Resolvers {
         servers: Vec::new(),
         by_tcp: Vec::new(),
         by_tls: Vec::new(),
+        sources: Vec::new(),
         retries: 3,
         interval: Duration::from_secs(1),
         timeout: Duration::from_secs(1),
@@ -240,35 +247,37 @@ fn ring_server(
         *own = counted;
     }
     context.begin("ring", &ring.name);
-    let tls = tls_of_server(context, args, &words, "a ring's server")?;
+    let Server { tls, source, .. } = plain_server(context, args, &words, "a ring's server")?;
+    if source.is_some() {
+        context.not_acted_on("source of a ring's server", args.place);
+    }
     ring.servers.push(RingServer { sink, tls });
     Ok(())
 }
 
-/// Reads the words of a `server` line, of whose options those of TLS count. `whose`: for people.
-fn tls_of_server(
+/// Reads the words of a `server` line, of whose options those of TLS count, and perhaps `source`. `whose`: for people.
+fn plain_server(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
     words: &[Word],
     whose: &str,
-) -> Result<Option<Box<ClientTls>>, Fault> {
+) -> Result<Server, Fault> {
     let mut line = Args::new("server", args.place, words, Prefix::None);
-    let server = server::line(&server::Draft::new(), context, &mut line)?;
+    let mut server = server::line(&server::Draft::new(), context, &mut line)?;
     args.warnings.append(&mut line.warnings);
-    let tls = server.tls.filter(|tls| tls.traffic);
-    let sni = tls.as_ref().and_then(|tls| tls.sni.as_ref());
+    server.tls.take_if(|tls| !tls.traffic);
+    let sni = server.tls.as_ref().and_then(|tls| tls.sni.as_ref());
     let others = [
         ("sni without str()", sni.is_some_and(|sni| sni.constant().is_none())),
         ("check", server.check.enabled),
         ("disabled", server.disabled),
         ("resolvers", server.resolvers.is_some()),
         ("send-proxy", server.send_proxy.is_some()),
-        ("source", server.source.is_some()),
     ];
     for (what, _) in others.iter().filter(|(_, is_asked)| *is_asked) {
         context.not_acted_on(&format!("{what} of {whose}"), args.place);
     }
-    Ok(tls)
+    Ok(server)
 }
 
 /// `log-forward`

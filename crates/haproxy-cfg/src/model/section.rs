@@ -1,6 +1,6 @@
 //! The smaller sections.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub struct Resolvers {
     pub by_tcp: Vec<SocketAddr>,
     /// Those of these that have `ssl`.
     pub by_tls: Vec<SecuredNameServer>,
+    /// Those that have `source`, with its address.
+    pub sources: Vec<(SocketAddr, IpAddr)>,
     /// `resolve_retries`
     pub retries: u32,
     /// `timeout resolve`: between two questions for a name.

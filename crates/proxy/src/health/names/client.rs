@@ -57,6 +57,9 @@ impl Client {
     pub(super) fn new(section: &Resolvers, address: SocketAddr) -> Result<Self, NetError> {
         let mut connection = ConnectionConfig::tcp();
         connection.port = address.port();
+        let source = section.sources.iter().find(|(to, _)| *to == address);
+        let source = source.map(|(_, from)| SocketAddr::new(*from, 0));
+        connection.bind_addr = source;
         let server = NameServerConfig::new(address.ip(), true, vec![connection]);
         let mut options = ResolverOpts::default();
         options.timeout = section.timeout;
@@ -65,7 +68,7 @@ impl Client {
         let tries = section.retries.max(1);
         let secured = section.by_tls.iter().find(|it| it.address == address);
         Ok(Self {
-            by_tls: secured.map(Secured::new).transpose()?,
+            by_tls: secured.map(|it| Secured::new(it, source)).transpose()?,
             by_udp: (!section.by_tcp.contains(&address)).then_some(address),
             by_tcp: server,
             context,

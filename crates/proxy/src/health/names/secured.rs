@@ -12,7 +12,7 @@ use hickory_resolver::proto::op::Message;
 use rustls::pki_types::ServerName;
 use sample::Expression;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -36,6 +36,7 @@ struct Shared {
 /// The way to one name server.
 pub(super) struct Secured {
     address: SocketAddr,
+    source: Option<SocketAddr>,
     shared: Arc<Shared>,
     /// Connections that have no question.
     idle: Mutex<Vec<Connection>>,
@@ -46,7 +47,7 @@ pub(super) struct Secured {
 impl Secured {
     /// # Errors
     /// The settings of TLS cannot be used.
-    pub(super) fn new(server: &SecuredNameServer) -> io::Result<Self> {
+    pub(super) fn new(server: &SecuredNameServer, source: Option<SocketAddr>) -> io::Result<Self> {
         let mut known = lock(&KNOWN);
         known.retain(|(line, _)| line.strong_count() > 0);
         let line = Arc::downgrade(&server.tls);
@@ -63,7 +64,7 @@ impl Secured {
             shared
         };
         let free = Semaphore::new(KEPT);
-        Ok(Self { address: server.address, shared, idle: Mutex::default(), free })
+        Ok(Self { address: server.address, source, shared, idle: Mutex::default(), free })
     }
 
     /// Asks over a connection that is kept, or over at most so many new ones.
@@ -98,7 +99,12 @@ impl Secured {
 
     async fn connect(&self) -> io::Result<Connection> {
         let Shared { connector, name, has_complained } = &*self.shared;
-        let socket = TcpStream::connect(self.address).await?;
+        let socket =
+            if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if let Some(source) = self.source {
+            socket.bind(source)?;
+        }
+        let socket = socket.connect(self.address).await?;
         socket.set_nodelay(true)?;
         let made = TlsConnector::from(connector.config()).connect(name.clone(), socket).await;
         let is_news = !has_complained.swap(made.is_err(), Ordering::Relaxed);
