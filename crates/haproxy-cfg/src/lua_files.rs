@@ -217,6 +217,7 @@ pub(crate) fn action(
     let place = match context.list {
         list::REQUEST => "http-req",
         list::RESPONSE => "http-res",
+        list::AFTER => "http-after-res",
         list::CONTENT => "tcp-req",
         list::ANSWER => "tcp-res",
         _ => return Err(bad(word, format!("'{}' cannot run scripts", args.keyword))),

@@ -96,6 +96,11 @@ impl Scripts {
 
 impl Run {
     /// Never called.
+    pub fn hurry(&mut self) {
+        match *self {}
+    }
+
+    /// Never called.
     pub async fn drive<T>(self, driver: impl AsyncFnOnce(Driven<'_>) -> T) -> T {
         driver(self).await
     }

@@ -314,6 +314,11 @@ impl Scripts {
 }
 
 impl Run {
+    /// It is not stopped to give others their turn: nobody would go on with it.
+    pub fn hurry(&mut self) {
+        self.may_wait = false;
+    }
+
     /// It may compute as long as at its beginning.
     pub fn renew(&mut self) {
         self.left = self.limit;

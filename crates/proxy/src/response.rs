@@ -258,7 +258,14 @@ impl Session {
         for proxy in proxies {
             let (rules, mut at) = (&proxy.config.after_rules, 0);
             while at < rules.len() {
-                match rules::run(rules, &mut at, &mut self.txn, Received::default()) {
+                let mut verdict = rules::run(rules, &mut at, &mut self.txn, Received::default());
+                if let Verdict::Script(action) = verdict {
+                    verdict = action::run_at_once(action, &mut self.txn);
+                    if matches!(verdict, Verdict::Pass) {
+                        break;
+                    }
+                }
+                match verdict {
                     Verdict::Wait => at += 1,
                     Verdict::Answer { body, .. } => return Err(End::Answer(body)),
                     _ => {}

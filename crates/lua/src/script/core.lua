@@ -29,7 +29,6 @@ local function register(kind, name, func, about)
     }
 end
 
--- No rule of `http-after-response` runs scripts, but a library may offer its actions there too.
 local PLACES = {
     ["tcp-req"] = true, ["tcp-res"] = true, ["http-req"] = true, ["http-res"] = true, ["http-after-res"] = true,
 }
@@ -38,7 +37,7 @@ local PLACES = {
 function core.register_action(name, places, func, arguments)
     for _, place in ipairs(places) do
         if not PLACES[place] then
-            error("'" .. tostring(place) .. "' is none of 'tcp-req', 'tcp-res', 'http-req', 'http-res'", 2)
+            error("'" .. tostring(place) .. "' is none of 'tcp-req', 'tcp-res', 'http-req', 'http-res', 'http-after-res'", 2)
         end
         register("action", place .. " " .. name, func, { places = { place }, arguments = arguments })
     end

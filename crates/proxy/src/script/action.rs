@@ -133,6 +133,47 @@ pub(crate) async fn run(
     }
 }
 
+/// Runs an action of `http-after-response`, which cannot wait.
+pub(crate) fn run_at_once(action: &Action, txn: &mut Transaction) -> Verdict<'static> {
+    let Action::Script { name, arguments, proxy } = action else { return Verdict::Go };
+    let world = std::sync::Arc::clone(&txn.world);
+    let Some(scripts) = &world.config.global.scripts else { return Verdict::Go };
+    let Some(mut run) = scripts.begin(Kind::Action, name, here()) else { return Verdict::Go };
+    run.hurry();
+    let mut given: Vec<Datum> = vec!["action".into(), (&**name).into(), txn.record.http.into()];
+    given.extend(arguments.iter().map(|text| text.as_str().into()));
+    let mut own = kept(&txn.plain());
+    let mut stage = Stage::new(&world, About::Rule(txn, Received::default()));
+    stage.of_response = true;
+    stage.proxy = proxy.as_deref();
+    let step = run.go(&mut stage, &mut own, given);
+    keep(&txn.plain(), own);
+    let code = match step {
+        Step::Done(values) => values.last().and_then(Datum::int),
+        Step::Wait(what, values) if what == "done" => values.first().and_then(Datum::int),
+        Step::Wait(what, _) if what == "close" => Some(6),
+        Step::Wait(what, mut values) if what == "reply" => {
+            let body = values.pop().and_then(|it| reply(txn, &it));
+            return Verdict::Answer { body, denied: false };
+        }
+        Step::Wait(..) | Step::Yield => {
+            failed(txn, name, "yield not allowed");
+            None
+        }
+        Step::Failed(why) => {
+            failed(txn, name, &why);
+            None
+        }
+    };
+    // The numbers of the class `act`.
+    match code {
+        Some(1 | 4) => Verdict::Pass,
+        Some(3 | 5 | 7) => Verdict::Answer { body: answer::error(txn, 500), denied: false },
+        Some(6) => Verdict::Answer { body: None, denied: false },
+        _ => Verdict::Go,
+    }
+}
+
 /// How a run ended.
 enum Ended {
     /// With a number of the class `act`.
