@@ -295,7 +295,16 @@ fn router_config(
         tracks: tracks(model, instance, ids, usable_script, interfaces),
         mtu: name.and_then(|name| machine.mtu(name)).unwrap_or(1500),
         is_exclusive: instance.all_addresses().any(|address| is_exclusive(instance, address)),
+        adverts_draw_clients: adverts_draw_clients(instance),
     }
+}
+
+/// Whether all addresses are on the VMAC from which the adverts leave.
+fn adverts_draw_clients(instance: &Instance) -> bool {
+    let Some(device) = &instance.own_device else { return false };
+    !instance.vmac_xmit_base
+        && !matches!(device, OwnDevice::Ipvlan { .. })
+        && instance.all_addresses().all(|address| address.device() == Some(device.name()))
 }
 
 /// Whether it does lasting harm if two nodes have an address for a moment. Duplicate address detection fails on the second

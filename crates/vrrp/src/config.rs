@@ -98,6 +98,9 @@ pub struct RouterConfig {
     /// Two nodes that have its addresses at once harm each other: they go when it resigns, not when a successor is heard.
     #[serde(default)]
     pub is_exclusive: bool,
+    /// Its adverts leave from the virtual MAC that all its addresses have: each one draws the clients to its sender.
+    #[serde(default)]
+    pub adverts_draw_clients: bool,
 }
 
 impl RouterConfig {
@@ -119,6 +122,7 @@ impl RouterConfig {
             tracks: Vec::new(),
             mtu: 1500,
             is_exclusive: false,
+            adverts_draw_clients: false,
         }
     }
 }

@@ -380,13 +380,16 @@ impl Engine {
 
     /// [`Timer::Reminder`]
     pub(crate) fn remind(&mut self, id: RouterId) {
+        // Then the master's own adverts bring the clients back, and each of ours takes them away for a while.
+        let does_harm =
+            self.unit(id).iter().all(|&it| self.routers[it].config.adverts_draw_clients);
         let router = &mut self.routers[id];
         let has_master = router.master.is_some_and(|(_, priority)| priority > 1);
         let is_following = router.state == State::Backup && has_master && router.pending.is_none();
         let Some((_, before)) = router.watch.reminder.filter(|_| is_following) else { return };
         let sent = before + 1;
         let next = self.now.mono + router.down_time() * (1 << sent);
-        router.watch.reminder = (sent < REMINDERS).then_some((next, sent));
+        router.watch.reminder = (sent < REMINDERS && !does_harm).then_some((next, sent));
         // The lowest priority: the master's may have fallen since its advert.
         self.send_advert_as_backup(id, 1);
     }

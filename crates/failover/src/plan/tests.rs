@@ -253,6 +253,16 @@ fn a_vmac_sends_and_holds_unless_told_to_send_by_the_base() {
 }
 
 #[test]
+fn adverts_draw_clients_if_they_leave_from_the_vmac_of_all_addresses() {
+    let draws = |lines| plan_of(&instance(lines)).1.engine.routers[0].adverts_draw_clients;
+    assert!(draws(" use_vmac"));
+    let elsewhere = " use_vmac\n virtual_ipaddress_excluded {\n203.0.113.7 dev eth1\n }";
+    for lines in ["", " use_ipvlan", " use_vmac\n vmac_xmit_base", elsewhere] {
+        assert!(!draws(lines), "{lines}");
+    }
+}
+
+#[test]
 fn a_vmac_with_ipv6_has_a_link_local_address() {
     let added = |lines: &str| {
         let (_, plan) =

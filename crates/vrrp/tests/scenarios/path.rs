@@ -490,6 +490,21 @@ fn a_master_that_stays_deaf_is_told_until_it_answers() {
     }
 }
 
+/// A master that hears no adverts may serve all the same, and each reminder would take its clients away.
+#[test]
+fn a_deaf_master_with_a_virtual_mac_is_told_only_once() {
+    let mut routers = routers(&[150, 100], Version::V2);
+    routers.iter_mut().for_each(|router| router.adverts_draw_clients = true);
+    let mut lan = watched(lan(routers));
+    (lan.faults[0].deaf[0], lan.faults[0].mute[0]) = (true, true);
+    lan.run(ms(400));
+    lan.faults[0].mute[0] = false;
+    lan.run(ms(2_000));
+    let before = lan.nodes[1].sent;
+    lan.run(ms(1_000_000));
+    assert_eq!((lan.nodes[1].sent - before, transitions(&lan)), (1, 2));
+}
+
 /// The kernel of a daemon that was killed goes on answering for the addresses, until the next daemon removes them.
 #[test]
 fn a_master_that_was_killed_and_is_back_causes_an_announcement() {
