@@ -263,14 +263,15 @@ pub(super) fn are_hidden() -> bool {
     daemons().any(is_hidden)
 }
 
-/// The processes by these names.
+/// The processes by these names, and ours under a link such as `haproxy-internal`: `haproxy_exporter` is none.
 fn daemons() -> impl Iterator<Item = (u32, &'static str)> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|it| it.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter_map(|pid| match read(format!("/proc/{pid}/comm"))?.as_str() {
-        "keepalived" => Some((pid, "keepalived")),
-        "haproxy" => Some((pid, "haproxy")),
-        _ => None,
+    pids.filter_map(|pid| {
+        let name = read(format!("/proc/{pid}/comm"))?;
+        let role = crate::called::original(&name)?;
+        let is_link = || fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|it| is_ours(&it));
+        (name == role || is_link()).then_some((pid, role))
     })
 }
 

@@ -13,6 +13,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_folder_that_the_service_makes", folder),
     ("a_daemon_that_stands_still", held),
     ("a_proxy_without_its_socket", unreachable),
+    ("a_proxy_under_a_link_with_a_name_of_its_own", linked),
     ("a_proxy_that_hangs_where_no_daemon_runs", hanging),
     ("a_master_without_its_proxy", missing),
     ("a_healthy_machine", healthy),
@@ -89,15 +90,27 @@ fn held(stage: &mut Stage) {
 }
 
 fn unreachable(stage: &mut Stage) {
+    unreachable_as(stage, "haproxy");
+}
+
+fn linked(stage: &mut Stage) {
+    // This is no proxy, and so no rival of ours.
+    stage.lab.node(1).command("cp /bin/sleep /run/haproxy_exporter").expect("a program");
+    let _other = Reaped(stage.spawn("../haproxy_exporter", &["60"], &[]));
+    unreachable_as(stage, "haproxy-internal");
+}
+
+fn unreachable_as(stage: &mut Stage, name: &str) {
     stage.start(CONFIG);
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
     // As the packages have it: so the program is known as ours.
-    stage.lab.node(1).command("ln -s lab/standfast /run/haproxy").expect("a link");
-    let proxy = Reaped(stage.spawn("../haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
+    stage.lab.node(1).command(&format!("ln -s lab/standfast /run/{name}")).expect("a link");
+    let proxy = Reaped(stage.spawn(&format!("../{name}"), &["-W", "-f", "/run/h.cfg"], &[]));
     let socket = stage.lab.node(1).outside(&format!("/run/standfast/proxy-{}.sock", proxy.0.id()));
     wait_until(LIMIT, || std::fs::remove_file(&socket).ok()).expect("its socket");
     let found = wait_until(LIMIT, || errors(stage).into_iter().next());
     assert_eq!(found.as_deref(), Some("proxy-socket-gone"));
+    assert!(!errors(stage).contains(&"both-run".to_owned()));
     let said = text(&stage.run("standfast", &["top"]).stdout);
     assert!(said.contains("cannot be reached") && said.contains("its socket"), "{said}");
 }
