@@ -64,7 +64,7 @@ impl Master {
         }
         // A worker of the program before may not understand us, and has other sockets.
         if self.is_behind || sys::process::is_outdated() || successor::has_old_libraries() {
-            match Trial::begin("haproxy", &self.directory, &[], &self.events, TRIED) {
+            match Trial::begin(&crate::called::name(), &self.directory, &[], &self.events, TRIED) {
                 Ok(trial) => return self.upgrading = Some(Upgrading::Asked(trial)),
                 Err(reason) => stay(&reason),
             }
