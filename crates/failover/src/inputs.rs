@@ -128,11 +128,7 @@ impl Role {
                 MonitorEvent::RuleRemoved(rule) => self.kernel.rule_removed(&rule, by, now),
                 MonitorEvent::RouteAdded(route) => self.kernel.route_added(&route),
                 MonitorEvent::RuleAdded(_) => self.kernel.rule_added(),
-                MonitorEvent::PathFilter(None) => {
-                    // A BACKUP hears no adverts meanwhile.
-                    let intervals = self.model.vrrp.iter().map(|it| it.advert_interval);
-                    self.timers.path_filter = Some(now + intervals.fold(SYSCTL_RUN, Duration::min));
-                }
+                MonitorEvent::PathFilter(None) => self.check_path_filters_soon(),
                 MonitorEvent::PathFilter(Some(index)) => {
                     if let Some(link) = self.kernel.link_at(index) {
                         self.devices.lift_path_filter(&self.model, &link.name);
@@ -154,6 +150,12 @@ impl Role {
         self.let_the_machine_first();
         self.keep_ways();
         self.tell_kernel_troubles();
+    }
+
+    /// Not at once, because `sysctl --system` may be under way; but soon, because a BACKUP hears no adverts meanwhile.
+    pub(crate) fn check_path_filters_soon(&mut self) {
+        let intervals = self.model.vrrp.iter().map(|it| it.advert_interval);
+        self.timers.path_filter = Some(self.now().mono + intervals.fold(SYSCTL_RUN, Duration::min));
     }
 
     /// Whether a router may speak from this address.

@@ -45,6 +45,7 @@ impl Role {
         }
         let all: Vec<_> = self.plan.interfaces.iter().map(|(name, _)| name.clone()).collect();
         self.links_changed(&all);
+        self.check_path_filters_soon();
     }
 
     /// Creates missing interfaces and removes those that are no longer configured.

@@ -96,6 +96,8 @@ impl Role {
             self.repeat_states();
         }
         self.sync_devices();
+        // A VMAC may have got its first IPv4 address.
+        self.check_path_filters_soon();
         // Without the VMACs that are gone now.
         self.sync_firewall();
         self.keep();

@@ -114,7 +114,7 @@ pub(crate) struct Timers {
     pub(crate) stop: Option<Time>,
     /// Until when a MASTER keeps a source address that is gone.
     pub(crate) source: Option<Time>,
-    /// When `all/rp_filter` is looked at, which somebody has switched on.
+    /// When each `rp_filter` is looked at: somebody has switched on that of `all`, or may have done so unnoticed.
     pub(crate) path_filter: Option<Time>,
     /// Routers whose addresses are removed shortly after a successor took over.
     pub(crate) lingering: Vec<(Time, RouterId)>,
@@ -346,7 +346,7 @@ impl Role {
             self.feed_sources_but_keep(false);
         }
         if self.timers.path_filter.take_if(due).is_some() && !self.stopped {
-            self.devices.lift_common_path_filter(&self.model, &self.kernel);
+            self.devices.lift_path_filters(&self.model, &self.kernel);
         }
         if self.timers.stop.take_if(due).is_some() && !self.stopped {
             self.stop_in_time(now);

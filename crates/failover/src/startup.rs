@@ -85,6 +85,7 @@ impl Role {
         self.tell_missing_interfaces();
         self.sync_devices();
         self.devices.presume_deaf(&self.kernel);
+        self.devices.lift_path_filters(&self.model, &self.kernel);
         self.recall_lost_addresses();
         self.kernel.hold(Owner::Static);
         for &router in self.routers.ids.iter().filter(|&&router| self.engine.holds(router)) {

@@ -225,32 +225,44 @@ impl Devices {
     /// set it up. With a strict one ours would drop all clients, because the route to them leads through its parent. A
     /// loose one is as strict while it has no address: a BACKUP would hear no adverts.
     pub(crate) fn lift_path_filter(&mut self, model: &Model, name: &str) {
-        let is_it = |it: &Device<'_>| it.name == name && it.families.contains(&Family::V4);
-        let key = format!("net/ipv4/conf/{name}/rp_filter");
-        // A new interface is told of with the value that it has inherited.
-        if self.made(name)
-            && let Some(level) = path_filter(&key)
-            && wanted(model).iter().any(is_it)
-        {
-            log::info!(
-                "{name}: somebody has set rp_filter to {level}, which may drop clients and adverts: 0 again"
-            );
-            self.set(&key, "0", false);
+        if self.made(name) && self.unfiltered(model).contains(&name) {
+            self.lift_own_path_filter(name);
         }
     }
 
-    /// `all/rp_filter` may have been switched on again, as by each `sysctl -p` on a hardened machine.
-    pub(crate) fn lift_common_path_filter(&mut self, model: &Model, kernel: &KernelState) {
-        let suffers = |it: &Device<'_>| self.made(it.name) && it.families.contains(&Family::V4);
-        if let Some(level) = path_filter("net/ipv4/conf/all/rp_filter")
-            && let Some(device) = wanted(model).into_iter().find(suffers)
+    /// Looks at every `rp_filter` that concerns our interfaces. That of `all` is switched on again by each `sysctl -p` on
+    /// a hardened machine; of the others we may not have been told.
+    pub(crate) fn lift_path_filters(&mut self, model: &Model, kernel: &KernelState) {
+        let mut names = self.unfiltered(model);
+        names.retain(|name| kernel.link(name).is_some());
+        for name in &names {
+            self.lift_own_path_filter(name);
+        }
+        if let Some(name) = names.first()
+            && let Some(level) = path_filter("net/ipv4/conf/all/rp_filter")
         {
             log::info!(
-                "{}: somebody has set all/rp_filter to {level}, which may drop clients and adverts: 0 again, and {level} for the other interfaces",
-                device.name
+                "{name}: somebody has set all/rp_filter to {level}, which may drop clients and adverts: 0 again, and {level} for the other interfaces"
             );
             self.spread_rp_filter(kernel);
         }
+    }
+
+    /// Those of our interfaces that must have no `rp_filter`.
+    fn unfiltered<'m>(&self, model: &'m Model) -> Vec<&'m str> {
+        let suffers = |it: &Device<'_>| self.made(it.name) && it.families.contains(&Family::V4);
+        wanted(model).into_iter().filter(suffers).map(|it| it.name).collect()
+    }
+
+    fn lift_own_path_filter(&mut self, name: &str) {
+        let key = format!("net/ipv4/conf/{name}/rp_filter");
+        // A new interface is told of with the value that it has inherited.
+        if let Some(level) = path_filter(&key) {
+            log::info!(
+                "{name}: somebody has set rp_filter to {level}, which may drop clients and adverts: 0 again"
+            );
+        }
+        self.pin(&key, "0");
     }
 
     /// The interface below a VMAC must not answer ARP requests for the addresses on that.

@@ -42,7 +42,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 45] = [
+    let tests: [(&str, fn()); 47] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -66,6 +66,8 @@ fn main() -> ExitCode {
         ("a_virtual_mac_leaves_others_their_rp_filter", kernel::others_keep_their_rp_filter),
         ("a_backups_virtual_mac_takes_no_default_rp_filter", kernel::backup_takes_no_default),
         ("a_backups_virtual_mac_keeps_no_loose_rp_filter", kernel::backup_keeps_no_loose_filter),
+        ("an_inherited_virtual_mac_keeps_no_rp_filter", kernel::inherited_vmac_keeps_no_filter),
+        ("lost_events_leave_no_rp_filter", kernel::lost_events_leave_no_filter),
         ("an_owner_in_fault_keeps_no_leftovers", kernel::an_owner_in_fault_keeps_no_leftovers),
         ("a_virtual_mac_finds_its_neighbours", kernel::a_virtual_mac_finds_its_neighbours),
         ("settings_are_made_in_a_container", kernel::settings_are_made_in_a_container),

@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 use netlink::Kernel as _;
 use netlink::nftables::Watch;
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, socket};
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::Pid;
 use status::control::{FromRole, Launch, Options, ToRole};
 use sys::channel::Incoming;
 
@@ -346,6 +349,36 @@ pub(crate) fn backup_keeps_no_loose_filter() {
         node.await_that(|_| sys::sysctl::read(&key).unwrap() == "0");
     }
     assert_eq!(sys::sysctl::read("net/ipv4/conf/near/rp_filter").unwrap(), "2");
+}
+
+/// Switches the filters on while the role stands still, and awaits their end after `then`.
+fn filters_are_lifted(before: impl FnOnce(), then: impl FnOnce(&mut Node, Pid)) {
+    let (mut node, _) = backup_with_vmac();
+    let keys = ["vrrp.51", "all"].map(|name| format!("net/ipv4/conf/{name}/rp_filter"));
+    let role = Pid::from_raw(node.role.id().try_into().unwrap());
+    kill(role, Signal::SIGSTOP).unwrap();
+    waitpid(role, Some(WaitPidFlag::WUNTRACED)).unwrap();
+    before();
+    for key in &keys {
+        sys::sysctl::swap(key, "1").unwrap();
+    }
+    then(&mut node, role);
+    node.await_that(|_| keys.iter().all(|key| sys::sysctl::read(key).unwrap() == "0"));
+}
+
+/// `sysctl --system` has run between two processes.
+pub(crate) fn inherited_vmac_keeps_no_filter() {
+    let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
+    filters_are_lifted(|| (), |node, _| node.crash(&text.replace("int 0.1", "int 40")));
+}
+
+pub(crate) fn lost_events_leave_no_filter() {
+    let flood = || {
+        for level in ["1", "0"].repeat(30_000) {
+            sys::sysctl::write("net/ipv4/conf/far/rp_filter", level).unwrap();
+        }
+    };
+    filters_are_lifted(flood, |_, role| kill(role, Signal::SIGCONT).unwrap());
 }
 
 /// There /proc/sys is read-only. Without `arp_ignore` the VMAC of a BACKUP answers for the machine's own address.
