@@ -248,11 +248,30 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         );
     }
     for (instance, name) in subject.routers().filter(|(it, _)| it.family == Family::V4) {
-        // With a VMAC the daemon sets it itself.
-        if facts.greater("ipv4", name, "rp_filter") != Some(1) || instance.own_device.is_some() {
+        // Where adverts arrive on a VMAC, the daemon sets it itself.
+        if instance.own_device.is_some() && !instance.vmac_xmit_base {
             continue;
         }
         let Some(own) = facts.interface(name) else { continue };
+        let Some(level @ 1..) = facts.greater("ipv4", name, "rp_filter") else { continue };
+        // Without a source there is another complaint.
+        if instance.source.is_some() && !own.addresses.iter().any(|it| it.address.is_ipv4()) {
+            found.push(
+                Complaint::warning(
+                    "reverse-path-filter",
+                    format!("{name} has no IPv4 address of its own, and rp_filter is {level}"),
+                    "On such an interface a loose filter is strict too. Unless the route to the other node leads \
+                     through it, a BACKUP hears no adverts and becomes MASTER again and again.",
+                )
+                .mend(format!(
+                    "sysctl -w net/ipv4/conf/all/rp_filter=0 net/ipv4/conf/{name}/rp_filter=0"
+                )),
+            );
+            break;
+        }
+        if level != 1 {
+            continue;
+        }
         let shares = |other: &&Interface| {
             other.name != own.name
                 && other.is_running

@@ -149,6 +149,17 @@ fn settings_of_the_kernel_are_judged_by_what_they_break() {
         it.interfaces.push(other);
     });
     assert_eq!(twice, ["reverse-path-filter"]);
+    let without_address = |level, lines: &str| {
+        let mut facts = healthy();
+        facts.interfaces[0].addresses.clear();
+        set(&mut facts, &[("net/ipv4/conf/eth0/rp_filter", level)]);
+        let lines = format!("{lines}\n mcast_src_ip 203.0.113.1\n priority");
+        names(&facts, &VRRP.replace("priority", &lines), None)
+    };
+    assert_eq!(without_address("2", ""), ["reverse-path-filter"]);
+    assert_eq!(without_address("2", "use_vmac\n vmac_xmit_base"), ["reverse-path-filter"]);
+    assert!(without_address("2", "use_vmac").is_empty());
+    assert!(without_address("0", "").is_empty());
     let lo = |it: &mut Facts, value| {
         set(it, &[("net/ipv4/conf/eth0/arp_ignore", value)]);
         it.interfaces.push(Interface {
