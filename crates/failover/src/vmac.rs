@@ -213,9 +213,13 @@ impl Devices {
             return;
         }
         self.spread_rp_filter(kernel);
-        for (key, value) in
-            [("accept_local", "1"), ("rp_filter", "0"), ("promote_secondaries", "1")]
-        {
+        // With `arp_filter` it would answer no client to whom the route leads through its parent.
+        for (key, value) in [
+            ("accept_local", "1"),
+            ("rp_filter", "0"),
+            ("arp_filter", "0"),
+            ("promote_secondaries", "1"),
+        ] {
             self.pin(&format!("net/ipv4/conf/{name}/{key}"), value);
         }
         self.settings_below(device);

@@ -10,8 +10,9 @@ use keepalived_conf::model::Network;
 use netlink::nftables::Place;
 
 /// Kernel settings that [`Facts::settings`] should have, as paths below `/proc/sys`.
-pub const SETTINGS: [&str; 8] = [
+pub const SETTINGS: [&str; 9] = [
     "fs/nr_open",
+    "net/ipv4/conf/all/arp_filter",
     "net/ipv4/conf/all/arp_ignore",
     "net/ipv4/conf/all/rp_filter",
     "net/ipv4/ip_forward",

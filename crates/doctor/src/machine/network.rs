@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use keepalived_conf::model::vrrp::Transport;
-use keepalived_conf::model::{Family, Instance};
+use keepalived_conf::model::{Address, Family, Instance};
 
 use super::facts::Interface;
 use super::{Complaint, Subject};
@@ -245,6 +245,25 @@ pub(super) fn arp(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "A real server of direct routing must leave that to the balancer: clients come here past it.",
             )
             .mend("sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"),
+        );
+    }
+    // The route to the clients leads through the parent, if that is in their subnet.
+    let is_mute = |it: &Address| {
+        let parent = it.interface.as_deref().and_then(|name| facts.interface(name));
+        let mut nets = parent.into_iter().flat_map(|parent| &parent.addresses);
+        it.vmac.is_some() && it.ip().is_ipv4() && nets.any(|net| net.contains(&it.ip()))
+    };
+    if facts.number("net/ipv4/conf/all/arp_filter") == Some(1)
+        && let Some(instance) = subject.model.vrrp.iter().find(|it| it.all_addresses().any(is_mute))
+    {
+        found.push(
+            Complaint::warning(
+                "vmac-answers-no-arp",
+                format!("all/arp_filter is on, and `{}` has a VMAC", instance.name),
+                "Unless routing rules lead the answers through the VMAC, it answers no ARP request: clients lose the \
+                 virtual IP a while after each takeover. Set arp_filter for single interfaces instead.",
+            )
+            .mend("sysctl -w net.ipv4.conf.all.arp_filter=0"),
         );
     }
     for (instance, name) in subject.routers().filter(|(it, _)| it.family == Family::V4) {

@@ -160,6 +160,11 @@ fn settings_of_the_kernel_are_judged_by_what_they_break() {
     assert_eq!(without_address("2", "use_vmac\n vmac_xmit_base"), ["reverse-path-filter"]);
     assert!(without_address("2", "use_vmac").is_empty());
     assert!(without_address("0", "").is_empty());
+    let mut filtering = healthy();
+    set(&mut filtering, &[("net/ipv4/conf/all/arp_filter", "1")]);
+    assert!(names(&filtering, VRRP, None).is_empty());
+    let with_vmac = VRRP.replace("priority", "use_vmac\n priority");
+    assert_eq!(names(&filtering, &with_vmac, None), ["vmac-answers-no-arp"]);
     let lo = |it: &mut Facts, value| {
         set(it, &[("net/ipv4/conf/eth0/arp_ignore", value)]);
         it.interfaces.push(Interface {

@@ -338,6 +338,9 @@ pub(crate) fn backup_takes_no_default() {
     let (_node, level) = backup_with_vmac();
     sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "1").unwrap();
     assert_eq!(level().unwrap(), "0");
+    // As MASTER it would not answer ARP.
+    sys::sysctl::swap("net/ipv4/conf/default/arp_filter", "1").unwrap();
+    assert_eq!(sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_filter").unwrap(), "0");
 }
 
 /// On an interface without addresses a loose filter drops what a strict one does: the adverts of the MASTER.
