@@ -11,6 +11,8 @@ const DAY: i64 = 24 * HOUR;
 pub struct Schedule {
     /// Seconds after 1970.
     next: i64,
+    /// What the clock said when the last attempt ended.
+    ended: Option<i64>,
     /// Attempts that failed since the last certificate.
     failures: u32,
     /// What the last one failed of.
@@ -28,13 +30,14 @@ impl Schedule {
     /// at once.
     pub fn new(dates: Option<(i64, i64)>) -> Self {
         let next = dates.map_or(0, |(from, until)| renewal(from, until));
-        Self { next, failures: 0, last: None }
+        Self { next, ended: None, failures: 0, last: None }
     }
 
     /// A new certificate with these dates is there.
     pub fn succeeded(&mut self, from: i64, until: i64, now: i64) {
         // An authority whose certificates are over at once must not be asked without end.
-        *self = Self { next: renewal(from, until).max(now + MINUTE), failures: 0, last: None };
+        let next = renewal(from, until).max(now + MINUTE);
+        *self = Self { next, ended: Some(now), failures: 0, last: None };
     }
 
     /// An attempt failed. Who cannot be reached is tried again soon; an authority that said no counts
@@ -47,8 +50,17 @@ impl Schedule {
         let step = steps[(self.failures as usize).min(steps.len() - 1)];
         let wish = failure.retry_after.map_or(0, |it| i64::try_from(it.as_secs()).unwrap_or(DAY));
         self.next = now + step.max(wish.min(7 * DAY));
+        self.ended = Some(now);
         self.failures += 1;
         self.last = Some(failure);
+    }
+
+    /// If the clock has been set back since the last attempt, the pause after that gets no longer by it.
+    pub fn follow_clock(&mut self, now: i64) {
+        if let Some(ended) = self.ended.filter(|ended| *ended > now) {
+            self.next -= ended - now;
+            self.ended = Some(now);
+        }
     }
 
     /// Somebody wants it now.
@@ -82,6 +94,19 @@ mod tests {
     fn a_certificate_is_renewed_when_a_twelfth_of_its_time_is_left() {
         assert_eq!(Schedule::new(Some((0, 90 * DAY))).next(), 90 * DAY - 90 * DAY / 12);
         assert_eq!(Schedule::new(None).next(), 0);
+    }
+
+    #[test]
+    fn a_clock_that_was_ahead_does_not_put_off_the_next_attempt() {
+        let mut schedule = Schedule::new(Some((0, 90 * DAY)));
+        schedule.failed(Failure::temporary("the directory", "expired"), 400 * DAY);
+        for now in [DAY, DAY, DAY + 5] {
+            schedule.follow_clock(now);
+            assert_eq!(schedule.next(), DAY + 10);
+        }
+        schedule.succeeded(DAY, 91 * DAY, 400 * DAY);
+        schedule.follow_clock(DAY);
+        assert_eq!(schedule.next(), DAY + MINUTE);
     }
 
     #[test]

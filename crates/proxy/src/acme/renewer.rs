@@ -48,7 +48,8 @@ pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renew
         renewer.restore(&certificate);
         let stopped = renewer.running.world().config.global.orders_no_certificates;
         let (due, unsaved) = {
-            let state = lock(&certificate.state);
+            let mut state = lock(&certificate.state);
+            state.schedule.follow_clock(now());
             let due = if stopped && !state.ordered { i64::MAX } else { state.schedule.next() };
             (due, state.unsaved.is_some())
         };
