@@ -101,8 +101,11 @@ function inner.read(path)
     return text
 end
 
+-- It looks like any file, but must never say the same twice.
+local RANDOM = "/proc/sys/kernel/random/uuid"
+
 function io.open(path, mode)
-    if mode == nil or mode == "r" or mode == "rb" then
+    if (mode == nil or mode == "r" or mode == "rb") and path ~= RANDOM then
         local text = inner.call("file", path)
         if text then return file { text = text, at = 1 } end
     end
