@@ -495,7 +495,13 @@ impl State {
         self.enter(&Turn::new(self), host, || {
             self.watch.begin(None, false, 0);
             let arguments = arguments.iter().map(String::as_str);
-            chunk(&self.lua, text, name).call(arguments.collect::<mlua::Variadic<_>>())
+            chunk(&self.lua, text, name).call::<()>(arguments.collect::<mlua::Variadic<_>>())?;
+            if self.number <= 1 {
+                // Only advice: a script may have changed what it rests on.
+                let look: mlua::Function = self.inner.raw_get("look_ahead")?;
+                let _ = look.call::<()>((self.lua.create_string(text)?, name));
+            }
+            Ok(())
         })
     }
 

@@ -105,16 +105,49 @@ for _, added in ipairs(inner.paths) do
     package[kind] = added[1] .. ";" .. (package[kind] or "")
 end
 
-local function search(name)
+-- The text of a module and its file; or nothing, and where it is not.
+local function find(name)
     local place = name:gsub("%.", "/"):gsub("%%", "%%%%")
     local tried = {}
     for pattern in package.path:gmatch("[^;]+") do
         local path = pattern:gsub("%?", place)
         local text = inner.read(path)
-        if text then return inner.load(text, path), path end
+        if text then return text, path end
         tried[#tried + 1] = "\n\tno file '" .. path .. "'"
     end
-    return table.concat(tried) .. "\n\tmodules in C are not supported"
+    return nil, table.concat(tried)
+end
+
+local function search(name)
+    local text, where = find(name)
+    if text then return inner.load(text, where), where end
+    return where .. "\n\tmodules in C are not supported"
 end
 
 package.searchers = { package.searchers[1], search }
+
+-- A module that this text requires and that is not there. Of modules only the lines without indentation count: what
+-- they require in a function or on a condition, they can often do without.
+local function missing(text, is_module, seen)
+    for line in text:gmatch("[^\n]+") do
+        local is_certain = line:find("require", 1, true) and not (is_module and line:find("^%s"))
+        local before, name = (is_certain and line or ""):match("^(.-)%f[%w_]require%s*%(?%s*[\"']([%w_%.%-/]+)[\"']")
+        if name and not (before:find("--", 1, true) or line:find("pcall", 1, true) or line:find("..", 1, true))
+            and not (seen[name] or package.loaded[name] or package.preload[name]) then
+            seen[name] = true
+            local module = find(name)
+            local found = not module and name or module and missing(module, true, seen)
+            if found then return found end
+        end
+    end
+end
+
+-- A file that requires a module only within a function is loaded without it. Each call fails then, and an action that
+-- fails lets its request pass: that is said before the first one comes.
+function inner.look_ahead(text, file)
+    local name = missing(text, false, {})
+    if name then
+        inner.call("log", 4, file .. " needs the module '" .. name .. "', which is no file of Lua on 'package.path' " ..
+            "(modules in C are not supported): a function that requires it fails, and its request passes")
+    end
+end
