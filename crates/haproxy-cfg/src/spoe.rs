@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use findings::source::Span;
+use sample::Needs;
 use sample::variables::{Name, Scope};
 
 use crate::arguments::{Args, Fault, bad};
@@ -123,7 +124,9 @@ static MESSAGE: &[&[Keyword<Message>]] = &[&[
     key("event", "<name> [if|unless <condition>]", ANY, |context, it, args| {
         let names = Event::ALL.map(|event| (event.name(), event));
         let event = args.choice(&names)?;
-        it.event = Some((event, context.condition(args)?));
+        let is_late = matches!(event, Event::TcpResponse | Event::HttpResponse);
+        let gone = if is_late { Needs::REQUEST } else { Needs::empty() };
+        it.event = Some((event, context.condition(args)?.map(|it| it.without(gone))));
         Ok(())
     }),
 ]];

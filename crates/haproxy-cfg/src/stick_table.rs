@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use balance::stick::{Data, KeyType, Settings, Store};
+use sample::Needs;
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
@@ -163,5 +164,9 @@ pub(crate) fn rule(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Sti
     };
     let key = context.next_expression(args)?;
     let table = if args.flag("table") { Some(context.table(args)?) } else { None };
-    Ok(StickRule { kind, key, table, when: context.when(args)? })
+    context.missing =
+        if kind == StickKind::StoreResponse { Needs::REQUEST } else { Needs::empty() };
+    let when = context.when(args);
+    context.missing = Needs::empty();
+    Ok(StickRule { kind, key, table, when: when? })
 }

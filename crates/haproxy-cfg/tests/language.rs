@@ -453,6 +453,7 @@ fn rules_on_new_connections_see_no_payload() {
     assert!(rule("tcp-request connection reject if HTTP").contains(never));
     assert!(!rule("tcp-request content reject if HTTP").contains(never));
     assert_eq!(rule("tcp-request session reject if WAIT_END"), "");
+    assert!(rule("http-response deny if { hdr(host) a }").contains("never matches"));
     assert!(rule("tcp-request session set-var(sess.a) req.len").contains("looks at the payload"));
 }
 

@@ -61,12 +61,19 @@ impl Compiler<'_> {
     pub(crate) fn parse(&mut self, text: &str, in_acl: bool) -> Result<Parsed> {
         let name = word_at(text, 0);
         let mut method = None;
-        let source = fetch::find(name).or_else(|| {
+        // As in HAProxy, `hdr` and its kin mean the request in an ACL, also in rules on responses.
+        let find = |name: &str| match name {
+            "hdr" | "hdr_cnt" | "hdr_ip" | "hdr_val" if in_acl => {
+                fetch::find(&format!("req.{name}"))
+            }
+            _ => fetch::find(name),
+        };
+        let source = find(name).or_else(|| {
             let (base, found) = METHODS.iter().find_map(|(suffix, method)| {
                 Some((name.strip_suffix(suffix)?, *method)).filter(|_| in_acl)
             })?;
             method = Some(found);
-            WITH_METHODS.contains(&base).then(|| fetch::find(base))?
+            WITH_METHODS.contains(&base).then(|| find(base))?
         });
         let function = name.strip_prefix("lua.").unwrap_or_default();
         let is_script = self.scripts.fetches.iter().any(|known| known == function);
