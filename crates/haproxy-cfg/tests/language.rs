@@ -458,6 +458,16 @@ fn rules_on_new_connections_see_no_payload() {
 }
 
 #[test]
+fn a_method_that_haproxy_forgets_is_told() {
+    let is_told = |acl: &str| {
+        let loaded = read(&format!("listen l\n mode http\n http-request deny if {{ {acl} /a }}"));
+        loaded.findings.iter().any(|it| it.message.contains("compares the whole text"))
+    };
+    assert!(is_told("path_beg,url_dec"));
+    assert!(!is_told("path_beg") && !is_told("path,url_dec") && !is_told("path_beg,lower -m beg"));
+}
+
+#[test]
 fn an_answer_without_a_body_gets_none() {
     let start = "frontend f\n mode http\n bind :1\n timeout client 1s\n http-request return status";
     let lines = read(&format!("{start} 204 content-type text/plain string x\n")).lines(1);

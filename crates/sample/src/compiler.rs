@@ -55,6 +55,8 @@ pub enum Mention {
     Server(Arc<str>, Arc<str>),
     /// A fetch that never finds anything here.
     Idle(Arc<str>),
+    /// A criterion whose method HAProxy forgets, since a converter follows: `path_beg,lower`.
+    ForgottenMethod(Arc<str>),
 }
 
 /// See above. One for a whole configuration; [`Self::begin`] says when another proxy begins.
@@ -354,6 +356,7 @@ impl<'a> Compiler<'a> {
             let error = Error::new(0..next.len(), format!("a space before converter '{next}'"));
             return Err(error.in_word(1).help("take the space away, or else the comma"));
         }
+        let mut is_forgotten = parsed.method.is_some() && !parsed.program.steps.is_empty();
         let expression = Expression::from(parsed.program);
         let mut method = parsed.method;
         let (mut fold, mut as_map, mut resolve, mut id) = (false, false, true, None);
@@ -385,7 +388,7 @@ impl<'a> Compiler<'a> {
                             .meant(name, Method::ALL.iter().map(|(name, _)| *name))
                             .in_word(place + 1));
                     };
-                    method = Some(found);
+                    (method, is_forgotten) = (Some(found), false);
                 }
                 "--" => break,
                 _ => {
@@ -393,6 +396,9 @@ impl<'a> Compiler<'a> {
                         .help("put '--' before any pattern that begins with '-'"));
                 }
             }
+        }
+        if is_forgotten {
+            self.mentions.push(Mention::ForgottenMethod((*criterion).into()));
         }
         let is_usual = |word: &&str| USUAL_METHODS.iter().any(|it| it.eq_ignore_ascii_case(word));
         let is_mixed = fold

@@ -4,7 +4,7 @@ use sample::Mention;
 
 use super::wrong;
 use crate::context::Context;
-use crate::diagnostics::Consistency;
+use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::model::Config;
 use crate::model::action::Action;
 
@@ -34,6 +34,14 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
         let (is_there, what) = match &mention {
             Mention::Idle(name) => {
                 context.not_acted_on(&format!("{name} (it finds nothing)"), place);
+                continue;
+            }
+            Mention::ForgottenMethod(criterion) => {
+                let message = format!(
+                    "'{criterion}' matches as its name says; behind a converter HAProxy compares \
+                     the whole text, unless '-m' names the method"
+                );
+                context.findings.push(Finding::advice(Usage::Value, message).at(place, ""));
                 continue;
             }
             Mention::Table(name) => (has(name), format!("table '{name}'")),
