@@ -129,8 +129,8 @@ impl Exchange<'_> {
         let renegotiates = within(self.step, tls::renegotiates(&stream)).await;
         let renegotiates = renegotiates.ok_or(Cause::NoAnswer { within: self.step })?;
         let renegotiates = renegotiates.map_err(|error| cause(&error))?;
-        if renegotiates {
-            // Apache waits for our handshake. After close_notify it goes on without, if it may.
+        // Apache waits for our handshake. After close_notify it goes on without, if it may. Others would give up then.
+        if renegotiates && within(self.step, tls::goes_on(&stream)).await.is_none() {
             let _ = timeout(self.step, stream.shutdown()).await;
         }
         let mut response = Response::to(self.version);

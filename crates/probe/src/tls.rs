@@ -176,6 +176,16 @@ pub(crate) async fn renegotiates(stream: &TlsStream<TcpStream>) -> io::Result<bo
     Ok(ContentType::from(kind[0]) == ContentType::Handshake)
 }
 
+/// Waits until something follows that record. It stays unread: the refusal of rustls would make OpenSSL give up.
+pub(crate) async fn goes_on(stream: &TlsStream<TcpStream>) {
+    let mut came = [0; 256];
+    // The last two bytes of a record's header say how many follow.
+    let record = |came: &[u8]| 5 + usize::from(u16::from_be_bytes([came[3], came[4]]));
+    while stream.get_ref().0.peek(&mut came).await.is_ok_and(|count| count <= record(&came)) {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
 #[derive(Debug)]
 struct Client {
     config: Result<Arc<ClientConfig>, TlsFailure>,

@@ -1,6 +1,6 @@
 //! Against a TLS server of our own, which tells what it was asked.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -303,7 +303,7 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
         // It speaks with us, but wants a certificate.
         ("-tls1_2 -Verify 1 -verify_return_error", None),
     ] {
-        let server = OpenSsl::start(&certificates, options);
+        let server = OpenSsl::start(&certificates, &format!("-www {options}"));
         let failure = get(server.address, "/").tls().run().expect_err("it cannot be judged");
         let text = failure.cause.to_string();
         assert_eq!(failure.cause.is_lasting(), wanted.is_some(), "{options}: {text}");
@@ -318,8 +318,8 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
 #[test]
 fn a_server_that_renegotiates_is_not_to_blame() {
     let certificates = Certificates::new();
-    let server = OpenSsl::start(&certificates, "-tls1_2");
-    let page = || get(server.address, "/reneg").tls().within(5_000);
+    let server = OpenSsl::start(&certificates, "-www -tls1_2");
+    let page = || get(server.address, "/reneg").tls().within(2_000);
     page().run().expect("it goes on without, when we have closed our side");
     // With a certificate the answer might have been another.
     let failure = page().status(204, 204).run().expect_err("it cannot be judged");
@@ -328,23 +328,48 @@ fn a_server_that_renegotiates_is_not_to_blame() {
     assert!(get(server.address, "/").tls().run().is_ok());
 }
 
+/// This one asks for a handshake, answers without it, and would give up at close_notify.
+#[test]
+fn an_answer_behind_a_renegotiation_counts_if_no_certificate_would_change_it() {
+    let certificates = Certificates::new();
+    let (fine, dead, unknown) = (Ok(()), Err(false), Err(true));
+    for (status, wanted) in
+        [(200, fine), (403, unknown), (404, dead), (500, unknown), (502, dead), (504, dead)]
+    {
+        let mut server = OpenSsl::start(&certificates, "-tls1_2");
+        let (to, mut input) = (server.address, server.child.stdin.take().expect("its input"));
+        let look = thread::spawn(move || {
+            let verdict = get(to, "/").tls().within(10_000).run();
+            verdict.map(drop).map_err(|failure| failure.cause.is_lasting())
+        });
+        let mut lines = server.output.by_ref().lines().map_while(Result::ok);
+        assert!(lines.any(|line| line.starts_with("GET /")));
+        input.write_all(b"r\n").expect("it takes orders");
+        assert!(lines.any(|line| line.starts_with("SSL_do_handshake")));
+        thread::sleep(Duration::from_millis(200));
+        let answer = format!("HTTP/1.0 {status} X\r\nContent-Length: 0\r\n\r\n");
+        input.write_all(answer.as_bytes()).expect("it sends what it gets");
+        assert_eq!(look.join().expect("a verdict"), wanted, "{status}");
+    }
+}
+
 /// `openssl s_server`
 struct OpenSsl {
     child: std::process::Child,
     address: SocketAddr,
-    /// It may write more.
-    _output: BufReader<std::process::ChildStdout>,
+    output: BufReader<std::process::ChildStdout>,
 }
 
 impl OpenSsl {
     fn start(certificates: &Certificates, options: &str) -> Self {
-        let mut child = std::process::Command::new("openssl")
-            .args(["s_server", "-www", "-accept", "127.0.0.1:0"])
+        let mut child = std::process::Command::new("stdbuf")
+            .args(["-oL", "openssl", "s_server", "-accept", "127.0.0.1:0"])
             .arg("-cert")
             .arg(certificates.file("good.pem"))
             .arg("-key")
             .arg(certificates.file("good.key"))
             .args(options.split(' '))
+            .stdin(std::process::Stdio::piped())
             .stdout(std::process::Stdio::piped())
             .stderr(std::process::Stdio::null())
             .spawn()
@@ -356,7 +381,7 @@ impl OpenSsl {
             .map_while(Result::ok)
             .find_map(|line| line.strip_prefix("ACCEPT ")?.parse().ok())
             .expect("it says where it listens");
-        Self { child, address, _output: output }
+        Self { child, address, output }
     }
 }
 
