@@ -229,7 +229,7 @@ impl Context<'_> {
         let c = &mut common;
         let kind = match check {
             Check::Tcp => CheckerKind::Tcp(self.without_words(block, check, c)),
-            Check::Ping => CheckerKind::Ping(self.without_words(block, check, c)),
+            Check::Ping => self.ping(block, c),
             Check::Http | Check::Ssl => self.web(block, check, c, ssl)?,
             Check::Smtp => self.smtp(block, c),
             Check::Dns => self.dns(block, c),
@@ -256,6 +256,16 @@ impl Context<'_> {
     fn without_words(&mut self, block: &Item, check: Check, common: &mut Common) -> Target {
         self.lines(block, check, common, &mut (), |_, (), _, _, _| false);
         common.target.clone()
+    }
+
+    fn ping(&mut self, block: &Item, common: &mut Common) -> CheckerKind {
+        for item in block.items().iter().filter(|item| &*item.keyword == "bindto") {
+            Language::NoEffect
+                .advice("`bindto` has no effect in a PING_CHECK, as in Keepalived")
+                .at(item.keyword.span, "the kernel chooses our address")
+                .report_to(self);
+        }
+        CheckerKind::Ping(self.without_words(block, Check::Ping, common))
     }
 
     fn smtp(&mut self, block: &Item, common: &mut Common) -> CheckerKind {

@@ -53,6 +53,20 @@ fn the_checks_of_a_server_that_is_left_out_go_with_it() {
 }
 
 #[test]
+fn bindto_of_an_echo_is_told_to_have_no_effect() {
+    for (check, wanted) in [("PING_CHECK", 1), ("TCP_CHECK", 0)] {
+        let lowered = read(&format!(
+            "virtual_server 192.0.2.1 80 {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
+             real_server 203.0.113.9 80 {{\n {check} {{\n bindto 203.0.113.1\n }}\n }}\n}}\n"
+        ));
+        let idle = Code::Language(Language::NoEffect);
+        assert_eq!(lowered.diagnostics.iter().filter(|it| it.code == idle).count(), wanted);
+        // Nothing that `-t` minds.
+        assert_eq!(codes(&lowered), []);
+    }
+}
+
+#[test]
 fn void_checkers_are_left_out() {
     for checker in [
         "HTTP_GET {\n }",
