@@ -139,7 +139,7 @@ fn block(vs: &VirtualServer, p: usize) -> out::RealServer {
     };
     out::RealServer {
         forwarding: method(settings.forwarding).to_owned(),
-        written_ports: settings.written_ports.to_vec(),
+        written_ports: settings.written_ports().to_vec(),
         inhibit: settings.inhibit_on_failure,
         upper_threshold: settings.upper_threshold,
         lower_threshold: settings.lower_threshold,

@@ -433,7 +433,7 @@ impl Context<'_> {
         // How many servers a name is, nobody knows yet.
         let named = vs.real_servers.iter().any(|server| server.address().is_none());
         let weights = vs.real_servers.iter().flat_map(|server| {
-            server.further_weights.iter().copied().chain([server.weight.unwrap_or(1)])
+            server.further_weights().iter().copied().chain([server.weight.unwrap_or(1)])
         });
         let total = if named { u32::MAX } else { weights.fold(0, u32::saturating_add) };
         let title = Title(&vs.service);

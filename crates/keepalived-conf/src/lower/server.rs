@@ -81,7 +81,9 @@ impl Context<'_> {
         };
         // Checks go where the line says, also if clients come to another port.
         let looked_at = if written == server.port { 0 } else { written };
-        server.written_ports = (looked_at != 0).then_some(looked_at).into_iter().collect();
+        if looked_at != 0 {
+            server.other_ports.get_or_insert_default().written = [looked_at].into();
+        }
         let mut checkers = Vec::with_capacity(checks.len());
         for (item, check) in checks {
             let read = self.checker(item, check, &settings, looked_at, defaults.ssl);
@@ -97,10 +99,10 @@ impl Context<'_> {
         }
         if let Use::ChecksFor(first) = used {
             let first = &mut vs.real_servers[first];
-            first.written_ports = [&*first.written_ports, &*server.written_ports].concat().into();
-            first.further_weights =
-                [&*first.further_weights, &[server.weight.unwrap_or(1)]].concat().into();
-            let block = first.further_weights.len();
+            let others = first.other_ports.get_or_insert_default();
+            others.written = [&*others.written, server.written_ports()].concat().into();
+            others.weights = [&*others.weights, &[server.weight.unwrap_or(1)]].concat().into();
+            let block = others.weights.len();
             let joined = checkers.drain(..).map(|it| Checker { block, ..it });
             first.checkers = first.checkers.iter().cloned().chain(joined).collect();
         }

@@ -184,12 +184,10 @@ pub struct RealServer {
     pub host: Host,
     /// Its port: the service's unless forwarding is NAT. 0: every port, or by an SRV record.
     pub port: u16,
-    /// Other ports that its blocks name, which only NAT could send clients to.
-    pub written_ports: Box<[u16]>,
     /// `weight`, 0..=2³¹−1, here or in the virtual server. `None`: what an SRV record says, or 1.
     pub weight: Option<u32>,
-    /// The weights of further blocks that name it with other ports, which only NAT tells apart.
-    pub further_weights: Box<[u32]>,
+    /// What its blocks say of other ports, if anything.
+    pub other_ports: Option<Box<OtherPorts>>,
     /// `lvs_method`.
     pub forwarding: Forwarding,
     /// `uthreshold`: connections above which it gets no more; 0: none.
@@ -216,15 +214,35 @@ pub struct RealServer {
     pub span: NotCompared<Span>,
 }
 
+/// The ports of a real server that only NAT could tell apart, and send clients to.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct OtherPorts {
+    /// Those that its blocks name, but for the one that clients come to.
+    pub written: Box<[u16]>,
+    /// The weights of its blocks behind the first.
+    pub weights: Box<[u32]>,
+}
+
 impl RealServer {
+    /// See [`OtherPorts::written`].
+    #[must_use]
+    pub fn written_ports(&self) -> &[u16] {
+        self.other_ports.as_ref().map_or(&[], |it| &it.written)
+    }
+
+    /// See [`OtherPorts::weights`].
+    #[must_use]
+    pub fn further_weights(&self) -> &[u32] {
+        self.other_ports.as_ref().map_or(&[], |it| &it.weights)
+    }
+
     /// What the real servers of a virtual server begin as, before it says anything.
     pub(crate) fn template() -> Self {
         Self {
             host: Host::Address(Ipv4Addr::UNSPECIFIED.into()),
             port: 0,
             weight: None,
-            written_ports: Box::default(),
-            further_weights: Box::default(),
+            other_ports: None,
             forwarding: Forwarding::Nat,
             upper_threshold: 0,
             lower_threshold: 0,
