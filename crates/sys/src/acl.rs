@@ -11,8 +11,6 @@ use crate::ffi::check_size;
 const HEADER: usize = 4;
 /// Tag, permissions, id.
 const ENTRY: usize = 8;
-/// The kernel's limit for an extended attribute.
-const MOST_BYTES: usize = 65_536;
 
 const USER: u16 = 0x02;
 const GROUP: u16 = 0x08;
@@ -27,11 +25,15 @@ const EXECUTE: u16 = 1;
 pub fn executors(path: &Path) -> io::Result<(Vec<u32>, Vec<u32>)> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let name = c"system.posix_acl_access";
-    let mut list = vec![0_u8; MOST_BYTES];
-    // SAFETY: both strings end with a zero; the pointer and the length describe `list`.
-    let length = check_size(unsafe {
-        libc::lgetxattr(path.as_ptr(), name.as_ptr(), list.as_mut_ptr().cast(), list.len())
-    })?;
+    let read = |list: &mut [u8]| {
+        // SAFETY: both strings end with a zero; the pointer and the length describe `list`.
+        check_size(unsafe {
+            libc::lgetxattr(path.as_ptr(), name.as_ptr(), list.as_mut_ptr().cast(), list.len())
+        })
+    };
+    // Without room the kernel says how much it needs. Mostly there is no list.
+    let mut list = vec![0_u8; read(&mut [])?];
+    let length = read(&mut list)?;
     let entries = list.get(HEADER..length).unwrap_or_default().chunks_exact(ENTRY);
     let executing = entries.filter(|it| u16::from_le_bytes([it[2], it[3]]) & EXECUTE != 0);
     let ids = |tag: u16| -> Vec<u32> {
