@@ -289,7 +289,7 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
     let service = read(folder.join("cgroup")).and_then(|groups| service(&groups));
     // Where Keepalived looks for its file depends on how it was built.
     let command_line = read(folder.join("cmdline")).filter(|_| role == "haproxy" || is_ours(&file));
-    let lost_file = command_line.and_then(|it| lost_file(role, &it));
+    let lost_file = command_line.and_then(|it| lost_file(role, &it, &folder.join("root")));
     Some(Program {
         role,
         pid,
@@ -307,8 +307,8 @@ fn is_replaced(program: &Path) -> bool {
     name.is_some_and(|it| Path::new(it).exists())
 }
 
-/// The first file of a daemon's command line that is gone.
-fn lost_file(role: &str, command_line: &str) -> Option<PathBuf> {
+/// The first file of a daemon's command line that is gone: here, and below its `root`, which may be a container's.
+fn lost_file(role: &str, command_line: &str, root: &Path) -> Option<PathBuf> {
     let args: Vec<String> =
         command_line.split_terminator('\0').skip(1).map(str::to_owned).collect();
     let files = if role == "haproxy" {
@@ -316,10 +316,14 @@ fn lost_file(role: &str, command_line: &str) -> Option<PathBuf> {
         options.files
     } else {
         let Ok(keepalived::Action::Run(options)) = keepalived::parse(&args) else { return None };
-        // `keepalived role …` reads no file.
-        options.unexpected.is_empty().then(|| vec![options.config])?
+        // `keepalived role …` reads no file, and a pattern is not the name of one.
+        let is_pattern = options.config.to_string_lossy().contains(['*', '?', '[', '{']);
+        (options.unexpected.is_empty() && !is_pattern).then(|| vec![options.config])?
     };
-    files.into_iter().find(|it| it.is_absolute() && matches!(it.try_exists(), Ok(false)))
+    let is_gone = |file: &Path| matches!(file.try_exists(), Ok(false));
+    files.into_iter().find(|file| {
+        file.strip_prefix("/").is_ok_and(|below| is_gone(file) && is_gone(&root.join(below)))
+    })
 }
 
 /// The service of a process by its control groups.
@@ -356,6 +360,17 @@ mod tests {
         let text = "After=standfast.service\n#Wants=standfast.service\nBindsTo=a.service haproxy.service\n\
                     ExecStartPre=/usr/sbin/keepalived -t\nExecStartPre=-/usr/sbin/haproxy -c\n";
         assert_eq!(needs(text), ["haproxy", "keepalived"]);
+    }
+
+    #[test]
+    fn a_pattern_or_a_file_of_a_container_is_not_lost() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("inside.conf"), "").unwrap();
+        let is_lost = |file| {
+            lost_file("keepalived", &format!("keepalived\0-f\0{file}\0"), root.path()).is_some()
+        };
+        let files = ["/gone.conf", "/inside.conf", "/etc/*.conf", "relative.conf"];
+        assert_eq!(files.map(is_lost), [true, false, false, false]);
     }
 
     #[test]
