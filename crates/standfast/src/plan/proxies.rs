@@ -149,9 +149,10 @@ fn ports(address: &str) -> Option<RangeInclusive<u16>> {
     Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
-/// A variable or an inherited socket may stand for any port.
+/// A variable, an inherited socket, or a port that is not written plainly (`:80#web`) may stand for any.
 fn may_have(address: &str, port: u16) -> bool {
-    ports(address).map_or(address.contains('$') || address.contains("fd@"), |it| it.contains(&port))
+    ports(address)
+        .map_or(address.contains(['$', ':']) || address.contains("fd@"), |it| it.contains(&port))
 }
 
 fn differences(
@@ -379,6 +380,7 @@ mod tests {
         assert_eq!([":80", "/run/a"].map(count), [1, 1]);
         let own = format!(":80,*:{}", address.port());
         assert_eq!([&own, ":1024-65535", "\":${PORT}\""].map(count), [0, 0, 0]);
+        assert_eq!(count(&format!("{address}#web")), 0);
     }
 
     #[test]
