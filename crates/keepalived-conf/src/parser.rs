@@ -432,7 +432,8 @@ impl Parser<'_, '_> {
         diagnostic = match next {
             Some(span) => diagnostic
                 .also(span, "this block can only stand outside all others")
-                .help("write a `}` before it; it is read as if there were one"),
+                .help("write a `}` before it; it is read as if there were one")
+                .help("Keepalived reads on in the open block: mend all nodes before one changes"),
             None => diagnostic.help("write a `}` where it ends"),
         };
         diagnostic.report_to(self.source);

@@ -45,6 +45,8 @@ error[SF0101]: a `}` is missing
   | ------------- this block can only stand outside all others
   |
   = help: write a `}` before it; it is read as if there were one
+  = help: Keepalived reads on in the open block: mend all nodes before one
+          changes
 ",
     );
 }
