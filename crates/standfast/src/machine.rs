@@ -82,13 +82,22 @@ fn problem(finding: &Finding) -> ScriptProblem {
     }
 }
 
-/// A finding if the first line of a script names a program that does not exist.
+/// A finding if the first line of a script names no program, or one that does not exist.
 fn missing_interpreter(script: &Path) -> Option<ScriptFinding> {
     // The kernel reads no more of it.
     const FIRST_LINE: u64 = 256;
     let mut head = Vec::new();
     sys::fsafe::open(script).ok()?.take(FIRST_LINE).read_to_end(&mut head).ok()?;
-    let head = String::from_utf8_lossy(head.strip_prefix(b"#!")?);
+    let Some(head) = head.strip_prefix(b"#!").map(String::from_utf8_lossy) else {
+        let is_text = !head.contains(&0);
+        return is_text.then(|| ScriptFinding {
+            problem: ScriptProblem::NoFirstLine,
+            message: format!("{} does not begin with `#!`", script.display()),
+            remedy: "it may never have run: try it, and make `#!/bin/bash` or the like its very \
+                     first line"
+                .to_owned(),
+        });
+    };
     let interpreter = head.split('\n').next()?.split([' ', '\t']).find(|word| !word.is_empty())?;
     if !matches!(Path::new(interpreter).try_exists(), Ok(false)) {
         return None;

@@ -52,6 +52,8 @@ pub enum ScriptProblem {
     NoUser,
     /// The interpreter in its first line does not exist: each run fails.
     NoInterpreter,
+    /// It is text without a `#!` line: `/bin/sh` runs it.
+    NoFirstLine,
     /// Somebody other than root may change what root runs.
     Insecure,
     /// Its path is relative.

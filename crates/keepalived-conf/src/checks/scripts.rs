@@ -210,7 +210,7 @@ fn report(
             || (finding.problem == ScriptProblem::Insecure && model.global.script_security);
         let code = match finding.problem {
             ScriptProblem::NotRunnable | ScriptProblem::NoUser => Scripts::NotRunnable,
-            ScriptProblem::NoInterpreter => Scripts::NoInterpreter,
+            ScriptProblem::NoInterpreter | ScriptProblem::NoFirstLine => Scripts::NoInterpreter,
             ScriptProblem::Insecure => Scripts::Insecure,
             // Said already, whatever machine the file is for.
             ScriptProblem::Relative | ScriptProblem::ShellSyntax => continue,
@@ -227,6 +227,9 @@ fn report(
             code.warning(finding.message.clone()).at(command.span, "run by root")
         } else if finding.problem == ScriptProblem::NoInterpreter {
             code.warning(finding.message.clone()).at(command.span, "each run fails")
+        } else if finding.problem == ScriptProblem::NoFirstLine {
+            code.warning(finding.message.clone())
+                .at(command.span, "/bin/sh runs it here; Debian's Keepalived does not run it")
         } else {
             code.advice(finding.message.clone()).at(command.span, "")
         };

@@ -190,6 +190,10 @@ fn interpreter(stage: &mut Stage) {
     assert!(windows.contains("/run/chk needs /bin/sh\\r, which does not exist"), "{windows}");
     assert!(said("#! /usr/bin/nothing -e\n").contains("SF0710"));
     assert!(!said("#! /bin/sh -e\n").contains("SF0710"));
+    let late = said("# a check\n#!/bin/bash\n[[ -d /etc ]]\n");
+    assert!(late.contains("warning[SF0710]: /run/chk does not begin with `#!`"), "{late}");
+    let program = shell(stage, "cp /bin/true chk; standfast check a.conf || true", "");
+    assert!(!program.contains("SF0710"), "{program}");
 }
 
 fn pipes(stage: &mut Stage) {
