@@ -223,6 +223,18 @@ fn addresses_and_the_interface() {
 }
 
 #[test]
+fn a_check_that_is_bound_to_a_missing_interface() {
+    let told = |name: &str| {
+        let text = format!(
+            "virtual_server 192.0.2.9 80 {{\n protocol TCP\n real_server 192.0.2.3 80 {{\n \
+             PING_CHECK {{\n bind_if {name}\n }}\n }}\n}}\n"
+        );
+        found_with(&text, &Machine::new()).iter().any(|it| it.starts_with("no-such-interface"))
+    };
+    assert!(told("eth7") && !told("eth0"));
+}
+
+#[test]
 fn interfaces_that_do_not_exist() {
     let other = instance("").replace("eth0", "eth7");
     assert_eq!(found_with(&other, &Machine::new()), ["no-such-interface: eth7"]);

@@ -129,6 +129,19 @@ impl CheckerKind {
         matches!(self, Self::File(_) | Self::Bfd(_))
     }
 
+    /// The interfaces that its `bind_if` lines name.
+    pub fn interfaces(&self) -> impl Iterator<Item = &str> {
+        let targets: &[Target] = match self {
+            Self::Tcp(target) | Self::Ping(target) => std::slice::from_ref(target),
+            Self::Http(http) => std::slice::from_ref(&http.target),
+            Self::Dns(dns) => std::slice::from_ref(&dns.target),
+            Self::Udp(udp) => std::slice::from_ref(&udp.target),
+            Self::Smtp(smtp) => &smtp.targets,
+            Self::Misc(_) | Self::File(_) | Self::Bfd(_) => &[],
+        };
+        targets.iter().filter_map(|target| target.interface.as_deref())
+    }
+
     /// Where it connects, if it does; only an `SMTP_CHECK` has several places.
     pub fn targets(&mut self) -> &mut [Target] {
         match self {

@@ -7,8 +7,8 @@ use findings::source::Span;
 use netlink::ipvs::Protocol;
 use rustc_hash::FxHashMap;
 
-use super::{Environment, Subject};
-use crate::diagnostic::{Balancing, Diagnostic, IntoDiagnostic};
+use super::{Environment, Interface, Subject};
+use crate::diagnostic::{Addresses, Balancing, Diagnostic, IntoDiagnostic};
 use crate::model::balancer::{RealServer, Service};
 use crate::model::checker::{Checker, CheckerKind};
 use crate::model::{Family, Name, VirtualServer};
@@ -34,6 +34,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     }
     twice(&subject.model.virtual_servers, found);
     client_certificate(subject, found);
+    missing_interfaces(subject, found);
     let has_ca = subject.model.ssl.as_ref().is_some_and(|ssl| ssl.ca.is_some());
     unverified.tell(found, |several| {
         let advice = Balancing::Unverified
@@ -51,6 +52,30 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
             .advice(format!("nothing checks {several}"))
             .help("add a check, at least `TCP_CHECK { }`; without one a dead server stays")
     });
+}
+
+/// Interfaces of `bind_if` that are missing, each at the first server that names it.
+fn missing_interfaces(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+    let mut seen = Vec::new();
+    for server in subject.model.virtual_servers.iter().flat_map(|vs| &vs.real_servers) {
+        for name in server.checkers.iter().flat_map(|check| check.kind.interfaces()) {
+            if seen.contains(&name) {
+                continue;
+            }
+            seen.push(name);
+            if subject.environment.interface(name) == Interface::Missing
+                && !subject.model.own_devices().any(|own| own == name)
+            {
+                Addresses::NoInterface
+                    .warning(format!("there is no interface {name} for `bind_if`"))
+                    .at(server.span.0, "until there is, its check has no result")
+                    .help(
+                        "Keepalived ignores `bind_if` in PING_CHECK and UDP_CHECK; here it counts",
+                    )
+                    .report_to(found);
+            }
+        }
+    }
 }
 
 /// All SSL_GET checks show what the block `SSL` says.
