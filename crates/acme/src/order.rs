@@ -139,6 +139,7 @@ pub struct Failure {
     /// The authority does not want to hear of us before.
     pub retry_after: Option<Duration>,
     temporary: bool,
+    misdirected: bool,
 }
 
 impl Failure {
@@ -149,7 +150,12 @@ impl Failure {
             text.chars().map(|it| if it.is_control() { ' ' } else { it }).take(500).collect()
         };
         let (step, why) = (one_line(step.into()), one_line(why.into()));
-        Self { step, why, retry_after: None, temporary: false }
+        Self { step, why, retry_after: None, temporary: false, misdirected: false }
+    }
+
+    /// The authority came to the address of a name, and did not find the proof: another machine may have that address.
+    pub fn misdirected(step: impl Into<String>, why: impl Into<String>) -> Self {
+        Self { misdirected: true, ..Self::refused(step, why) }
     }
 
     /// It was not there, or not able to answer.
@@ -160,6 +166,11 @@ impl Failure {
     /// It may go away soon by itself.
     pub fn is_temporary(&self) -> bool {
         self.temporary
+    }
+
+    /// It may go away when this machine gets another address.
+    pub fn is_misdirected(&self) -> bool {
+        self.misdirected
     }
 }
 
@@ -433,7 +444,11 @@ impl Order {
                     let challenges = said["challenges"].as_array().into_iter().flatten();
                     let why = challenges.filter_map(|it| explained(&it["error"])).next();
                     let why = why.unwrap_or_else(|| format!("the authority calls it '{other}'"));
-                    return Err(Failure::refused(doing, why));
+                    let failure = match self.plan.challenge {
+                        ChallengeKind::Dns => Failure::refused(doing, why),
+                        _ => Failure::misdirected(doing, why),
+                    };
+                    return Err(Failure { retry_after: answer.retry_after, ..failure });
                 }
             },
             Step::Ready | Step::Finalize | Step::Made => {

@@ -5,6 +5,11 @@ use crate::order::Failure;
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
+/// A new address brings no attempt while so many have failed within such a time. Let's Encrypt allows five failures an
+/// hour, and suspends a name after about a thousand in a row.
+const MOST_FAILURES: [(usize, i64); 2] = [(5, HOUR), (12, DAY)];
+/// Until the neighbours know where an address has gone.
+const SETTLED: i64 = 3;
 
 /// When the next attempt comes, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +20,8 @@ pub struct Schedule {
     ended: Option<i64>,
     /// Attempts that failed since the last certificate.
     failures: u32,
+    /// When those of the last day ended, the newest last.
+    recent: Vec<i64>,
     /// What the last one failed of.
     last: Option<Failure>,
 }
@@ -25,19 +32,25 @@ fn renewal(from: i64, until: i64) -> i64 {
     if whole > 0 { until - whole / 12 } else { until - 7 * DAY }
 }
 
+/// How long the authority does not want to hear of us.
+fn wished_pause(failure: &Failure) -> i64 {
+    let wish = failure.retry_after.map_or(0, |it| i64::try_from(it.as_secs()).unwrap_or(DAY));
+    wish.min(7 * DAY)
+}
+
 impl Schedule {
     /// For a certificate with these dates, in seconds after 1970. `None`: there is none, so that one is needed
     /// at once.
     pub fn new(dates: Option<(i64, i64)>) -> Self {
         let next = dates.map_or(0, |(from, until)| renewal(from, until));
-        Self { next, ended: None, failures: 0, last: None }
+        Self { next, ended: None, failures: 0, recent: Vec::new(), last: None }
     }
 
     /// A new certificate with these dates is there.
     pub fn succeeded(&mut self, from: i64, until: i64, now: i64) {
         // An authority whose certificates are over at once must not be asked without end.
         let next = renewal(from, until).max(now + MINUTE);
-        *self = Self { next, ended: Some(now), failures: 0, last: None };
+        *self = Self { next, ended: Some(now), failures: 0, recent: Vec::new(), last: None };
     }
 
     /// An attempt failed. Who cannot be reached is tried again soon; an authority that said no counts
@@ -48,8 +61,9 @@ impl Schedule {
             false => &[2 * MINUTE, 10 * MINUTE, 30 * MINUTE, HOUR, 3 * HOUR, 6 * HOUR],
         };
         let step = steps[(self.failures as usize).min(steps.len() - 1)];
-        let wish = failure.retry_after.map_or(0, |it| i64::try_from(it.as_secs()).unwrap_or(DAY));
-        self.next = now + step.max(wish.min(7 * DAY));
+        self.next = now + step.max(wished_pause(&failure));
+        self.recent.retain(|it| now - it <= DAY);
+        self.recent.push(now);
         self.ended = Some(now);
         self.failures += 1;
         self.last = Some(failure);
@@ -58,9 +72,29 @@ impl Schedule {
     /// If the clock has been set back since the last attempt, the pause after that gets no longer by it.
     pub fn follow_clock(&mut self, now: i64) {
         if let Some(ended) = self.ended.filter(|ended| *ended > now) {
-            self.next -= ended - now;
+            for time in self.recent.iter_mut().chain([&mut self.next]) {
+                *time -= ended - now;
+            }
             self.ended = Some(now);
         }
+    }
+
+    /// Whether the next attempt comes earlier if the machine gains an address.
+    pub fn awaits_address(&self) -> bool {
+        self.last.as_ref().is_some_and(Failure::is_misdirected)
+    }
+
+    /// The machine has gained an address, as in a failover. If it may have lacked that, the next attempt comes as soon as
+    /// the authority bears it: addresses can come and go all day.
+    pub fn gained_address(&mut self, now: i64) {
+        let Some(failure) = self.last.as_ref().filter(|it| it.is_misdirected()) else { return };
+        let mut soonest = (now + SETTLED).max(self.ended.unwrap_or(now) + wished_pause(failure));
+        for (most, within) in MOST_FAILURES {
+            if let Some(oldest) = self.recent.iter().nth_back(most - 1) {
+                soonest = soonest.max(oldest + within + 1);
+            }
+        }
+        self.next = self.next.min(soonest);
     }
 
     /// Somebody wants it now.
@@ -107,6 +141,66 @@ mod tests {
         schedule.succeeded(DAY, 91 * DAY, 400 * DAY);
         schedule.follow_clock(DAY);
         assert_eq!(schedule.next(), DAY + MINUTE);
+    }
+
+    fn elsewhere() -> Failure {
+        Failure::misdirected("the authority checks", "404")
+    }
+
+    #[test]
+    fn a_failover_brings_an_attempt_at_once_however_long_the_node_was_backup() {
+        let mut schedule = Schedule::new(None);
+        for _ in 0..40 {
+            let now = schedule.next();
+            schedule.failed(elsewhere(), now);
+            assert!(schedule.awaits_address());
+            let mut master = schedule.clone();
+            master.gained_address(now + 1);
+            assert_eq!(master.next(), now + 1 + SETTLED);
+        }
+    }
+
+    #[test]
+    fn an_address_hurries_neither_other_failures_nor_a_renewal_nor_the_authority() {
+        let mut patient = elsewhere();
+        patient.retry_after = Some(Duration::from_secs(100));
+        for (failure, next) in [(Failure::refused("the order", "no"), 2 * MINUTE), (patient, 100)] {
+            let mut schedule = Schedule::new(None);
+            schedule.failed(failure, 0);
+            schedule.gained_address(1);
+            assert_eq!(schedule.next(), next);
+            schedule.succeeded(0, 12 * DAY, next);
+            schedule.gained_address(next);
+            assert_eq!((schedule.next(), schedule.awaits_address()), (11 * DAY, false));
+        }
+    }
+
+    #[test]
+    fn addresses_that_come_and_go_stay_within_the_authoritys_limits() {
+        for every in [1, 7, 100, 700, 2000, 10_000] {
+            let (mut schedule, mut attempts) = (Schedule::new(None), Vec::new());
+            for now in 0..4 * DAY {
+                if now >= schedule.next() {
+                    attempts.push(now);
+                    schedule.failed(elsewhere(), now);
+                } else if now % every == 0 {
+                    schedule.gained_address(now);
+                }
+            }
+            assert!(attempts.windows(6).all(|it| it[5] - it[0] > HOUR), "{attempts:?}");
+            assert!(attempts.windows(17).all(|it| it[16] - it[0] > DAY), "{attempts:?}");
+        }
+    }
+
+    #[test]
+    fn failures_by_a_clock_that_was_ahead_count_for_an_hour_only() {
+        let mut schedule = Schedule::new(None);
+        for _ in 0..5 {
+            schedule.failed(elsewhere(), 400 * DAY);
+        }
+        schedule.follow_clock(0);
+        schedule.gained_address(0);
+        assert_eq!(schedule.next(), HOUR + 1);
     }
 
     #[test]

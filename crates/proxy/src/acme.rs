@@ -13,10 +13,12 @@
 //! | `managed` | what is known of each certificate, for `acme status` |
 //! | `challenges` | what proves at the moment that a name is ours |
 //! | `client` | requests to an authority |
+//! | `addresses` | whether this machine has gained an address |
 //! | `nodes` | other nodes with the same address |
 //! | `renewer` | the course of one certificate |
 //! | `stapling` | what authorities say of certificates (OCSP), whoever has ordered them |
 
+mod addresses;
 pub(crate) mod challenges;
 mod client;
 mod managed;

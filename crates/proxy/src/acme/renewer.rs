@@ -13,6 +13,7 @@ use status::Severity;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::addresses::Addresses;
 use super::client::Client;
 use super::managed::{ManagedCertificate, ORIGIN};
 use super::{Keeper, challenges, now};
@@ -29,6 +30,8 @@ const MOST: usize = 4;
 const LONGEST: i64 = 3600;
 /// When a file is tried again that could not be written.
 const AGAIN: i64 = 600;
+/// How often we look for a new address while an order may lack one.
+const LOOK: Duration = Duration::from_secs(3);
 /// How long somebody may take to put records into a domain: the authority forgets the order then.
 const BY_HAND: Duration = Duration::from_secs(24 * 3600);
 
@@ -39,28 +42,38 @@ pub(super) struct Renewer {
     places: Semaphore,
     /// Keys of accounts that we have made, by their files.
     accounts: RefCell<BTreeMap<PathBuf, Arc<Key>>>,
+    addresses: RefCell<Addresses>,
 }
 
 /// Looks after a certificate as long as the task lives.
 pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renewer>) {
+    let mut gains = renewer.gains();
     loop {
         renewer.save(&certificate);
         renewer.restore(&certificate);
         let stopped = renewer.running.world().config.global.orders_no_certificates;
-        let (due, unsaved) = {
+        let (due, unsaved, awaits_address) = {
             let mut state = lock(&certificate.state);
             state.schedule.follow_clock(now());
             let due = if stopped && !state.ordered { i64::MAX } else { state.schedule.next() };
-            (due, state.unsaved.is_some())
+            (due, state.unsaved.is_some(), !stopped && state.schedule.awaits_address())
         };
         let left = due.saturating_sub(now());
         if left > 0 {
             let most = if unsaved { AGAIN } else { LONGEST };
             let pause = Duration::from_secs(left.min(most).unsigned_abs());
+            let news = async {
+                match awaits_address {
+                    true => renewer.await_address(&certificate, &mut gains).await,
+                    false => certificate.soon.notified().await,
+                }
+            };
             // Both mean that everything is looked at again.
-            let _ = timeout(pause, certificate.soon.notified()).await;
+            let _ = timeout(pause, news).await;
             continue;
         }
+        // An address that comes during the attempt may be too late for it.
+        gains = renewer.gains();
         renewer.renew(&certificate).await;
     }
 }
@@ -68,7 +81,24 @@ pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renew
 impl Renewer {
     pub(super) fn new(running: Arc<dyn Running>, keeper: Option<Arc<dyn Keeper>>) -> Self {
         let (places, accounts) = (Semaphore::new(MOST), RefCell::default());
-        Self { running, keeper, places, accounts }
+        Self { running, keeper, places, accounts, addresses: RefCell::default() }
+    }
+
+    fn gains(&self) -> u64 {
+        self.addresses.borrow_mut().gains()
+    }
+
+    /// Waits until the certificate may be due earlier, which it also is when the machine has more gains than `seen`.
+    async fn await_address(&self, certificate: &ManagedCertificate, seen: &mut u64) {
+        while timeout(LOOK, certificate.soon.notified()).await.is_err() {
+            let gains = self.gains();
+            if std::mem::replace(seen, gains) != gains {
+                let schedule = &mut lock(&certificate.state).schedule;
+                schedule.follow_clock(now());
+                schedule.gained_address(now());
+                return;
+            }
+        }
     }
 
     fn say(&self, certificate: &ManagedCertificate, level: u8, text: &str) {
