@@ -303,6 +303,8 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
         option("domains", "<domains>", |_, it, args| {
             let word = args.need("a comma-separated list of domains")?;
             let names = word.text.trim_matches('"').split(',').map(str::trim);
+            // Authorities refuse the dot that ends a name in a zone's file.
+            let names = names.map(|name| name.strip_suffix('.').unwrap_or(name));
             for name in names.filter(|name| !name.is_empty()) {
                 let plain = name.strip_prefix("*.").unwrap_or(name);
                 let fits = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
