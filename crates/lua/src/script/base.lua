@@ -126,13 +126,20 @@ end
 
 package.searchers = { package.searchers[1], search }
 
+-- Whether what follows this beginning of a line is neither in a comment nor in a string, nor the name of a field.
+local function begins_code(before)
+    local bare = before:gsub("([\"']).-%1", "")
+    return not (bare:find("--", 1, true) or bare:find("[\"']") or bare:find("[%.:]$"))
+end
+
 -- A module that this text requires and that is not there. Of modules only the lines without indentation count: what
 -- they require in a function or on a condition, they can often do without.
 local function missing(text, is_module, seen)
-    for line in text:gmatch("[^\n]+") do
+    if not text:find("require", 1, true) then return end
+    for line in text:gsub("%-%-%[(=*)%[.-%]%1%]", ""):gmatch("[^\n]+") do
         local is_certain = line:find("require", 1, true) and not (is_module and line:find("^%s"))
         local before, name = (is_certain and line or ""):match("^(.-)%f[%w_]require%s*%(?%s*[\"']([%w_%.%-/]+)[\"']")
-        if name and not (before:find("--", 1, true) or line:find("pcall", 1, true) or line:find("..", 1, true))
+        if name and begins_code(before) and not (line:find("pcall", 1, true) or line:find("..", 1, true))
             and not (seen[name] or package.loaded[name] or package.preload[name]) then
             seen[name] = true
             local module = find(name)
