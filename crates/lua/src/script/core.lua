@@ -149,6 +149,7 @@ function core.match_addr(one, other)
 end
 
 function core.tokenize(text, separators, noblank)
+    if type(text) == "number" then text = tostring(text) end
     local list, from = {}, 1
     for at = 1, #text + 1 do
         if at > #text or separators:find(text:sub(at, at), 1, true) then

@@ -411,13 +411,17 @@ fn look(
     }])
 }
 
-fn start_line(head: &Head) -> Datum {
-    let version: &str = match head.version() {
+/// The version of a message, as scripts see it.
+pub(super) fn version(head: &Head) -> &'static str {
+    match head.version() {
         http::Version::Http10 => "HTTP/1.0",
         http::Version::Http2 => "HTTP/2.0",
         _ => "HTTP/1.1",
-    };
-    let (status, version) = (head.status(), ("version", version.into()));
+    }
+}
+
+fn start_line(head: &Head) -> Datum {
+    let (status, version) = (head.status(), ("version", version(head).into()));
     match status {
         0 => words([("method", head.method().into()), ("uri", head.target().into()), version]),
         _ => {

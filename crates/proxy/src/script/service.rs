@@ -233,7 +233,7 @@ impl Applet {
             // As in HAProxy, what has come so far: scripts read no body whose length is 0.
             _ => crate::headers::payload(self.side.input.bytes(), framing).len() as i64,
         };
-        let version = if request.version() == Version::Http10 { "HTTP/1.0" } else { "HTTP/1.1" };
+        let version = super::host::version(request);
         Ok(Datum::Table(vec![
             ("method".into(), request.method().into()),
             ("version".into(), version.into()),
