@@ -493,8 +493,12 @@ impl Session {
             counters.bytes_in.fetch_add(uploaded, Ordering::Relaxed);
             counters.bytes_out.fetch_add(read, Ordering::Relaxed);
         }
-        let total = if record.http { record.active } else { record.total };
-        for counters in [back, server].into_iter().flatten() {
+        let (served, total) = match record.http {
+            true => (record.response >= 0, record.active),
+            false => (record.connect >= 0, record.total),
+        };
+        // Alerts take these times for those of servers, and the longest one stays.
+        for counters in [back, server].into_iter().flatten().filter(|_| served) {
             counters.times.add([record.queue, record.connect, record.response, total]);
         }
         let [cause, phase, ..] = record.termination;
