@@ -29,6 +29,7 @@ impl Engine {
         {
             return;
         }
+        let before = router.peers.find(advert.from).and_then(|peer| peer.last_heard);
         let first = router.peers.heard(advert.from, advert.priority, advert.interval, now);
         router.heard_anybody = true;
         if advert.priority == 0 {
@@ -38,7 +39,7 @@ impl Engine {
             let (address, priority) = (advert.from, advert.priority);
             self.log_advert(id, EventKind::PeerSeen { address, priority });
         }
-        if self.routers[id].state == State::Backup && self.is_of_later_backup(id, advert) {
+        if self.routers[id].state == State::Backup && self.is_of_later_backup(id, advert, before) {
             return;
         }
         match self.routers[id].state {

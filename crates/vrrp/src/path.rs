@@ -270,8 +270,13 @@ impl Engine {
     }
 
     /// An advert while the master is watched or being asked. Returns whether it means nothing to us, because
-    /// its sender is another backup, and comes after us.
-    pub(crate) fn is_of_later_backup(&mut self, id: RouterId, advert: &Advert) -> bool {
+    /// its sender is another backup, and comes after us. `before`: when that sender was heard last.
+    pub(crate) fn is_of_later_backup(
+        &mut self,
+        id: RouterId,
+        advert: &Advert,
+        before: Option<Time>,
+    ) -> bool {
         let group = self.routers[id].group.map(|group| &self.groups[group]);
         let leads = group.is_none_or(|group| group.members.first() == Some(&id));
         let router = &self.routers[id];
@@ -311,7 +316,11 @@ impl Engine {
         }
         // Questions that come behind the master's answer would keep two backups asking after each other.
         let is_answered = router.watch.answered.is_some_and(|until| self.now.mono < until);
-        if alarm.is_none() && !resigned && !is_answered {
+        // A reminder has the lowest priority and comes alone. It is for a master that may be deaf, and would not answer us.
+        let is_alone =
+            before.is_none_or(|before| self.now.mono.since(before) > ANSWER * QUESTIONS + SKEW);
+        let is_reminder = advert.priority == 1 && is_alone;
+        if alarm.is_none() && !resigned && !is_answered && !is_reminder {
             self.begin_to_ask(id, true);
         }
         let router = &mut self.routers[id];

@@ -107,7 +107,7 @@ fn backups_keep_to_their_order() {
 /// first, because a packet to it was lost, changes nothing.
 #[test]
 fn the_order_holds_whoever_notices_first() {
-    for priorities in [&[150, 100, 100], &[100, 100, 100], &[150, 100, 120]] {
+    for priorities in [&[150, 100, 100], &[100, 100, 100], &[150, 100, 120], &[150, 1, 100]] {
         for (preempt, first) in [(true, 0), (false, 0), (true, 1), (false, 1), (false, 2)] {
             let mut routers = routers(priorities, Version::V2);
             routers.iter_mut().for_each(|router| router.preempt = preempt);
@@ -488,6 +488,19 @@ fn a_master_that_stays_deaf_is_told_until_it_answers() {
         assert_eq!(usize::from(!lan.nodes[0].announced.is_empty()), answers, "{deaf}");
         assert_eq!((lan.nodes[1].sent - before, transitions(&lan)), (most, 2));
     }
+}
+
+/// Who took it for a question would ask too, get no answer, and take over from a master that serves.
+#[test]
+fn a_third_node_does_not_take_a_reminder_for_a_question() {
+    let mut lan = watched(lan(routers(&[150, 120, 100], Version::V2)));
+    (lan.faults[0].deaf[0], lan.faults[0].mute[0]) = (true, true);
+    lan.run(ms(400));
+    lan.faults[0].mute[0] = false;
+    lan.run(ms(2_000));
+    let before = lan.nodes[1].sent;
+    lan.run(ms(1_000_000));
+    assert_eq!((lan.nodes[1].sent - before, transitions(&lan)), (8, 2));
 }
 
 /// A master that hears no adverts may serve all the same, and each reminder would take its clients away.
