@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
+use std::mem::ManuallyDrop;
 use std::os::fd::OwnedFd;
 
 use nix::fcntl::OFlag;
@@ -13,7 +14,8 @@ use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, dup2_stdout, fork, pipe2,
 #[derive(Debug)]
 #[must_use = "the foreground process waits for it"]
 pub struct Starting {
-    pipe: File,
+    /// Without a report it stays open until the daemon has exited: by then that has said why, and has closed its ports.
+    pipe: ManuallyDrop<File>,
     silence: DevNull,
 }
 
@@ -37,8 +39,8 @@ impl Starting {
         self.finish(status)
     }
 
-    fn finish(mut self, status: u8) -> io::Result<()> {
-        match self.pipe.write_all(&[status]) {
+    fn finish(self, status: u8) -> io::Result<()> {
+        match ManuallyDrop::into_inner(self.pipe).write_all(&[status]) {
             // The foreground process was killed; the daemon works nevertheless.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             other => other,
@@ -47,8 +49,8 @@ impl Starting {
 }
 
 /// Continues in the background, in a new session without a terminal. Returns only in the daemon;
-/// the original process exits when [`Starting`] reports the result, with status 1 if it is dropped.
-/// Standard error stays open until then. Call this while there is only one thread.
+/// the original process exits when [`Starting`] reports the result, or with status 1 when the daemon
+/// exits without. Standard error stays open until then. Call this while there is only one thread.
 ///
 /// # Errors
 /// Out of processes or descriptors, or /dev/null is missing; returned in the original process.
@@ -77,7 +79,9 @@ pub fn daemonize() -> io::Result<Starting> {
                     // SAFETY: exits without running code that belongs to the other processes.
                     unsafe { libc::_exit(0) }
                 }
-                ForkResult::Child => Ok(Starting { pipe: writer.into(), silence }),
+                ForkResult::Child => {
+                    Ok(Starting { pipe: ManuallyDrop::new(writer.into()), silence })
+                }
             }
         }
     }

@@ -311,6 +311,23 @@ fn a_daemon_is_ready_when_it_says_so() {
 }
 
 #[test]
+fn the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up() {
+    const TEST: &str = "the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up";
+    if is_named(FAILING) {
+        drop(sys::daemon::daemonize().unwrap());
+        // As on a busy machine.
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        println!("the reason");
+        std::process::exit(1);
+    }
+    let said = tempfile::NamedTempFile::new().unwrap();
+    let out = Stdio::Descriptor(said.reopen().unwrap().into());
+    let mut child = in_new_process(FAILING, TEST).stdout(out).spawn().unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+    assert!(std::fs::read_to_string(said.path()).unwrap().contains("the reason"));
+}
+
+#[test]
 fn limits_and_scheduling_are_given_back() {
     const TEST: &str = "limits_and_scheduling_are_given_back";
     if is_named(NEW_PROCESS) {
