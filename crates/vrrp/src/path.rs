@@ -398,7 +398,10 @@ impl Engine {
         let Some((_, before)) = router.watch.reminder.filter(|_| is_following) else { return };
         let sent = before + 1;
         let next = self.now.mono + router.down_time() * (1 << sent);
-        router.watch.reminder = (sent < REMINDERS && !does_harm).then_some((next, sent));
+        // An owner may ignore adverts: its silence does not mean that it was deaf.
+        let is_owner = router.master.is_some_and(|(_, priority)| priority == 255);
+        let repeats = sent < REMINDERS && !does_harm && !is_owner;
+        router.watch.reminder = repeats.then_some((next, sent));
         // The lowest priority: the master's may have fallen since its advert.
         self.send_advert_as_backup(id, 1);
     }

@@ -420,10 +420,7 @@ impl Story {
         if events != self.lan.nodes.iter().map(transitions).sum::<usize>() {
             return Err("no rest: states still change in the calm".into());
         }
-        // An owner that ignores adverts answers no reminder, so each backup may send another one in this time.
-        let is_deaf = self.lan.nodes[0].config.routers.iter().any(|it| it.owner_ignore_adverts);
-        let each = 7 + if is_deaf { nodes - 1 } else { 0 };
-        let adverts = each * self.names.len() * (nodes - 1).max(1) + self.names.len();
+        let adverts = 7 * self.names.len() * (nodes - 1).max(1) + self.names.len();
         if (self.lan.packets - packets) as usize > adverts {
             return Err(format!(
                 "more packets than one master sends: {} > {adverts}",
