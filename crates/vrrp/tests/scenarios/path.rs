@@ -490,24 +490,8 @@ fn a_master_that_stays_deaf_is_told_until_it_answers() {
     }
 }
 
-/// Who took it for a question would ask too, get no answer, and take over from a master that serves.
-#[test]
-fn a_third_node_does_not_take_a_reminder_for_a_question() {
-    let mut lan = watched(lan(routers(&[150, 120, 100], Version::V2)));
-    (lan.faults[0].deaf[0], lan.faults[0].mute[0]) = (true, true);
-    lan.run(ms(400));
-    lan.faults[0].mute[0] = false;
-    lan.run(ms(2_000));
-    let before = lan.nodes[1].sent;
-    lan.run(ms(1_000_000));
-    assert_eq!((lan.nodes[1].sent - before, transitions(&lan)), (8, 2));
-}
-
-/// A master that hears no adverts may serve all the same, and each reminder would take its clients away.
-#[test]
-fn a_deaf_master_with_a_virtual_mac_is_told_only_once() {
-    let mut routers = routers(&[150, 100], Version::V2);
-    routers.iter_mut().for_each(|router| router.adverts_draw_clients = true);
+/// How many adverts node 1 sends after a false takeover from a master that stays deaf, and all transitions.
+fn reminders_and_transitions(routers: Vec<RouterConfig>) -> (u64, usize) {
     let mut lan = watched(lan(routers));
     (lan.faults[0].deaf[0], lan.faults[0].mute[0]) = (true, true);
     lan.run(ms(400));
@@ -515,7 +499,21 @@ fn a_deaf_master_with_a_virtual_mac_is_told_only_once() {
     lan.run(ms(2_000));
     let before = lan.nodes[1].sent;
     lan.run(ms(1_000_000));
-    assert_eq!((lan.nodes[1].sent - before, transitions(&lan)), (1, 2));
+    (lan.nodes[1].sent - before, transitions(&lan))
+}
+
+/// Who took it for a question would ask too, get no answer, and take over from a master that serves.
+#[test]
+fn a_third_node_does_not_take_a_reminder_for_a_question() {
+    assert_eq!(reminders_and_transitions(routers(&[150, 120, 100], Version::V2)), (8, 2));
+}
+
+/// A master that hears no adverts may serve all the same, and each reminder would take its clients away.
+#[test]
+fn a_deaf_master_with_a_virtual_mac_is_told_only_once() {
+    let mut routers = routers(&[150, 100], Version::V2);
+    routers.iter_mut().for_each(|router| router.adverts_draw_clients = true);
+    assert_eq!(reminders_and_transitions(routers), (1, 2));
 }
 
 /// The kernel of a daemon that was killed goes on answering for the addresses, until the next daemon removes them.
