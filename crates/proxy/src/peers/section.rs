@@ -48,8 +48,8 @@ pub(super) struct Section {
 #[derive(Default)]
 struct Member {
     positions: RefCell<Vec<Position>>,
-    /// The session that stands: its number, when it began, and whether we did.
-    session: Cell<Option<(u64, Instant, bool)>>,
+    /// The session that stands: its number, when it began, and the process that called, unless we did.
+    session: Cell<Option<(u64, Instant, Option<u32>)>>,
     sessions: Cell<u64>,
     /// Rings when a session has ended, or has to.
     change: Notify,
@@ -178,12 +178,12 @@ impl Section {
                 let Ok(permit) = strangers.try_acquire() else { return };
                 let heard = timeout(PATIENCE, section.greet(&bound, socket)).await;
                 drop(permit);
-                if let Ok(Ok((peer, timed, stream, early))) = heard {
+                if let Ok(Ok((peer, greeting, stream, early))) = heard {
                     let role = match section.plan.peers[peer].name == section.plan.own {
                         true => Role::Predecessor,
                         false => Role::Peer(peer),
                     };
-                    section.serve(peer, false, timed, stream, early, role).await;
+                    section.serve(peer, Some(greeting), stream, early, role).await;
                 }
             });
         }
@@ -194,17 +194,17 @@ impl Section {
         &self,
         bound: &BoundSocket,
         socket: Socket,
-    ) -> io::Result<(usize, bool, Stream, Vec<u8>)> {
+    ) -> io::Result<(usize, Greeting, Stream, Vec<u8>)> {
         let mut stream = match &bound.tls {
             Some(acceptor) => tls::accept(acceptor, socket).await?.0,
             None => Stream::Plain(socket),
         };
         let (greeting, early) = link::hear(&mut stream, Greeting::read).await?;
-        let found = greeting.and_then(|greeting| Ok((self.know(&greeting)?, greeting.minor > 0)));
+        let found = greeting.and_then(|greeting| Ok((self.know(&greeting)?, greeting)));
         let status = found.as_ref().err().copied().unwrap_or(Status::Welcome);
         stream.send(format!("{}\n", status.code()).as_bytes()).await?;
         match found {
-            Ok((peer, timed)) => Ok((peer, timed, stream, early)),
+            Ok((peer, greeting)) => Ok((peer, greeting, stream, early)),
             Err(status) => {
                 let _ = stream.close().await;
                 log::debug!("peers '{}': a caller was refused: {status}", self.plan.name);
@@ -227,7 +227,7 @@ impl Section {
             return Err(Status::Later);
         }
         // Both called at the same moment: the connection of the first by name stays.
-        if let Some((_, began, true)) = self.members[place].session.get()
+        if let Some((_, began, None)) = self.members[place].session.get()
             && began.elapsed() < FRESH
             && *self.plan.own < *greeting.from
         {
@@ -255,7 +255,7 @@ impl Section {
                 Ok(_) if member.session.get().is_some() => continue,
                 Ok((stream, early)) => {
                     let began = Instant::now();
-                    self.serve(place, true, true, stream, early, Role::Peer(place)).await;
+                    self.serve(place, None, stream, early, Role::Peer(place)).await;
                     if began.elapsed() > PAUSES.1 {
                         pause = PAUSES.0;
                     }
@@ -304,12 +304,11 @@ impl Section {
         }
     }
 
-    /// Talks with a peer until that ends. An older session with it ends now.
+    /// Talks with a peer until that ends. An older session with it ends now. `greeting`: it has called.
     async fn serve(
         &self,
         place: usize,
-        called: bool,
-        timed: bool,
+        greeting: Option<Greeting>,
         stream: Stream,
         early: Vec<u8>,
         role: Role,
@@ -317,9 +316,13 @@ impl Section {
         let member = &self.members[place];
         let number = member.sessions.get() + 1;
         member.sessions.set(number);
-        // Both have called at once: it is the same process.
-        let renews = member.session.get().is_some_and(|(_, began, _)| began.elapsed() < FRESH);
-        member.session.set(Some((number, Instant::now(), called)));
+        let timed = greeting.as_ref().is_none_or(|it| it.minor > 0);
+        let caller = greeting.map(|it| it.process);
+        // Both have called at once, or the same process again. Another one, as at a reload, has numbers of its own.
+        let renews = member.session.get().is_some_and(|(_, began, before)| {
+            began.elapsed() < FRESH && (before.is_none() || before == caller)
+        });
+        member.session.set(Some((number, Instant::now(), caller)));
         member.change.notify_waiters();
         {
             let mut state = lock(&self.board.members[place].state);
