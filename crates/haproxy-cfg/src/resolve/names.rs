@@ -1,23 +1,20 @@
 //! Tables, servers and sections that rules and servers name must be there.
 
-use sample::Mention;
+use balance::stick::KeyType;
+use findings::source::Span;
+use sample::{Expression, Mention, Type};
 
 use super::wrong;
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::model::Config;
 use crate::model::action::Action;
 use crate::model::proxy::Kind;
+use crate::model::stick::StickTable;
+use crate::model::{Config, Proxy};
 
 /// Tells what is named and missing.
 pub(super) fn check(context: &mut Context<'_>, config: &Config) {
-    let has = |name: &str| match name.split_once('/') {
-        Some((section, table)) => config
-            .peers
-            .iter()
-            .any(|it| it.name == section && it.tables.iter().any(|(name, _)| name == table)),
-        None => config.proxies.iter().any(|it| *it.name == *name && it.stick_table.is_some()),
-    };
+    let has = |name: &str| table_named(config, name).is_some();
     let has_proxy = |name: &str, fits: fn(Kind) -> bool| {
         config.proxies.iter().any(|it| *it.name == *name && fits(it.kind))
     };
@@ -88,6 +85,9 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 format!("Proxy '{}': unable to find stick-table '{}'.", proxy.name, proxy.name);
             wrong(context, Consistency::Undefined, proxy.place, message);
         }
+        for rule in &proxy.stick_rules {
+            check_key(context, config, proxy, &rule.key, rule.table.as_deref(), proxy.place);
+        }
         for server in &proxy.servers {
             if let Some(name) = server.resolvers.as_ref().filter(|name| lacks_resolvers(name)) {
                 let message = format!(
@@ -123,15 +123,63 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 let message = format!("unable to find resolvers '{resolvers}' for 'do-resolve'");
                 wrong(context, Consistency::Undefined, rule.place, message);
             }
-            if let Action::Track { table: None, .. } = rule.action
-                && proxy.stick_table.is_none()
-            {
-                let message = format!(
-                    "Proxy '{}': unable to find table '{}' referenced by a 'track-sc' rule",
-                    proxy.name, proxy.name
-                );
-                wrong(context, Consistency::Undefined, rule.place, message);
+            if let Action::Track { counter, key, table } = &rule.action {
+                if table.is_none() && proxy.stick_table.is_none() {
+                    let message = format!(
+                        "Proxy '{}': unable to find table '{}' referenced by a 'track-sc' rule",
+                        proxy.name, proxy.name
+                    );
+                    wrong(context, Consistency::Undefined, rule.place, message);
+                }
+                check_counter(context, config, *counter, rule.place);
+                check_key(context, config, proxy, key, table.as_deref(), rule.place);
             }
         }
+    }
+}
+
+/// That of a proxy, or `section/table`.
+fn table_named<'a>(config: &'a Config, name: &str) -> Option<&'a StickTable> {
+    let Some((section, name)) = name.split_once('/') else {
+        let mut named = config.proxies.iter().filter(|it| *it.name == *name);
+        return named.find_map(|it| it.stick_table.as_ref());
+    };
+    let sections = config.peers.iter().filter(|it| it.name == section);
+    sections.flat_map(|it| &it.tables).find(|it| it.0 == name).map(|it| &it.1)
+}
+
+/// A counter that there is not follows nobody, and the limits that ask it never hold.
+fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, place: Span) {
+    let most = config.global.tune.stick_counters;
+    if counter >= most {
+        let message = format!("'track-sc{counter}' is out of range: there are {most} counters");
+        let finding = Finding::error(Consistency::Undefined, message).at(place, "");
+        let wanted = counter.saturating_add(1);
+        context.findings.push(finding.help(format!("'tune.stick-counters {wanted}' in 'global'")));
+    }
+}
+
+/// Bytes are no address, so that nobody gets an entry. As a number most are 0, so that all share one.
+fn check_key(
+    context: &mut Context<'_>,
+    config: &Config,
+    proxy: &Proxy,
+    key: &Expression,
+    table: Option<&str>,
+    place: Span,
+) {
+    if key.kind() != Type::Binary {
+        return;
+    }
+    let name = table.unwrap_or(&proxy.name);
+    let kind = table_named(config, name).map(|it| it.settings.kind);
+    if let Some(kind @ (KeyType::Ip | KeyType::Ipv6 | KeyType::Integer)) = kind {
+        let message = format!(
+            "Proxy '{}': stick-table '{name}' uses a type incompatible with its key: '{}' cannot tell binary keys apart",
+            proxy.name,
+            kind.word()
+        );
+        let finding = Finding::warning(Usage::Value, message).at(place, "");
+        context.findings.push(finding.help("such keys need 'type binary len <n>'"));
     }
 }
