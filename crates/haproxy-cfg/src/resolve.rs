@@ -211,13 +211,13 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
         ];
         // They run all the same where the session goes on in an HTTP backend. HAProxy 3.0 says
         // nothing then, so `zero-warning` must not count it.
-        let class = if may_reach_http(proxy, backends) {
-            HaproxyLevel::Notice
-        } else {
-            HaproxyLevel::Warning
-        };
         for (keyword, first) in firsts {
             if let Some(first) = first {
+                let class = if may_reach_http(proxy, backends) {
+                    HaproxyLevel::Notice
+                } else {
+                    HaproxyLevel::Warning
+                };
                 let message = format!(
                     "'{keyword}' rules ignored for {what} '{name}' as they require HTTP mode"
                 );
@@ -270,7 +270,9 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
 
 /// Whether one of its backends is in `mode http`, or is named only by the session.
 fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
-    let is_http = |own| backends.values().any(|(at, mode, _)| *at == own && *mode == Mode::Http);
+    let http = backends.values().filter(|(_, mode, _)| *mode == Mode::Http);
+    let http: Vec<usize> = http.map(|(at, ..)| *at).collect();
+    let is_http = |own| http.contains(&own);
     proxy.default_backend.is_some_and(is_http)
         || proxy.switching.iter().any(|switch| match switch.to {
             BackendChoice::Known(at) => is_http(at),
