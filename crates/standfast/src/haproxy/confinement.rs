@@ -32,7 +32,7 @@ impl Confinement {
             gid: global.gid,
             capabilities: global.capabilities.clone(),
             core_dumps: global.core_dumps,
-            allows_setuid: allows_setuid(config),
+            allows_setuid: global.allows_setuid(),
             threads: global.threads,
             processors: global.processors.clone(),
             namespaces: hidden.map(|name| (name.to_owned(), sys::netns::identity(name))).collect(),
@@ -61,11 +61,4 @@ impl Confinement {
             needs.into_iter().find(|(_, is_needed, it)| *is_needed && !caps::has(*it))?;
         Some(format!("this process lacks the privilege for `{keyword}`"))
     }
-}
-
-/// Whether programs that the proxy starts may gain privileges, as `sudo` and `ping` do.
-pub(super) fn allows_setuid(config: &Config) -> bool {
-    let global = &config.global;
-    // Such checks have worked only before HAProxy 2.2, which allowed it and knew neither keyword.
-    global.wants_setuid || (global.external_check && !global.wants_forks)
 }

@@ -6,6 +6,7 @@ use std::net::SocketAddrV4;
 use std::ops::RangeInclusive;
 
 use haproxy_cfg::Config;
+use haproxy_cfg::model::Global;
 use proxy::listen::BindError;
 use status::daemon::ConfigurationFile;
 use status::proxy::{Backend, ProxyStatus, Server};
@@ -144,9 +145,13 @@ fn confining(sections: &BTreeMap<String, Section>) -> (BTreeSet<&String>, bool) 
         lines().filter(move |line| line.split(' ').next().is_some_and(|it| words.contains(&it)))
     };
     let has = |words| with(words).next().is_some();
-    let allows_setuid = has(&["insecure-setuid-wanted"])
-        || (has(&["external-check"]) && !has(&["insecure-fork-wanted"]));
-    (with(CONFINING).collect(), allows_setuid)
+    let global = Global {
+        wants_setuid: has(&["insecure-setuid-wanted"]),
+        wants_forks: has(&["insecure-fork-wanted"]),
+        external_check: has(&["external-check"]),
+        ..Global::default()
+    };
+    (with(CONFINING).collect(), global.allows_setuid())
 }
 
 /// The namespaces that lines of servers name, if there is a `chroot`.
