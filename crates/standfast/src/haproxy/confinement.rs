@@ -1,6 +1,8 @@
 //! What a worker gives up when it begins: `chroot`, `user`, `group` and what goes with them, and other threads and
 //! processors. It cannot have that back, so a reload that changes any of it needs a new worker.
 
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use haproxy_cfg::cpus::CpuMap;
@@ -11,6 +13,8 @@ use sys::caps::{self, Capability};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Confinement {
     root: Option<PathBuf>,
+    /// Device and inode of that folder: a worker stays in it when its name comes to mean another one.
+    folder: Option<(u64, u64)>,
     uid: Option<u32>,
     gid: Option<u32>,
     capabilities: Vec<Asked>,
@@ -26,8 +30,10 @@ impl Confinement {
     pub(super) fn of(config: &Config) -> Self {
         let global = &config.global;
         let hidden = global.chroot.iter().flat_map(|_| proxy::listen::namespaces(config));
+        let folder = global.chroot.as_ref().and_then(|it| it.metadata().ok());
         Self {
             root: global.chroot.clone(),
+            folder: folder.filter(Metadata::is_dir).map(|it| (it.dev(), it.ino())),
             uid: global.uid,
             gid: global.gid,
             capabilities: global.capabilities.clone(),
@@ -37,6 +43,15 @@ impl Confinement {
             processors: global.processors.clone(),
             namespaces: hidden.map(|name| (name.to_owned(), sys::netns::identity(name))).collect(),
         }
+    }
+
+    /// That of a configuration which follows this one. A folder that is missing is no other one.
+    pub(super) fn next(&self, config: &Config) -> Self {
+        let mut next = Self::of(config);
+        if next.root == self.root {
+            next.folder = next.folder.or(self.folder);
+        }
+        next
     }
 
     /// Whether the worker may lack files that the master has.

@@ -1,13 +1,12 @@
 //! A reload by a new worker, as each one is in HAProxy: for scripts that open files or run commands while they are
 //! loaded, which the running worker cannot do as `user` in its `chroot`, for a worker that hangs, for a change of
-//! its [`Confinement`], and where the file asks for it. The old one serves until the new one does.
+//! its [confinement](super::confinement), and where the file asks for it. The old one serves until the new one does.
 
 use haproxy_cfg::model::Config;
 use sys::channel::Incoming;
 use sys::signals::Signal;
 
 use super::child::Worker;
-use super::confinement::Confinement;
 use super::master::{Master, SIGKILL};
 use super::orders;
 use super::watched::WatchSocket;
@@ -57,9 +56,9 @@ impl Master {
 
     /// Why the running worker cannot take this configuration.
     fn why_relief(&self, config: &Config) -> Option<&'static str> {
-        let confinement = Confinement::of(config);
+        let confinement = self.generation.confinement.next(config);
         if confinement != self.generation.confinement {
-            return Some("privileges, threads or namespaces change");
+            return Some("privileges, root, threads or namespaces change");
         }
         let uses_system = config.global.scripts.as_ref().is_some_and(|it| it.have_used_system());
         (uses_system && confinement.hides_files())

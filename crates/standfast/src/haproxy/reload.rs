@@ -8,7 +8,6 @@ use haproxy_cfg::Environment;
 use proxy::listen::{self, Listeners};
 use sys::signals::Signal;
 
-use super::confinement::Confinement;
 use super::master::{Master, TRIED};
 use super::passing::{self, Generation};
 use super::record::{Record, Recorder, Renewed};
@@ -164,7 +163,7 @@ impl Master {
 
     fn renew(&mut self) -> Result<(), String> {
         let prepared = self.read_again(Recorder::default())?;
-        let confinement = Confinement::of(&prepared.0.config);
+        let confinement = self.generation.confinement.next(&prepared.0.config);
         if let Some(obstacle) = confinement.obstacle() {
             let text = format!("no new worker could start: {obstacle}");
             if confinement != self.generation.confinement {
@@ -214,7 +213,7 @@ impl Master {
         let (read, record, listeners) = prepared;
         let mut generation = Generation::new(self.options.clone(), record, &listeners);
         generation.is_renewal = is_renewal;
-        generation.confinement = Confinement::of(&read.config);
+        generation.confinement = self.generation.confinement.next(&read.config);
         self.vault.add(&read.config);
         self.begin_relief(&read.config);
         if let Some(worker) = &mut self.worker {
