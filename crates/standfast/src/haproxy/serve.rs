@@ -91,7 +91,7 @@ impl Server {
     /// Why it cannot.
     pub(super) fn start(
         options: &Options,
-        config: Config,
+        mut config: Config,
         listeners: Listeners,
         signals: Signals,
         clerk: Option<Clerk>,
@@ -103,6 +103,8 @@ impl Server {
             .map_err(|error| error.to_string())?;
         proxy::listen::keep_namespaces(&config)
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
+        // Before the root changes: a quota of processors is read from /proc and /sys.
+        config.global.threads = Some(config.global.wanted_threads());
         let maxconn = start::settle(options, &config)?;
         let running = run::Options {
             maxconn,
