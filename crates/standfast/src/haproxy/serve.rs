@@ -9,7 +9,6 @@ use haproxy_cfg::model::{Config, Global};
 use proxy::listen::Listeners;
 use proxy::run::{self, Cause, Proxy};
 use status::proxy::RELEASE_WITHIN;
-use sys::caps::Capability;
 use sys::channel::Channel;
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
@@ -372,7 +371,7 @@ impl Server {
         let config = start::load_again(&generation.options, &generation.record)?;
         if config.administers_network
             && !self.proxy.world().config.administers_network
-            && !sys::caps::has(Capability::NetAdmin)
+            && !start::may_administer_network()
         {
             return Err(format!("{}; restart it", start::NO_PRIVILEGE));
         }

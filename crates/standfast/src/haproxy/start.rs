@@ -33,7 +33,7 @@ const BIND_PAUSE: Duration = Duration::from_millis(10);
 
 /// Why connections would fail, or packets not be marked.
 pub(super) const NO_PRIVILEGE: &str =
-    "`usesrc` and `set-mark` need the capability CAP_NET_ADMIN, which this process does not have";
+    "`usesrc` and `set-mark` need CAP_NET_ADMIN or CAP_NET_RAW, and this process has neither";
 
 /// A valid configuration.
 pub(super) struct Read {
@@ -518,19 +518,23 @@ fn become_user(config: &Config) -> io::Result<()> {
         true => sys::caps::keep_through(&kept, change)?,
         false => change()?,
     }
-    let may = sys::caps::has;
-    if config.administers_network && !may(Capability::NetAdmin) {
+    if config.administers_network && !may_administer_network() {
         log::warn!("{NO_PRIVILEGE}");
     }
     let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);
     let elsewhere = servers.filter_map(|server| server.namespace.as_deref()).next();
-    if let Some(namespace) = elsewhere.filter(|_| !may(Capability::SysAdmin)) {
+    if let Some(namespace) = elsewhere.filter(|_| !sys::caps::has(Capability::SysAdmin)) {
         log::warn!(
             "only root can connect to servers from namespace {namespace}: remove `user` from `global`, or write \
              `setcap cap_sys_admin` there"
         );
     }
     Ok(())
+}
+
+/// Whether this process may do what `usesrc` and `set-mark` need. For marks CAP_NET_RAW is enough since Linux 5.17.
+pub(super) fn may_administer_network() -> bool {
+    [Capability::NetAdmin, Capability::NetRaw].into_iter().any(sys::caps::has)
 }
 
 fn change_root(root: &Path) -> Result<(), String> {
