@@ -176,6 +176,7 @@ impl Session {
         }
         let config = &back.config;
         let mut wish = self.wish(back);
+        self.unless_module_missed()?;
         if wish.server.is_none() && wish.hash.is_none() {
             wish.server = self.last_server(back);
         }

@@ -153,6 +153,8 @@ pub fn run<'a>(
         // `strict-mode off` holds for its own list.
         txn.rewriting.iter_mut().for_each(|it| it.lenient = false);
     }
+    // What a rule answers takes the place of the response.
+    let of_response = txn.response.status() != 0;
     while let Some(rule) = rules.get(*at) {
         let is_awaited = match txn.opening {
             Opening::Unread => rule.needs.intersects(Needs::HEAD),
@@ -170,14 +172,16 @@ pub fn run<'a>(
         if let Some(trace) = &txn.trace {
             trace.judged(rule.place, holds);
         }
-        script::catch_up(txn);
+        if let Some(verdict) = after_fetches(txn, of_response) {
+            return verdict;
+        }
         match holds {
             Holds::NotYet => return Verdict::Wait,
             Holds::No => {}
             Holds::Yes => {
                 *at += 1;
                 let done = act(&rule.action, txn, received);
-                script::catch_up(txn);
+                let done = after_fetches(txn, of_response).or(done);
                 if let Some(trace) = &txn.trace {
                     let decides = |it: &Verdict<'_>| it.is_final() && !matches!(it, Verdict::Pass);
                     trace.acted(txn, done.as_ref().is_some_and(decides));
@@ -202,6 +206,16 @@ pub fn run<'a>(
     }
     *at = rules.len();
     Verdict::Pass
+}
+
+/// Does what fetches and converters of scripts have left to do. The verdict is that of `act.ERROR`.
+#[inline]
+fn after_fetches(txn: &mut Transaction, of_response: bool) -> Option<Verdict<'static>> {
+    script::catch_up(txn);
+    script::has_missed_module(txn).then(|| {
+        let body = answer::error(txn, if of_response { 502 } else { 500 });
+        Verdict::Answer { body, denied: false }
+    })
 }
 
 /// Where a list that has waited at `at` goes on when more of the stream has come: at the first rule that may have made do

@@ -83,6 +83,9 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
         Step::Failed(why) => why,
     };
     complain(world, &format!("{what} '{}': {why}.", call.name));
+    if why.contains(lua::ONLY_IN_C) {
+        Private::edit(inputs, |private| private.has_missed_module = true);
+    }
     None
 }
 
@@ -93,6 +96,8 @@ struct Private {
     kept: Rc<Cell<Option<Kept>>>,
     /// Calls of fetches that change the request or the response: expressions cannot, so they wait for [`catch_up`].
     changes: Vec<(String, Vec<Datum>)>,
+    /// For [`has_missed_module`].
+    has_missed_module: bool,
 }
 
 impl Private {
@@ -127,6 +132,14 @@ pub(crate) fn catch_up(txn: &mut Transaction) {
             complain(&txn.world, &format!("Lua sample-fetch: {why}."));
         }
     }
+}
+
+/// Whether a fetch or a converter has failed for a module in C since this was last asked. In HAProxy it would have had
+/// a value, and a guard may rest on that: the request must end.
+#[inline]
+pub(crate) fn has_missed_module(txn: &mut Transaction) -> bool {
+    let private = txn.private.get_mut().as_mut().and_then(|it| it.downcast_mut::<Private>());
+    private.is_some_and(|it| std::mem::take(&mut it.has_missed_module))
 }
 
 /// Whether no reload lies between two configurations, but only orders of the runtime API.

@@ -442,6 +442,7 @@ impl Session {
             }
         });
         crate::script::catch_up(&mut self.txn);
+        self.unless_module_missed()?;
         let txn = &self.txn;
         let place = chosen.flatten().or(front.config.default_backend);
         // A service of the frontend answers in its place.
@@ -473,6 +474,18 @@ impl Session {
             return Err(End::Close);
         }
         Ok(back)
+    }
+
+    /// A backend or a server was chosen, and scripts may have had a say.
+    ///
+    /// # Errors
+    /// One of them [has missed a module](crate::script::has_missed_module).
+    pub(crate) fn unless_module_missed(&mut self) -> Result<(), End> {
+        if !crate::script::has_missed_module(&mut self.txn) {
+            return Ok(());
+        }
+        self.letters(b"PR");
+        Err(self.error(500))
     }
 
     /// Ends the request with the page of a status.
