@@ -21,6 +21,7 @@ pub mod http_messages;
 pub mod http_response;
 pub mod ipvs;
 pub mod journal;
+pub mod lua_json;
 pub mod packet;
 pub mod peers;
 pub mod portions;
