@@ -348,6 +348,7 @@ impl Run {
             let before = own.as_ref().filter(same).map_or(Value::Nil, |kept| kept.value.clone());
             state.inner.raw_set("own", before)?;
             state.inner.raw_set("ending", Value::Nil)?;
+            state.inner.raw_set("was_slower", Value::Nil)?;
             let answers = answers.into_iter().collect::<Variadic<_>>();
             let results = thread.resume::<MultiValue>(answers);
             *nested = state.watch.nested();
@@ -482,6 +483,11 @@ impl State {
         });
         result.map_err(|error| {
             let what = match self.watch.is_expired() {
+                true if self.inner.raw_get("was_slower").unwrap_or(false) => format!(
+                    "runtime error: execution timeout in what is built in for 'cjson' (the faster module {}){}",
+                    crate::ONLY_IN_C,
+                    trace(&error.to_string())
+                ),
                 true => format!("runtime error: execution timeout{}", trace(&error.to_string())),
                 false => describe(&error),
             };

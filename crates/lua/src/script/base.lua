@@ -5,7 +5,7 @@ local raw = {
 }
 
 inner.functions = { action = {}, fetch = {}, converter = {}, service = {}, command = {}, filter = {} }
-inner.resume = raw.resume
+inner.resume, inner.pcall = raw.resume, raw.pcall
 inner.inits, inner.tasks = {}, {}
 -- How functions of each kind are called.
 inner.begin = {}

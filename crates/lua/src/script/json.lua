@@ -2,7 +2,7 @@
 -- The rest of lua-json is Lua, and runs as it is. No pattern here tries more than one way: Lua's own functions will do.
 local inner = ...
 local find, match, gsub, sub, format = string.find, string.match, string.gsub, string.sub, string.format
-local type, next, rawget, select, tonumber, error, pcall = type, next, rawget, select, tonumber, error, pcall
+local type, next, rawget, select, tonumber, error, pcall = type, next, rawget, select, tonumber, error, inner.pcall
 local concat, unpack, character, lower = table.concat, table.unpack, utf8.char, string.lower
 
 local DEEPEST = 1000
@@ -265,6 +265,11 @@ local function cjson(failed)
             inner.nest(nesting)
             local ok, result = pcall(func, ..., settings)
             inner.nest(-nesting)
+            if inner.expired() then
+                -- In C it would have been in time: who sends a long text must not get it past a guard.
+                inner.was_slower = true
+                error("execution timeout", 0)
+            end
             if ok then return result end
             return failed(result)
         end
