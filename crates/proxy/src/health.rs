@@ -94,6 +94,7 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
         let checks = Arc::clone(&subject.server.checks);
         if lock(&subject.server.health).is_checked() {
             checks.attempts.fetch_add(1, Ordering::Relaxed);
+            subject.doubt_sessions();
             let mut first_at = subject.server.address();
             let verdict = loop {
                 let lost = clock::lost();

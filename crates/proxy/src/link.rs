@@ -326,7 +326,10 @@ async fn make(
                 server.counters.failures.refused(&error);
             }
             return Err(match tls::server_failure(&error, spec.name.is_some()) {
-                Some((error, tls_error)) => NoLink::Handshake(error, tls_error),
+                Some((error, tls_error)) => {
+                    world.process.failed_handshakes.fetch_add(1, Ordering::Relaxed);
+                    NoLink::Handshake(error, tls_error)
+                }
                 None => error.into(),
             });
         }

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use balance::health::{Status, Verdict};
 use balance::select::Usable;
@@ -23,6 +24,8 @@ pub(super) struct Subject {
     pub(super) server: Arc<ServerState>,
     /// Made for the first check that needs it.
     client: OnceCell<Result<Arc<Connector>, String>>,
+    /// Those of the process, before the last check.
+    failed_handshakes: u64,
 }
 
 impl Subject {
@@ -36,6 +39,7 @@ impl Subject {
             proxy: Arc::clone(proxy),
             server: Arc::clone(server),
             client: OnceCell::new(),
+            failed_handshakes: 0,
         }
     }
 
@@ -60,6 +64,15 @@ impl Subject {
         let (Some(proxy), Some(server)) = (proxy, server) else { return false };
         (self.world, self.proxy, self.server) = (world, proxy, server);
         true
+    }
+
+    /// If a handshake for traffic has failed, the next check makes a whole one: who goes on with a session sees no
+    /// certificate, and does so for ever. Any server counts, since others may `track` this one.
+    pub(super) fn doubt_sessions(&mut self) {
+        let failed = self.world.process.failed_handshakes.load(Relaxed);
+        if std::mem::replace(&mut self.failed_handshakes, failed) != failed {
+            self.client.take();
+        }
     }
 
     /// TLS as the server line says, but for the protocols: what traffic agrees on is not what a check
