@@ -130,10 +130,15 @@ impl Plan {
                 && one.iter().zip(two).all(|(one, two)| {
                     let tls = match (&one.server.tls, &two.server.tls) {
                         (None, None) => true,
-                        (Some(one), Some(two)) => one.is_same(two),
+                        (Some(one), Some(two)) => {
+                            one.is_same(two) && one.traffic == two.traffic && one.sni == two.sni
+                        }
                         _ => false,
                     };
-                    one.name == two.name && one.address == two.address && tls
+                    one.name == two.name
+                        && one.address == two.address
+                        && one.server.source == two.server.source
+                        && tls
                 })
         };
         let bound_sockets = |one: &[Rc<BoundSocket>], two: &[Rc<BoundSocket>]| {
