@@ -347,7 +347,7 @@ fn namesakes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>
     lines.map(|(at, line)| edit.origin(at).or_else(|| places.get(&*line.name).copied())).collect()
 }
 
-/// Whether both frontends ask clients for the same certificates.
+/// Whether both frontends ask the same of clients in a handshake.
 fn judges_as(one: &Proxy, other: &Proxy) -> bool {
     let [own, others] = [one, other].map(|proxy| {
         proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands)

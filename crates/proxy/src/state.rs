@@ -304,7 +304,7 @@ pub struct ProxyState {
     pub back: Arc<Counters>,
     /// Its sockets: those of the first `bind` line first.
     pub listening: Vec<Arc<Listening>>,
-    /// Stands for what it asks of the certificates of clients: the frontend that follows it at a reload has the same
+    /// Stands for what it asks of clients in a handshake of TLS: the frontend that follows it at a reload has the same
     /// one if it asks the same.
     pub demands: Arc<()>,
     /// `disable frontend` and `set maxconn frontend`; 0: as the process.

@@ -361,7 +361,7 @@ impl Transaction {
 
     /// Goes over to the configuration that is in force now, for the next request of a connection that
     /// stands. `false`: that request is the last one, as the frontend is gone, has lost our socket, would not let
-    /// this client in, would count it in other tables, or asks clients for other certificates than this one was judged by.
+    /// this client in, would count it in other tables, or asks more or less in a handshake than it did of this one.
     pub fn renew(&mut self) -> bool {
         let Some(world) = self.world.process.newer(&self.world) else { return true };
         let before = &self.front.config;

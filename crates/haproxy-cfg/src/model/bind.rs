@@ -205,7 +205,7 @@ impl ServerTls {
         self.lists.iter().chain(filled.map(|it| &it.list)).map(|name| &**name)
     }
 
-    /// What it and the lines of its lists ask of the certificates of clients, to be compared.
+    /// What it and the lines of its lists ask of the certificates of clients, and what it lets them speak, to be compared.
     pub fn demands(&self) -> impl PartialEq {
         // Thousands of lines may name the same large file.
         let mut files = BTreeMap::new();
@@ -220,7 +220,8 @@ impl ServerTls {
             }
         }
         let named = [&self.authorities, &self.unnamed_authorities, &self.revoked];
-        (self.verify, named, &self.ignored_errors, &self.ignored_ca_errors, lines, files)
+        let spoken = (&self.versions, &self.alpn, self.strict_sni);
+        (self.verify, named, &self.ignored_errors, &self.ignored_ca_errors, lines, files, spoken)
     }
 }
 
