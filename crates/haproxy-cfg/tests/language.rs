@@ -4,6 +4,8 @@
 mod numbers;
 #[path = "language/order.rs"]
 mod order;
+#[path = "language/overdue.rs"]
+mod overdue;
 #[path = "language/state_file.rs"]
 mod state_file;
 

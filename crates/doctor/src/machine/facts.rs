@@ -202,6 +202,8 @@ pub struct Program {
 pub struct Certificate {
     /// Its file.
     pub path: PathBuf,
+    /// From when on it should have been replaced, seconds since 1970.
+    pub overdue: i64,
     /// Valid until, seconds since 1970.
     pub until: i64,
     /// The same of the one that the running proxy has read from this file.

@@ -145,7 +145,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 what,
                 "Browsers and programs refuse to connect.",
             )
-        } else if left < SOON {
+        } else if certificate.overdue <= subject.facts.now {
             let what = match left / DAY {
                 0 => format!("{path} expires today"),
                 1 => format!("{path} expires tomorrow"),

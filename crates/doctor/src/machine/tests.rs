@@ -238,7 +238,8 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
     let day = 24 * 60 * 60;
     let with = |until, served_until| {
         let path = "/a.pem".into();
-        let certificate = Certificate { path, until, served_until, is_managed: false };
+        let overdue = until - 14 * day;
+        let certificate = Certificate { path, overdue, until, served_until, is_managed: false };
         said(|it| it.certificates = vec![certificate])
     };
     assert_eq!(with(60 * day, Some(-day)), ["certificate-not-loaded"]);

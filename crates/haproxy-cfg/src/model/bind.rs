@@ -1,11 +1,13 @@
 //! `bind` lines (and `stats socket` lines, which are made of the same words).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use findings::source::Span;
+use sample::x509;
 
 use super::acme::Managed;
 pub use crate::acme::AcmeOptions;
@@ -291,6 +293,20 @@ pub struct Certificate {
     pub listed: Option<Arc<Listed>>,
     /// An authority makes it by ACME. As long as there is none, [`Self::pem`] is empty.
     pub managed: Option<Arc<Managed>>,
+}
+
+impl Certificate {
+    /// From when on it should have been replaced, until its end, in seconds since 1970. That is two weeks at most:
+    /// certbot renews when a third of the time is left, and we do at a twelfth.
+    pub fn overdue(&self) -> Option<Range<i64>> {
+        const LONGEST: i64 = 14 * 86_400;
+        let der = x509::from_pem(&self.pem)?;
+        let own = x509::Certificate::parse(&der)?;
+        let until = x509::seconds(own.not_after)?;
+        let part = if self.managed.is_some() { 16 } else { 4 };
+        let time = x509::seconds(own.not_before).map_or(LONGEST, |from| (until - from) / part);
+        Some(until - time.clamp(0, LONGEST)..until)
+    }
 }
 
 /// What a line of a `crt-list` says for its certificate; the rest is as in the `bind` line.

@@ -2,11 +2,11 @@
 //! about to end.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
 use haproxy_cfg::model::proxy::Mode;
-use sample::x509;
 use status::proxy::ServedCertificate;
 use status::{Record, Severity, Timestamp};
 
@@ -21,8 +21,6 @@ const PART: u64 = 20;
 const LATELY: u32 = 10;
 /// How often certificates are looked at, in microseconds.
 const DAY: u64 = 24 * 3600 * 1_000_000;
-/// Days before its end from which on a certificate is told of.
-const SOON: i64 = 14;
 /// Maximum number of certificates that are told of in a day.
 const CERTIFICATES: usize = 20;
 
@@ -161,24 +159,29 @@ fn reason(proxy: &ProxyState) -> Option<(String, &'static str)> {
 
 /// The certificates that clients are shown, each file once.
 pub(crate) fn served(world: &World) -> Vec<ServedCertificate> {
+    let all = overdue(world).into_iter();
+    all.map(|(path, time)| ServedCertificate { path: path.into(), until: time.end }).collect()
+}
+
+/// The same, each with the time in which it should have been replaced.
+fn overdue(world: &World) -> BTreeMap<&Path, Range<i64>> {
     let binds = world.config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let certificates = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|it| &it.certificates);
-    let ends: BTreeMap<&Path, i64> =
-        certificates.filter_map(|it| Some((it.path.as_path(), end(&it.pem)?))).collect();
-    ends.into_iter().map(|(path, until)| ServedCertificate { path: path.into(), until }).collect()
+    certificates.filter_map(|it| Some((it.path.as_path(), it.overdue()?))).collect()
 }
 
 /// Certificates for clients that end soon, each once.
 fn ending(world: &World, now: Timestamp) -> Vec<Record> {
     let mut records = Vec::new();
-    for ServedCertificate { path, until } in served(world) {
+    let now = i64::try_from(now.secs()).unwrap_or(i64::MAX);
+    for (path, time) in overdue(world) {
         if records.len() >= CERTIFICATES {
             break;
         }
-        let left = until - i64::try_from(now.secs()).unwrap_or(i64::MAX);
-        if left >= SOON * 86_400 {
+        if now < time.start {
             continue;
         }
+        let left = time.end - now;
         let (severity, text) = match left {
             ..0 => (Severity::Error, "the certificate has expired".to_owned()),
             _ => {
@@ -190,11 +193,6 @@ fn ending(world: &World, now: Timestamp) -> Vec<Record> {
         records.push(event(severity, Some(&path), "certificate-expiring", &text, None));
     }
     records
-}
-
-fn end(pem: &[u8]) -> Option<i64> {
-    let der = x509::from_pem(pem)?;
-    x509::seconds(x509::Certificate::parse(&der)?.not_after)
 }
 
 #[cfg(test)]

@@ -18,7 +18,6 @@ use keepalived_conf::model::announcement::ANNOUNCED;
 use keepalived_conf::model::{Address, Family, Instance, Model, Network};
 use netlink::nftables::{Place, Ruleset};
 use netlink::{ADDRESS_PROTO, Kernel as _, KernelError, Link, LinkFlags, Netlink};
-use sample::x509;
 
 use super::system;
 use crate::client;
@@ -272,14 +271,13 @@ fn certificates(config: &Config) -> Vec<Certificate> {
     let all = binds(config).filter_map(|it| it.tls.as_ref()).flat_map(|it| &it.certificates);
     let served = client::proxies::certificates();
     for certificate in all {
-        let until = x509::from_pem(&certificate.pem)
-            .and_then(|der| x509::seconds(x509::Certificate::parse(&der)?.not_after));
-        let Some(until) = until else { continue };
+        let Some(time) = certificate.overdue() else { continue };
+        let (overdue, until) = (time.start, time.end);
         let path = certificate.path.clone();
         if found.iter().all(|it| it.path != path) {
             let served_until = served.iter().filter(|it| it.path == path).map(|it| it.until).min();
             let is_managed = certificate.managed.is_some();
-            found.push(Certificate { path, until, served_until, is_managed });
+            found.push(Certificate { path, overdue, until, served_until, is_managed });
         }
     }
     found
