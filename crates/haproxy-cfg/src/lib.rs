@@ -16,6 +16,7 @@
 //! | what tables share: expressions, files, users | `context` |
 //! | `acme` and `crt-store` | `acme`, `crt_store` |
 //! | the lines of an ACL | `acls` |
+//! | `source` of proxies and servers | `source` |
 //! | files of Lua | `lua_files` |
 //! | the order in which sections are read | `sections` |
 //! | names, modes, what is missing | `resolve` |
@@ -62,6 +63,7 @@ mod secrets;
 mod sections;
 mod server;
 mod small_sections;
+mod source;
 mod spoe;
 mod stats;
 mod stick_table;
