@@ -196,13 +196,14 @@ impl<'l> Args<'l> {
         Ok(amount)
     }
 
-    /// Takes the next word if it is empty, as a variable that is not set is.
-    pub(crate) fn blank(&mut self) -> bool {
-        let Some(word) = self.words.get(self.at).filter(|word| word.text.is_empty()) else {
+    /// Takes the next word if it is empty, as a variable that is not set is. At the end of a line such a word is
+    /// gone. `value`: what it counts as, for people.
+    pub(crate) fn blank(&mut self, value: &str) -> bool {
+        if self.peek().is_some_and(|text| !text.is_empty()) {
             return false;
-        };
-        self.at += 1;
-        self.read_as(word, "the default", "is it a variable that is not set?");
+        }
+        let place = self.word().map_or(self.place, |word| word.place);
+        self.read_as(&Word::made("", place), value, "is it a variable that is not set?");
         true
     }
 

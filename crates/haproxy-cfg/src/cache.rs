@@ -18,6 +18,9 @@ static KEYWORDS: Table<Cache> = &[&[
     field("total-max-size", range(0, 4095), |it| &mut it.size),
     field("max-object-size", NUMBER, |it| &mut it.largest),
     key("max-age", "<seconds>", ANY, |_, it, args| {
+        if args.blank("0") {
+            return put(&mut it.longest, Duration::ZERO);
+        }
         // As in HAProxy, what is no number does not keep the file from being used.
         let word = args.need("a number of seconds")?;
         let digits = word.text.bytes().take_while(u8::is_ascii_digit).count();

@@ -18,7 +18,7 @@ use crate::overlay::Origin;
 use crate::rule::conditional_variable;
 use crate::value::{
     AMOUNT, COUNT, Choice as _, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS,
-    SIZE, SWITCH, TIME, TIMEOUT, Value, push, put, range, set, text, words,
+    SIZE, SWITCH, TIME, TIMEOUT, UNSIGNED, Value, push, put, range, set, text, words,
 };
 use crate::{address, bind, log, tls};
 
@@ -102,7 +102,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("server-state-base", "<folder>", ANY, |context, _, args| {
         set(&mut context.state_base, path(args))
     }),
-    field("mworker-max-reloads", NUMBER, |it| &mut it.max_reloads),
+    field("mworker-max-reloads", UNSIGNED, |it| &mut it.max_reloads),
     field("hard-stop-after", TIMEOUT, |it| &mut it.hard_stop_after),
     key("close-spread-time", "<time>|infinite", ANY, |_, it, args| {
         let is_endless = args.peek() == Some("infinite");
@@ -386,7 +386,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.h2.initial-window-size", WINDOW, |it| &mut it.tune.h2_window),
     field("tune.h2.fe.initial-window-size", WINDOW.or_none(), |it| &mut it.tune.h2_side_window[0]),
     field("tune.h2.be.initial-window-size", WINDOW.or_none(), |it| &mut it.tune.h2_side_window[1]),
-    field("tune.h2.max-concurrent-streams", NUMBER, |it| &mut it.tune.h2_streams),
+    field("tune.h2.max-concurrent-streams", UNSIGNED, |it| &mut it.tune.h2_streams),
     field("tune.h2.fe.max-concurrent-streams", NUMBER.or_none(), |it| {
         &mut it.tune.h2_side_streams[0]
     }),

@@ -263,7 +263,7 @@ fn forwarded(
     header: &str,
 ) -> Result<Option<ForwardedFor>, Fault> {
     let mut made = ForwardedFor { except: Vec::new(), header: header.to_owned(), if_none: false };
-    while let Some(word) = args.word() {
+    while let Some(word) = args.word_of_list() {
         match word.text.as_str() {
             "except" => made.except = vec![excepted(context, args.need("<address>[/mask]")?)?],
             "header" => made.header = args.text("a header name")?.to_lowercase(),

@@ -18,8 +18,7 @@ use crate::model::{Name, Proxy, When};
 use crate::rule::{self, list};
 use crate::source::source;
 use crate::value::{
-    AMOUNT, CHOICE, LIMIT, NAME, NUMBER, OFF, ON, SECONDS, TIME, UNSIGNED, push, put, range, set,
-    text,
+    AMOUNT, CHOICE, LIMIT, NAME, OFF, ON, SECONDS, TIME, UNSIGNED, push, put, range, set, text,
 };
 use crate::{
     balancing, bandwidth, bind, cache, check, fcgi, log, lua_files, reply, server, spoe,
@@ -307,7 +306,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         let cookie = word.with_text(format!("req.rdp_cookie({name})"));
         set(&mut draft.proxy.desktop_cookie, context.expression(&cookie))
     }),
-    field_in("max-session-srv-conns", FRONT, NUMBER, |it| &mut it.proxy.own_connections),
+    field_in("max-session-srv-conns", FRONT, AMOUNT, |it| &mut it.proxy.own_connections),
     field_in("retries", BACK, AMOUNT, |it| &mut it.proxy.retries),
     key("retry-on", "<event>…", BACK, |context, draft, args| {
         put(&mut draft.proxy.retry_on, balancing::retry_on(context, args)?)
@@ -432,10 +431,10 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("maxconn", FRONT, LIMIT, |it| &mut it.proxy.maxconn),
     field_in("backlog", FRONT, LIMIT, |it| &mut it.proxy.backlog),
     field_in("rate-limit sessions", FRONT, LIMIT, |it| &mut it.proxy.session_rate),
-    field_in("clitcpka-cnt", FRONT, NUMBER, |it| &mut it.proxy.options.probes_client.count),
+    field_in("clitcpka-cnt", FRONT, AMOUNT, |it| &mut it.proxy.options.probes_client.count),
     field_in("clitcpka-idle", FRONT, SECONDS, |it| &mut it.proxy.options.probes_client.idle),
     field_in("clitcpka-intvl", FRONT, SECONDS, |it| &mut it.proxy.options.probes_client.interval),
-    field_in("srvtcpka-cnt", BACK, NUMBER, |it| &mut it.proxy.options.probes_server.count),
+    field_in("srvtcpka-cnt", BACK, AMOUNT, |it| &mut it.proxy.options.probes_server.count),
     field_in("srvtcpka-idle", BACK, SECONDS, |it| &mut it.proxy.options.probes_server.idle),
     field_in("srvtcpka-intvl", BACK, SECONDS, |it| &mut it.proxy.options.probes_server.interval),
     field_in("email-alert mailers", ALL, text("<section>", "a 'mailers' section"), |it| {

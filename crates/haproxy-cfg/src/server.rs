@@ -117,6 +117,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("agent-inter", DELAY, |it| &mut it.agent_interval),
     field("agent-send", text("<text>", "a string"), |it| &mut it.agent_send),
     option("weight", "<0..256>", |_, it, args| {
+        if args.blank("0") {
+            return put(&mut it.server.weight, 0);
+        }
         let word = args.need("an integer argument")?;
         let name = &it.server.name;
         // `10%`, `10;` and `10.5` are 10.
@@ -206,7 +209,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("tfo", ON, |it| &mut it.server.fast_open),
     field("no-tfo", OFF, |it| &mut it.server.fast_open),
     field("pool-max-conn", range(-1, u64::MAX), |it| &mut it.server.pool_max),
-    field("pool-low-conn", NUMBER, |it| &mut it.server.pool_low),
+    field("pool-low-conn", UNSIGNED, |it| &mut it.server.pool_low),
     field("pool-purge-delay", TIME, |it| &mut it.server.pool_purge),
     field("max-reuse", range(-1, u64::MAX), |it| &mut it.server.max_reuse),
     field("socks4", ADDRESS, |it| &mut it.server.socks4),
@@ -240,7 +243,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     option("resolve-opts", "allow-dup-ip|ignore-weight|prevent-dup-ip[,…]", |_, it, args| {
-        if args.blank() {
+        if args.blank("the default") {
             return Ok(());
         }
         let word = args.need("a list of options")?;
@@ -259,7 +262,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     option("init-addr", "last|libc|none|<ip>[,…]", |_, it, args| {
-        if args.blank() {
+        if args.blank("the default") {
             return put(&mut it.first, Vec::new());
         }
         let word = args.need("'last', 'libc', 'none' or an address")?;

@@ -18,7 +18,7 @@ use crate::model::section::{
 use crate::model::server::Server;
 use crate::reader::{Prefix, Section};
 use crate::rule::Answer;
-use crate::value::{AMOUNT, CHOICE, SIZE, TIME, TIMEOUT, put, range, set};
+use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, TIME, TIMEOUT, put, range, set};
 use crate::{bind, log, reply, server};
 
 /// Words that begin a section.
@@ -206,7 +206,7 @@ pub(crate) static MAILERS: &[&[Keyword<Mailers>]] = &[&[
 pub(crate) static RING: &[&[Keyword<Ring>]] = &[&[
     field("size", SIZE, |it| &mut it.size),
     field("format", CHOICE, |it| &mut it.format),
-    field("maxlen", range(1, 65535), |it| &mut it.length),
+    field("maxlen", COUNT, |it| &mut it.length),
     key("server", "<name> <address> [log-proto legacy|octet-count] [<option>…]", ANY, ring_server),
     // A server that is away gets its lines later, and lines that no longer fit are dropped.
     done(&["description", "timeout connect", "timeout server", "timeout client"], ANY),

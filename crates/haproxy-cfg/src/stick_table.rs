@@ -21,7 +21,7 @@ pub(crate) const ARGUMENTS: &str = "type ip|ipv6|integer|string [len <n>]|binary
 pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<StickTable, Fault> {
     let (mut kind, mut size, mut peers) = (None, None, None);
     let mut settings = Settings::new(KeyType::Ip, 0);
-    while let Some(word) = args.word() {
+    while let Some(word) = args.word_of_list() {
         match word.text.as_str() {
             "type" => kind = Some(key_type(args)?),
             "size" => size = Some(args.size()?),

@@ -211,7 +211,7 @@ macro_rules! numbers {
                     Kind::Size => {
                         return args.size().map(|size| size.try_into().unwrap_or(Self::MAX));
                     }
-                    Kind::Unsigned if args.blank() => return Ok(0),
+                    Kind::Unsigned if args.blank("0") => return Ok(0),
                     Kind::Amount | Kind::Unsigned => {
                         let most = Self::MAX.try_into().unwrap_or(u64::MAX);
                         let negative = if matches!(value.kind, Kind::Amount) { 0 } else { most };
