@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use findings::source::Span;
 
-use crate::diagnostics::{Finding, Usage};
+use crate::diagnostics::{Finding, HaproxyLevel, Usage};
 use crate::lexer::Word;
 use crate::reader::Prefix;
 
@@ -207,9 +207,11 @@ impl<'l> Args<'l> {
         true
     }
 
+    /// HAProxy says nothing of it, so `zero-warning` must not count it.
     fn read_as(&mut self, word: &Word, value: impl std::fmt::Display, why: &'static str) {
         let message = format!("'{}' : '{}' is read as {value}", self.keyword, word.text);
-        self.warnings.push(Finding::warning(Usage::Value, message).at(word.place, "").help(why));
+        let finding = Finding::warning(Usage::Value, message).class(HaproxyLevel::Notice);
+        self.warnings.push(finding.at(word.place, "").help(why));
     }
 
     /// One of these numbers.
