@@ -12,6 +12,7 @@ use findings::source::Span;
 use sample::Makes;
 
 use crate::bandwidth;
+use crate::conditional::WRITTEN_FOR;
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::fcgi;
@@ -192,39 +193,7 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
     let switches =
         proxy.content_rules.0.iter().any(|rule| matches!(rule.action, Action::SwitchToHttp(_)));
     if !http && !switches {
-        if proxy.stats.take().is_some() {
-            let message =
-                format!("'stats' statement ignored for {what} '{name}' as it requires HTTP mode");
-            warn(context, Consistency::NeedsHttp, place, message);
-        }
-        if proxy.options.forwarded_for.take().is_some() {
-            let at = proxy.places.forwarded_for.unwrap_or(place);
-            let message =
-                format!("'option forwardfor' ignored for {what} '{name}' as it requires HTTP mode");
-            warn(context, Consistency::NeedsHttp, at, message);
-        }
-        let firsts = [
-            ("http-request", proxy.request_rules.first().map(|it| it.place)),
-            ("http-response", proxy.response_rules.first().map(|it| it.place)),
-            ("http-after-response", proxy.after_rules.first().map(|it| it.place)),
-            ("redirect", proxy.redirects.first().map(|(_, when)| when.place)),
-        ];
-        // They run all the same where the session goes on in an HTTP backend. HAProxy 3.0 says
-        // nothing then, so `zero-warning` must not count it.
-        for (keyword, first) in firsts {
-            if let Some(first) = first {
-                let class = if may_reach_http(proxy, backends) {
-                    HaproxyLevel::Notice
-                } else {
-                    HaproxyLevel::Warning
-                };
-                let message = format!(
-                    "'{keyword}' rules ignored for {what} '{name}' as they require HTTP mode"
-                );
-                let finding = Finding::warning(Consistency::NeedsHttp, message).class(class);
-                context.findings.push(finding.at(first, ""));
-            }
-        }
+        without_http(proxy, backends, context);
     }
     captures(proxy, context);
     services(proxy, backends, context);
@@ -266,6 +235,58 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
         context.findings.push(finding);
     }
     draft.proxy
+}
+
+/// What needs `mode http` in a proxy that has another one.
+fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_>) {
+    let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
+    let firsts = [
+        ("http-request", proxy.request_rules.first().map(|it| it.place)),
+        ("http-response", proxy.response_rules.first().map(|it| it.place)),
+        ("http-after-response", proxy.after_rules.first().map(|it| it.place)),
+        ("redirect", proxy.redirects.first().map(|(_, when)| when.place)),
+    ];
+    let has_rules = firsts.iter().any(|(_, first)| first.is_some());
+    if !has_rules && proxy.stats.is_none() && proxy.options.forwarded_for.is_none() {
+        return;
+    }
+    // Its rules run all the same where the session goes on in an HTTP backend.
+    let goes_on = may_reach_http(proxy, backends);
+    // HAProxy 3.0 does the rest then too, and says nothing.
+    if goes_on && context.global.written_for.is_at_least("3.0") {
+        return;
+    }
+    let forwarded_for = proxy.places.forwarded_for.unwrap_or(proxy.place);
+    let dropped = [
+        ("'stats' statement", proxy.stats.take().map(|_| proxy.place)),
+        ("'option forwardfor'", proxy.options.forwarded_for.take().map(|_| forwarded_for)),
+    ];
+    for (keyword, place) in dropped {
+        let Some(place) = place else { continue };
+        let message = format!("{keyword} ignored for {what} '{name}' as it requires HTTP mode");
+        let mut finding = Finding::warning(Consistency::NeedsHttp, message).at(place, "");
+        if goes_on {
+            finding = finding.help(format!(
+                "HAProxy 3.0 acts on it: if the file is for that, add 'setenv {WRITTEN_FOR} 3.0' to 'global'"
+            ));
+        }
+        context.findings.push(finding);
+    }
+    for (keyword, first) in firsts {
+        let Some(first) = first else { continue };
+        // The file may be one for HAProxy 3.0, so `zero-warning` must not count those that run.
+        let (message, class) = if goes_on {
+            let message =
+                format!("'{keyword}' rules of {what} '{name}' run only with backends in HTTP mode");
+            (message, HaproxyLevel::Notice)
+        } else {
+            let message =
+                format!("'{keyword}' rules ignored for {what} '{name}' as they require HTTP mode");
+            (message, HaproxyLevel::Warning)
+        };
+        let finding = Finding::warning(Consistency::NeedsHttp, message).class(class);
+        context.findings.push(finding.at(first, ""));
+    }
 }
 
 /// Whether one of its backends is in `mode http`, or is named only by the session.

@@ -610,3 +610,13 @@ fn a_line_of_a_list_ends_at_a_return_or_a_zero() {
     let keys = config.lists[0].entries().into_iter().map(|entry| entry.key.clone());
     assert_eq!(keys.collect::<Vec<_>>(), ["/a", "/b"]);
 }
+
+#[test]
+fn a_tcp_frontend_of_2_6_loses_its_page_and_is_not_told_that_its_rules_are_ignored() {
+    let loaded = read(
+        "frontend a\n bind :81\n stats enable\n http-request deny\n default_backend b\nbackend b\n mode http",
+    );
+    let said = loaded.lines(1);
+    assert!(said.contains("HAProxy 3.0 acts on it") && !said.contains("rules ignored"), "{said}");
+    assert!(loaded.config.expect("a configuration").proxies[0].stats.is_none());
+}
