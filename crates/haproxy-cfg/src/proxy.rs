@@ -238,11 +238,10 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("default_backend", FRONT, text("<backend>", "a backend name"), |it| {
         &mut it.default_backend
     }),
-    key("use-server", "<server> [if|unless <condition>]", BACK & OWN, |context, draft, args| {
+    key("use-server", "<server> if|unless <condition>", BACK & OWN, |context, draft, args| {
         draft.phase("use-server", args);
-        context.list = list::REQUEST;
         let word = args.need("a server name")?.clone();
-        draft.use_servers.push((word, context.when(args)?));
+        draft.use_servers.push((word, needed(context, args)?));
         Ok(())
     }),
     key("force-persist", "if|unless <condition>", BACK & OWN, |context, draft, args| {

@@ -620,3 +620,10 @@ fn a_tcp_frontend_of_2_6_loses_its_page_and_is_not_told_that_its_rules_are_ignor
     assert!(said.contains("HAProxy 3.0 acts on it") && !said.contains("rules ignored"), "{said}");
     assert!(loaded.config.expect("a configuration").proxies[0].stats.is_none());
 }
+
+#[test]
+fn use_server_needs_a_condition() {
+    listen("server s 198.51.100.1:80\n use-server s if TRUE");
+    let loaded = read("listen a\n bind :81\n server s 198.51.100.1:80\n use-server s");
+    assert!(loaded.config.is_none());
+}
