@@ -1,6 +1,7 @@
 //! `defaults` sections: what proxies are made of, and which proxies can run the rules in them.
 
 use findings::source::Span;
+use sample::Mention;
 
 use crate::diagnostics::{Consistency, Finding};
 use crate::model::action::{Action, Rule};
@@ -42,7 +43,7 @@ impl Defaults {
         let opening = [&proxy.connection_rules, &proxy.session_rules];
         let opening = opening.iter().any(|rules| !rules.is_empty());
         let answering = !proxy.answer_rules.0.is_empty();
-        let rules = opening || answering || self.rules().next().is_some();
+        let rules = self.has_rules();
         let message = match kind {
             None if rules => {
                 "a defaults section cannot inherit from a defaults section defining TCP/HTTP rules"
@@ -75,6 +76,23 @@ impl Defaults {
         };
         let finding = Finding::error(Consistency::Inherited, message).at(place, "");
         Some(finding.also(self.place, "the defaults section"))
+    }
+
+    /// Keeps for its proxies what these mentions of its lines say about groups.
+    pub(crate) fn note_groups(&mut self, mentions: &[(Span, Mention)]) {
+        for (place, mention) in mentions {
+            if let Mention::UnknownGroup(message) = mention
+                && self.has_rules()
+            {
+                self.draft.unknown_groups.push((*place, message.clone()));
+            }
+        }
+    }
+
+    fn has_rules(&self) -> bool {
+        let proxy = &self.draft.proxy;
+        let others = [&proxy.connection_rules, &proxy.session_rules, &proxy.answer_rules.0];
+        self.rules().chain(others.into_iter().flatten()).next().is_some()
     }
 
     /// Rules that run for each request.

@@ -65,6 +65,8 @@ pub(crate) struct Draft {
     pub(crate) inherits_stats: bool,
     /// For formats with `acl()`.
     pub(crate) acls: sample::Acls,
+    /// What is wrong with groups of users in the rules of `defaults`, and where.
+    pub(crate) unknown_groups: Vec<(Span, String)>,
     /// Kinds of rules that were there, by bits, as [`PHASES`] has them.
     phases: u8,
 }

@@ -170,6 +170,9 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
     if draft.proxy.disabled {
         return draft.proxy;
     }
+    for (at, message) in &draft.unknown_groups {
+        wrong(context, Consistency::Undefined, *at, format!("{what} '{name}': {message}"));
+    }
     check_ports(&draft.proxy, context);
     check_authorities(&draft.proxy, context);
     fcgi::finish(&mut draft, context);

@@ -333,6 +333,7 @@ fn one(
         context.findings.push(Finding::warning(Usage::Arguments, message).at(first.place, ""));
     }
     let site = SectionInfo { place, section: &word.text, name: text };
+    let mentioned = context.mentions.len();
     let mut lines = acls::together(&section.lines);
     lines.sort_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     for line in lines {
@@ -357,7 +358,8 @@ fn one(
         return Some(draft);
     }
     let place = draft.proxy.place;
-    let made = Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0 };
+    let mut made = Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0 };
+    made.note_groups(&context.mentions[mentioned..]);
     context.findings.extend(made.lacks_table());
     defaults.push(made);
     None

@@ -66,6 +66,8 @@ pub enum Mention {
     NoPattern(Arc<str>),
     /// What is wrong with a key that HAProxy takes without a word.
     WeakKey(String),
+    /// What is wrong with a group in `defaults`, whose rules perhaps nobody runs.
+    UnknownGroup(String),
 }
 
 /// See above. One for a whole configuration; [`Self::begin`] says when another proxy begins.
@@ -407,11 +409,14 @@ impl<'a> Compiler<'a> {
                 }
             }
         }
-        if let Some(users) = users.filter(|_| method.is_none()) {
+        let users = users.filter(|_| method.is_none());
+        if let Some(users) = &users {
             if files.is_empty() && at == words.len() {
-                return Err(Error::new(0..criterion.len(), "no groups specified"));
+                self.refuse_group(Error::new(0..criterion.len(), "no groups specified"))?;
             }
-            known_groups(&users, words, at)?;
+            for (place, word) in words.iter().enumerate().skip(at) {
+                self.known_group(users, word, word, place)?;
+            }
         }
         if is_forgotten {
             self.mentions.push(Mention::ForgottenMethod((*criterion).into()));
@@ -448,6 +453,11 @@ impl<'a> Compiler<'a> {
         for (file, place) in files {
             let list = self.load(file, as_map, resolve && method == Method::Ip && !as_map);
             let list = list.map_err(|e| Error::new(0..file.len(), e).in_word(place))?;
+            if let Some(users) = &users {
+                for entry in list.entries() {
+                    self.known_group(users, &entry.key, file, place)?;
+                }
+            }
             list.serve_acl();
             lists.push(list);
             origins.push(vec![place]);
@@ -478,11 +488,34 @@ impl<'a> Compiler<'a> {
         Ok(Test { expression, patterns })
     }
 
-    /// The list whose groups the patterns of this criterion must name. `defaults` may have rules that nobody runs.
+    /// The list whose groups the patterns of this criterion must name.
     fn list_of_groups(&self, criterion: &Program) -> Option<Arc<UserList>> {
         let [Arg::Users(list)] = &criterion.args[..] else { return None };
         let is_plain = criterion.text.starts_with("http_auth_group") && criterion.steps.is_empty();
-        (is_plain && !self.is_disabled && !self.proxy.is_empty()).then(|| Arc::clone(list))
+        (is_plain && !self.is_disabled).then(|| Arc::clone(list))
+    }
+
+    /// Refuses a name that is no group of the list: a `deny` for it would let everybody pass. `word` is the name,
+    /// or the file that has it.
+    fn known_group(&mut self, list: &UserList, name: &str, word: &str, place: usize) -> Result<()> {
+        if list.groups.iter().any(|group| group == name) {
+            return Ok(());
+        }
+        let message = format!("userlist '{}' has no group '{name}'", list.name);
+        let mut error = Error::new(0..word.len(), message);
+        if name == word {
+            error = error.meant(name, list.groups.iter().map(String::as_str));
+        }
+        self.refuse_group(error.in_word(place))
+    }
+
+    /// In `defaults` it is only mentioned.
+    fn refuse_group(&mut self, error: Error) -> Result<()> {
+        if !self.proxy.is_empty() {
+            return Err(error);
+        }
+        self.mentions.push(Mention::UnknownGroup(error.message));
+        Ok(())
     }
 
     /// Patterns of a line, with their places. Comparisons stay with their numbers: `gt 5`.
@@ -589,18 +622,6 @@ impl<'a> Compiler<'a> {
         self.lists.push(Arc::clone(&list));
         Ok(list)
     }
-}
-
-/// Refuses a word from `first` on that is no group of the list: a `deny` for it would let everybody pass.
-fn known_groups(list: &UserList, words: &[&str], first: usize) -> Result<()> {
-    let known = || list.groups.iter().map(String::as_str);
-    for (place, word) in words.iter().enumerate().skip(first) {
-        if known().all(|group| group != *word) {
-            let message = format!("userlist '{}' has no group '{word}'", list.name);
-            return Err(Error::new(0..word.len(), message).meant(word, known()).in_word(place));
-        }
-    }
-    Ok(())
 }
 
 /// A version or a range of them, each with both of its numbers: `2:3.1` is `2.0:3.1`.

@@ -58,6 +58,8 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 context.findings.push(finding.at(place, ""));
                 continue;
             }
+            // Proxies that are made of its `defaults` have told it.
+            Mention::UnknownGroup(_) => continue,
             Mention::Table(name) => (has(name), format!("table '{name}'")),
             Mention::Proxy(name) => (has_proxy(name, |_| true), format!("proxy '{name}'")),
             Mention::Frontend(name) => {
