@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keepalived_conf::model::Global;
+use keepalived_conf::model::global::ProcessTuning;
 use notify::event::KnownTrackers;
 use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
@@ -152,7 +153,11 @@ impl Balancer {
         }
         balancer.adjust_limits();
         // After the other threads have started, because they would inherit this.
-        role::apply_scheduling(&balancer.global.checker_process, "checker");
+        role::apply_scheduling(
+            &ProcessTuning::default(),
+            &balancer.global.checker_process,
+            "checker",
+        );
         balancer.watch_addresses();
         Ok(balancer)
     }

@@ -37,6 +37,7 @@ impl Balancer {
         let timeouts_before = self.global.lvs.clone();
         self.notices = notices;
         sys::fsafe::set_umask(global.umask);
+        role::apply_scheduling(&self.global.checker_process, &global.checker_process, "checker");
         self.global = global;
         self.frame.runs(generation);
         // Update FIFOs and files first: the reload's events go to those of the new configuration.

@@ -39,6 +39,7 @@ impl Role {
         let engine_config = std::mem::take(&mut plan.engine);
         let worker_config = plan.worker.clone();
         sys::fsafe::set_umask(model.global.umask);
+        self.tuning.apply(&model.global);
         self.model = model;
         self.notifications.keep_scripts(&self.plan);
         self.plan = plan;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keepalived_conf::model::Global;
+use keepalived_conf::model::global::ProcessTuning;
 use sys::sched;
 
 /// `max_auto_priority`: raises the thread's real-time priority when timers are late.
@@ -12,13 +13,14 @@ pub(crate) struct Tuning {
     most: u8,
     /// `min_auto_priority_delay`.
     tolerated: Duration,
-    /// The configuration speaks against a real-time priority that is taken unasked, or
-    /// [`Self::be_punctual`] has been called.
-    is_set: bool,
+    /// What [`Self::apply`] has set.
+    process: ProcessTuning,
+    /// The priority that [`Self::be_punctual`] was called with.
+    punctual: Option<u8>,
 }
 
 impl Tuning {
-    /// Applies the configured scheduling to the calling thread.
+    /// Applies the configured scheduling to the calling thread, at the start and at each reload.
     pub(crate) fn apply(&mut self, global: &Global) {
         self.most = u8::try_from(global.max_auto_priority).unwrap_or(0);
         self.tolerated = global.min_auto_priority_delay;
@@ -26,14 +28,24 @@ impl Tuning {
         // The limit kills, and was not written for the priority that `be_punctual` takes unasked.
         let is_asked = process.rt_priority.is_some() || self.most > 0;
         process.rlimit_rttime = process.rlimit_rttime.filter(|_| is_asked);
-        self.is_set = process.nice > 0 || process.rlimit_rttime.is_some();
-        role::apply_scheduling(&process, "vrrp");
+        if process == self.process {
+            return;
+        }
+        // A priority that was taken unasked, or for late timers, goes too.
+        self.process.rt_priority = sched::realtime();
+        role::apply_scheduling(&self.process, &process, "vrrp");
+        self.process = process;
+        if let Some(priority) = self.punctual.take() {
+            self.be_punctual(priority);
+        }
     }
 
     /// Timers of a few hundredths of a second count now: the thread gets this real-time priority, if it
     /// has none, is allowed to, and the configuration does not speak against it.
     pub(crate) fn be_punctual(&mut self, priority: u8) {
-        if !std::mem::replace(&mut self.is_set, true)
+        let is_unwanted = self.process.nice > 0 || self.process.rlimit_rttime.is_some();
+        if self.punctual.replace(priority).is_none()
+            && !is_unwanted
             && sched::realtime().is_none()
             && let Err(error) = sched::set_realtime(priority)
         {

@@ -79,10 +79,16 @@ pub fn receive_buffer(buffer: &Buffer) -> ReceiveBuffer {
     ReceiveBuffer { bytes: buffer.size.map(|size| size as usize), force: buffer.force }
 }
 
-/// Applies the settings of a process to the calling thread. The names of their keywords begin with
-/// `prefix`: `vrrp`, `checker`.
-pub fn apply_scheduling(wanted: &ProcessTuning, prefix: &str) {
-    let scheduling = Scheduling {
+/// Applies the settings of a process to the calling thread, as far as they differ from those `before`. The names of
+/// their keywords begin with `prefix`: `vrrp`, `checker`.
+pub fn apply_scheduling(before: &ProcessTuning, wanted: &ProcessTuning, prefix: &str) {
+    for (what, error) in scheduling(wanted).apply(&scheduling(before)) {
+        log::warn!("{prefix}_{what}: {error}");
+    }
+}
+
+fn scheduling(wanted: &ProcessTuning) -> Scheduling {
+    Scheduling {
         nice: wanted.nice,
         processors: wanted.cpus.iter().map(|&cpu| cpu.into()).collect(),
         no_swap: wanted.no_swap,
@@ -92,8 +98,5 @@ pub fn apply_scheduling(wanted: &ProcessTuning, prefix: &str) {
         realtime_limit: wanted
             .rlimit_rttime
             .map(|limit| u64::try_from(limit.as_micros()).unwrap_or(u64::MAX)),
-    };
-    for (what, error) in scheduling.apply() {
-        log::warn!("{prefix}_{what}: {error}");
     }
 }

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::ffi::zeroed;
+use crate::ffi::{check, zeroed};
 
 /// The limits that we may change.
 const RESOURCES: [Resource; 4] = [
@@ -55,6 +55,26 @@ impl Remembered {
         Self { limits, nice, affinity, is_spared }
     }
 
+    pub(crate) fn nice(&self) -> i8 {
+        i8::try_from(self.nice).unwrap_or(0)
+    }
+
+    /// Gives the calling thread these processors again.
+    pub(crate) fn restore_affinity(&self) -> io::Result<()> {
+        let size = size_of::<libc::cpu_set_t>();
+        // SAFETY: pointer and size describe a live value.
+        check(unsafe { libc::sched_setaffinity(0, size, &raw const self.affinity) }).map(drop)
+    }
+
+    /// Undoes [`limit_realtime`].
+    pub(crate) fn restore_realtime_limit(&self) -> io::Result<()> {
+        let resource = Resource::RLIMIT_RTTIME;
+        match RESOURCES.into_iter().zip(self.limits).find(|(it, _)| *it == resource) {
+            Some((_, Some((soft, hard)))) => Ok(setrlimit(resource, soft, hard)?),
+            _ => Ok(()),
+        }
+    }
+
     /// Restores them in a new process before it executes its program: only async-signal-safe calls.
     /// This is best effort: without CAP_SYS_RESOURCE a hard limit cannot be raised again.
     pub(crate) fn restore(&self) {
@@ -64,10 +84,10 @@ impl Remembered {
         unsafe {
             libc::sched_setscheduler(0, libc::SCHED_OTHER, &raw const other);
             libc::setpriority(libc::PRIO_PROCESS, 0, self.nice);
-            // The kernel keeps what was asked for: the program would not get processors that its cpuset gains.
-            if crate::sched::has_set_affinity() {
-                libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const self.affinity);
-            }
+        }
+        // The kernel keeps what was asked for: the program would not get processors that its cpuset gains.
+        if crate::sched::has_set_affinity() {
+            let _ = self.restore_affinity();
         }
         for (resource, limit) in RESOURCES.into_iter().zip(self.limits) {
             if let (Some((soft, hard)), Ok(present)) = (limit, getrlimit(resource))

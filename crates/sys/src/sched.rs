@@ -7,10 +7,11 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::sys::mman::{MlockAllFlags, mlockall};
+use nix::sys::mman::{MlockAllFlags, mlockall, munlockall};
 use nix::unistd::Pid;
 
 use crate::ffi::{check, zeroed};
+use crate::limits::{self, Remembered};
 
 static HAS_SET_AFFINITY: AtomicBool = AtomicBool::new(false);
 
@@ -109,27 +110,37 @@ pub struct Scheduling {
 }
 
 impl Scheduling {
-    /// Applies the settings to the calling thread (memory and limit: to the process). Returns
-    /// failures by the suffix of the keyword: `priority`, `cpu_affinity`, ….
-    pub fn apply(&self) -> Vec<(&'static str, io::Error)> {
+    /// Applies what differs from `before` to the calling thread (memory and limit: to the process). What is no longer
+    /// set is again as [`limits::remember`] found it. Returns failures by the suffix of the keyword: `priority`,
+    /// `cpu_affinity`, ….
+    pub fn apply(&self, before: &Self) -> Vec<(&'static str, io::Error)> {
         let mut refused = Vec::new();
         let mut told = |what, result: io::Result<()>| {
             refused.extend(result.err().map(|error| (what, error)));
         };
-        if self.nice != 0 {
-            told("priority", set_nice(self.nice));
+        let first = limits::remembered();
+        if self.nice != before.nice {
+            let nice = if self.nice == 0 { first.map_or(0, Remembered::nice) } else { self.nice };
+            told("priority", set_nice(nice));
         }
-        if !self.processors.is_empty() {
-            told("cpu_affinity", set_affinity(&self.processors));
+        if self.processors != before.processors {
+            let result = match self.processors.is_empty() {
+                true => first.map_or(Ok(()), Remembered::restore_affinity),
+                false => set_affinity(&self.processors),
+            };
+            told("cpu_affinity", result);
         }
-        if self.no_swap {
-            told("no_swap", lock_memory());
+        if self.no_swap != before.no_swap {
+            let unlock = || munlockall().map_err(io::Error::from);
+            told("no_swap", if self.no_swap { lock_memory() } else { unlock() });
         }
-        if let Some(priority) = self.realtime {
-            told("rt_priority", set_realtime(priority));
+        if self.realtime != before.realtime {
+            let ordinary = || schedule(libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK, 0);
+            told("rt_priority", self.realtime.map_or_else(ordinary, set_realtime));
         }
-        if let Some(micros) = self.realtime_limit {
-            told("rlimit_rttime", crate::limits::limit_realtime(micros));
+        if self.realtime_limit != before.realtime_limit {
+            let restore = || first.map_or(Ok(()), Remembered::restore_realtime_limit);
+            told("rlimit_rttime", self.realtime_limit.map_or_else(restore, limits::limit_realtime));
         }
         refused
     }

@@ -30,6 +30,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("both_refuse_a_bad_reload", bad_reload),
     ("files_are_beside_their_pid_files", files),
     ("processes_have_their_names", names),
+    ("a_reload_sets_priorities_and_takes_them_back", priorities),
     ("orders_are_taken_and_survive", orders),
     ("a_drain_is_waited_for", drain),
     ("orders_for_nobody_tell_what_there_is", wrong_orders),
@@ -404,6 +405,34 @@ fn names(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
     stage.start(&format!("global_defs {{\n checker_process_name doctor\n}}\n{}", both()));
     assert_eq!(name(wait_answer(stage, None)), "doctor\n");
+}
+
+fn priorities(stage: &mut Stage) {
+    if stage.lab.node(1).command("chrt --rr 1 true").is_err() {
+        return eprintln!("skipped: real-time priorities are not allowed here");
+    }
+    // Niceness, real-time priority, processors, and whether memory is locked.
+    let scheduling = |pid: i32| {
+        let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).expect("a role");
+        let (stat, status) = (read("stat"), read("status"));
+        let field = |number| stat.split(' ').nth(number).expect("a field");
+        let value =
+            |name| status.lines().find_map(|it| it.strip_prefix(name)).expect("a line").trim();
+        let is_locked = value("VmLck:") != "0 kB";
+        format!("{} {} {} {is_locked}", field(18), field(39), value("Cpus_allowed_list:"))
+    };
+    let (failover, balancer) = start_both(stage);
+    let first = scheduling(failover);
+    let cpu = sys::sched::affinity().expect("processors")[0];
+    let lines = format!(" X_priority 19\n X_rt_priority 2\n X_cpu_affinity {cpu}\n X_no_swap\n");
+    let tuned = lines.replace('X', "vrrp") + &lines.replace('X', "checker");
+    for (lines, expected) in [(tuned, format!("19 2 {cpu} true")), (String::new(), first)] {
+        stage.reload(&format!("global_defs {{\n{lines}}}\n{}", both()));
+        for role in [failover, balancer] {
+            wait_until(LIMIT, || (scheduling(role) == expected).then_some(()));
+            assert_eq!(scheduling(role), expected);
+        }
+    }
 }
 
 /// Gives an order that is to be taken.
