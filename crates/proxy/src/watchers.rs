@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use balance::select::Usable;
 use findings::render::{shown, whole};
 use findings::source::SourceFile;
 use haproxy_cfg::diagnostics::HaProxy;
@@ -29,7 +30,7 @@ use tokio::sync::watch;
 use crate::api::Running;
 use crate::clock;
 use crate::events::served;
-use crate::state::{World, lock};
+use crate::state::{ServerState, World, lock};
 use crate::stats::object::{Kind, Object, Selection, objects};
 use crate::stats::view::HealthView;
 use crate::tail::Reader;
@@ -159,8 +160,10 @@ impl<'a> Watching<'a> {
     fn news(&mut self, world: &World) -> Option<ProxyReply> {
         let stalled = self.stalled;
         let serves = |part: &&Part| !stalled && can_serve(world, part);
-        let parts = self.parts.iter().filter(serves).cloned().collect();
-        let now = ProxyReply::Serving { parts, leaving: *self.watchers.news.borrow(), stalled };
+        let parts: Vec<Part> = self.parts.iter().filter(serves).cloned().collect();
+        let untried = parts.iter().filter(|part| is_untried(world, part)).cloned().collect();
+        let leaving = *self.watchers.news.borrow();
+        let now = ProxyReply::Serving { parts, untried, leaving, stalled };
         (self.told.as_ref() != Some(&now)).then(|| {
             self.told = Some(now.clone());
             now
@@ -258,6 +261,20 @@ fn can_serve(world: &World, part: &Part) -> bool {
             !proxy.config.disabled && (active + backups > 0 || proxy.servers.is_empty())
         }),
     }
+}
+
+/// Whether a backend serves only because servers are UP until their first check.
+fn is_untried(world: &World, part: &Part) -> bool {
+    let Part::Backend(name) = part else { return false };
+    let is_known_to_serve = |server: &Arc<ServerState>| {
+        let has_verdict = lock(&server.checks.check).is_some();
+        let health = lock(&server.health);
+        health.usable() == Usable::Yes && (has_verdict || !health.is_checked())
+    };
+    world.backends.get(name.as_str()).is_some_and(|place| {
+        let servers = &world.proxies[*place].servers;
+        !servers.is_empty() && !servers.iter().any(is_known_to_serve)
+    })
 }
 
 fn status(world: &World) -> ProxyStatus {

@@ -134,6 +134,9 @@ pub enum ProxyReply {
     Serving {
         /// Those of the watched parts that can serve.
         parts: Vec<Part>,
+        /// Those of them that are backends whose usable servers all wait for their first check.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        untried: Vec<Part>,
         /// It was told to stop, and waits for [`ProxyRequest::Release`].
         leaving: bool,
         /// A thread that serves clients stands still.
@@ -380,7 +383,8 @@ mod tests {
         let text = r#"{"request":"watch","parts":["haproxy","backend app"]}"#;
         assert_eq!(serde_json::to_string(&watch).unwrap(), text);
         assert_eq!(serde_json::from_str::<ProxyRequest>(text).unwrap(), watch);
-        let serving = ProxyReply::Serving { parts, leaving: false, stalled: false };
+        let serving =
+            ProxyReply::Serving { parts, untried: Vec::new(), leaving: false, stalled: false };
         let text =
             r#"{"reply":"serving","value":{"parts":["haproxy","backend app"],"leaving":false}}"#;
         assert_eq!(serde_json::to_string(&serving).unwrap(), text);

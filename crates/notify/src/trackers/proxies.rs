@@ -253,7 +253,7 @@ impl Connection {
             while let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.received.drain(..=end).collect();
                 // What a later version says besides is ignored.
-                let Ok(ProxyReply::Serving { parts, leaving, stalled }) =
+                let Ok(ProxyReply::Serving { mut parts, untried, leaving, stalled }) =
                     serde_json::from_slice(&line)
                 else {
                     continue;
@@ -262,6 +262,7 @@ impl Connection {
                 if stalled {
                     trackers.stalled(self.peer);
                 } else {
+                    parts.retain(|part| !(untried.contains(part) && trackers.doubts(part)));
                     trackers.told(self.peer, parts, leaving);
                 }
             }

@@ -76,6 +76,8 @@ struct Tracked {
     /// What was reported last, if by this process.
     finding: Option<ProxyFinding>,
     reported: bool,
+    /// A proxy that ran could not serve it, and it has been down since.
+    has_failed: bool,
 }
 
 /// All parts that are tracked, and the proxies.
@@ -102,7 +104,13 @@ impl ProxyTrackers {
             .iter()
             .map(|part| match old.iter().position(|it| it.part == *part) {
                 Some(place) => old.swap_remove(place),
-                None => Tracked { part: part.clone(), up: None, finding: None, reported: false },
+                None => Tracked {
+                    part: part.clone(),
+                    up: None,
+                    finding: None,
+                    reported: false,
+                    has_failed: false,
+                },
             })
             .collect();
     }
@@ -132,6 +140,12 @@ impl ProxyTrackers {
             _ if leaving => State::Leaving { parts, asked: false },
             _ => State::Serving(parts),
         };
+    }
+
+    /// Whether only a check can bring this part back. A new proxy takes all servers for UP, also those that the last
+    /// one could not reach: the address would come to a node that cannot serve.
+    pub(crate) fn doubts(&self, part: &Part) -> bool {
+        self.tracked.iter().any(|it| it.part == *part && it.has_failed)
     }
 
     /// A proxy says that its threads stand still.
@@ -287,6 +301,8 @@ impl ProxyTrackers {
                 false if states().next().is_none() => ProxyFinding::NotRunning,
                 false => ProxyFinding::Stops,
             };
+            tracked.has_failed =
+                !up && (tracked.has_failed || finding == ProxyFinding::CannotServe);
             // What stays down may do so for another reason.
             if tracked.up == Some(up) && (up || tracked.finding == Some(finding)) {
                 continue;

@@ -266,6 +266,18 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
     assert!(!play.has_moved(since), "the address moved");
 }
 
+/// The backend of n1 is down, and its proxy is restarted: the first check takes longer than an election.
+fn a_new_proxy_without_servers_moves_nothing(play: &mut Play) {
+    let haproxy = play.cluster.program(1, "haproxy").expect("it runs").subject().clone();
+    let silent = proxy(1).replace("100.3:80 check inter 100", "100.77:80 check inter 2s");
+    let since = play.now();
+    play.cluster.start(1, &haproxy, &silent).expect("a proxy");
+    let program = play.cluster.program(1, "haproxy").expect("it runs");
+    assert!(program.wait_line("has no server available", since, LIMIT).is_some());
+    assert!(!play.has_moved(since), "the address moved");
+    play.cluster.start(1, &haproxy, &proxy(1)).expect("a proxy");
+}
+
 pub(crate) fn the_address_follows_the_proxy() {
     let mut play = Play::start();
     parts_are_explained(&play);
@@ -338,6 +350,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     play.the_failover_is_told();
     let status = play.cluster.lab().node(1).command("/run/lab/standfast status").expect("a status");
     assert!(status.contains("! servers: 1 of 1 servers are down"), "{status}");
+    a_new_proxy_without_servers_moves_nothing(&mut play);
     play.cluster.restart(3, "haproxy").expect("a web server");
     play.settled(1, play.now());
 
