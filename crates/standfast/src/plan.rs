@@ -234,6 +234,7 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
         });
         if let (Some((_, old)), Some(new)) = (old, &file.config) {
             changes.extend(proxies::in_use(old, new));
+            changes.extend(proxies::missing_root(old, new));
         }
         changes.extend(match old {
             Some((proxy, old)) => {

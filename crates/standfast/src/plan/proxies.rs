@@ -164,6 +164,15 @@ fn hidden_namespaces(sections: &BTreeMap<String, Section>) -> BTreeSet<&str> {
         .collect()
 }
 
+/// A `chroot` that changes to a folder that is not there.
+pub(super) fn missing_root(old: &[ConfigurationFile], new: &Config) -> Option<Change> {
+    let root = new.global.chroot.as_ref().filter(|it| matches!(it.try_exists(), Ok(false)))?;
+    let line = format!("chroot {}", root.display());
+    let is_new = !confining(&sections(lines(old))).0.contains(&line);
+    let what = format!("{line}: the folder does not exist; a reload is refused, and a start fails");
+    is_new.then(|| Change::changed("global", what).interrupts_if(true))
+}
+
 /// The ports of `new` that another program has in use. Those that the `old` files may name are the proxy's own.
 pub(super) fn in_use(old: &[ConfigurationFile], new: &Config) -> Vec<Change> {
     let old = sections(lines(old));

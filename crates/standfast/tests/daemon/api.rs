@@ -499,4 +499,7 @@ fn two_proxies(stage: &mut Stage) {
         let told = text(&stage.run("standfast", &["plan", file]).stdout);
         assert!(told.starts_with("nothing would change"), "{file}: {told}");
     }
+    stage.write("/run/web.cfg", "global\n nbthread 1\n chroot /run/none\nlisten web\n bind :80\n");
+    let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
+    assert!(told.starts_with("! global: chroot /run/none: the folder does not exist"), "{told}");
 }
