@@ -557,6 +557,8 @@ impl Session {
         }
         self.txn.see_connections();
         self.log();
+        // Nothing rests on a log line: the rules that follow must not hear of it.
+        crate::script::has_missed_module(&mut self.txn);
         self.txn.overrides.log_level = Some(None);
     }
 
