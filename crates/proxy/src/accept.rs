@@ -245,26 +245,26 @@ pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
     Rc::clone(&context)
 }
 
-/// Counts a socket on which clients are accepted.
-struct Accepting(Arc<Process>);
+/// A soft stop waits as long as there is one.
+pub(crate) struct Awaited(Arc<Process>);
 
-impl Accepting {
-    fn begin(process: &Arc<Process>) -> Self {
-        process.accepting.fetch_add(1, Ordering::Relaxed);
+impl Awaited {
+    pub(crate) fn begin(process: &Arc<Process>) -> Self {
+        process.awaited.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(process))
     }
 }
 
-impl Drop for Accepting {
+impl Drop for Awaited {
     fn drop(&mut self) {
-        self.0.accepting.fetch_sub(1, Ordering::Relaxed);
+        self.0.awaited.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Accepts on one socket until `closing` rings, and then those who wait there already: the system resets them when
 /// the socket closes.
 pub(crate) async fn accept(shared: SharedContext, closing: Rc<Notify>) {
-    let _accepting = Accepting::begin(&current(&shared).world.process);
+    let _awaited = Awaited::begin(&current(&shared).world.process);
     tokio::select! {
         biased;
         () = closing.notified() => {}

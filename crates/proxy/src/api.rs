@@ -50,6 +50,7 @@ pub use process::usage;
 pub(crate) use show::states;
 pub use talk::{follows, is_http, split, with_payload};
 
+use crate::accept::Awaited;
 use crate::listen::{Listener, Listeners};
 use crate::state::World;
 
@@ -132,6 +133,8 @@ pub async fn serve(
     proxy: Arc<dyn Running>,
     clients: Clients,
 ) -> io::Result<()> {
+    let process = Arc::clone(&proxy.world().process);
+    let _awaited = Awaited::begin(&process);
     let socket = listener.socket.try_clone()?;
     let bind = Arc::new(bind.clone());
     let is_unix = match &listener.endpoint {
@@ -168,9 +171,10 @@ pub async fn serve(
                 let Ok(permit) = Arc::clone(&clients.0).acquire_owned().await else {
                     return Ok(());
                 };
+                let awaited = Awaited::begin(&process);
                 tokio::spawn(async move {
                     // A client that has gone needs no answer.
-                    let _ = talk::talk(client, &bind, &*proxy).await;
+                    let _ = talk::talk(client, awaited, &bind, &*proxy).await;
                     drop(permit);
                 });
             }
@@ -190,7 +194,8 @@ pub async fn serve(
 pub async fn answer(client: StdUnixStream, proxy: &dyn Running) -> io::Result<()> {
     client.set_nonblocking(true)?;
     let client = talk::Client::Unix(UnixStream::from_std(client)?);
-    talk::talk(client, &Bind::api(Vec::new(), (None, None, None)), proxy).await
+    let awaited = Awaited::begin(&proxy.world().process);
+    talk::talk(client, awaited, &Bind::api(Vec::new(), (None, None, None)), proxy).await
 }
 
 #[cfg(test)]

@@ -346,7 +346,7 @@ impl Proxy {
     /// No client is left or can come, and nobody is getting our stick tables.
     pub fn is_idle(&self) -> bool {
         let process = &self.0.process;
-        process.accepting.load(Ordering::Relaxed) == 0
+        process.awaited.load(Ordering::Relaxed) == 0
             && process.connections.load(Ordering::Relaxed) == 0
             && crate::outbox::is_idle()
             && forward::is_idle(process)

@@ -134,8 +134,8 @@ pub struct Process {
     pub connections: AtomicU32,
     /// Those of them that a reload has left behind.
     pub(crate) former: crate::former::Former,
-    /// Sockets on which clients are accepted.
-    pub(crate) accepting: AtomicU32,
+    /// Sockets on which clients are accepted, and clients of the runtime API who are owed an answer.
+    pub(crate) awaited: AtomicU32,
     pub(crate) connections_total: AtomicU64,
     pub(crate) maxconn: AtomicU32,
     /// The most that may ever be allowed: descriptors and memory are there for so many.

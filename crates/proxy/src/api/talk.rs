@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 
 use super::wait::Wait;
 use super::{Running, command, handover, show};
+use crate::accept::Awaited;
 use crate::script;
 
 /// The longest command or line of a payload, and the longest payload.
@@ -106,8 +107,14 @@ impl Severity {
     }
 }
 
-/// Answers a client until it or we have had enough.
-pub(super) async fn talk(client: Client, bind: &Bind, proxy: &dyn Running) -> io::Result<()> {
+/// Answers a client until it or we have had enough. A soft stop waits for that, but not for one who sits at the prompt or
+/// follows a ring: that may last for ever.
+pub(super) async fn talk(
+    client: Client,
+    awaited: Awaited,
+    bind: &Bind,
+    proxy: &dyn Running,
+) -> io::Result<()> {
     let timeout = proxy.world().config.global.api_timeout.unwrap_or(Duration::from_secs(10));
     let word = bind.severity.as_deref().unwrap_or_default();
     let severity = Severity::from_word(word).unwrap_or_default();
@@ -119,12 +126,12 @@ pub(super) async fn talk(client: Client, bind: &Bind, proxy: &dyn Running) -> io
             if line.as_deref() == Some("_getsocks") && bind.expose_listeners {
                 return handover::give(stream, proxy).await;
             }
-            converse(&mut stream, input, line, session, proxy).await
+            converse(&mut stream, input, line, session, Some(awaited), proxy).await
         }
         Client::Tcp(mut stream) => {
             let mut input = Input::default();
             let line = input.commands(&mut stream, timeout).await?;
-            converse(&mut stream, input, line, session, proxy).await
+            converse(&mut stream, input, line, session, Some(awaited), proxy).await
         }
     }
 }
@@ -134,9 +141,11 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     mut input: Input,
     mut next: Option<String>,
     mut session: Session,
+    mut awaited: Option<Awaited>,
     proxy: &dyn Running,
 ) -> io::Result<()> {
     while let Some(line) = next.take().filter(|line| !is_http(line)) {
+        awaited.get_or_insert_with(|| Awaited::begin(&proxy.world().process));
         // A payload belongs to the last command of its line.
         let (commands, payload) = match with_payload(&line) {
             Some((commands, end)) => {
@@ -160,6 +169,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             let mut answer = match words.as_slice() {
                 [] if session.interactive => String::new(),
                 words if follows(one) => {
+                    awaited = None;
                     let process = Arc::clone(&proxy.world().process);
                     show::follow(stream, &process.logger, words, session.timeout).await?;
                     String::new()
@@ -195,8 +205,10 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         if !session.interactive && !input.has_more(stream).await {
             break;
         }
+        awaited.take_if(|_| session.interactive && input.bytes.is_empty());
         next = input.commands(stream, session.timeout).await?;
     }
+    drop(awaited);
     // Whatever the client still sends would turn the end of our answer into a reset.
     stream.shutdown().await?;
     let mut rest = [0; 4096];

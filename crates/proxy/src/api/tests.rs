@@ -413,9 +413,10 @@ async fn what_is_cut_off_is_no_command() {
         client.write_all(said.as_bytes()).await.unwrap();
         client.shutdown().await.unwrap();
         let mut answer = String::new();
+        let awaited = Awaited::begin(&proxy.world.process);
         let (read, _) = tokio::join!(
             client.read_to_string(&mut answer),
-            talk::talk(talk::Client::Unix(server), &bind, &proxy)
+            talk::talk(talk::Client::Unix(server), awaited, &bind, &proxy)
         );
         read.unwrap();
         assert_eq!(!answer.is_empty(), answers, "{said:?}: {answer}");
@@ -432,9 +433,10 @@ async fn a_client_that_has_said_all_gets_all_answers() {
     client.write_all(b"show cli level;foo\\;bar\nshow backend\n").await.unwrap();
     client.shutdown().await.unwrap();
     let mut answer = String::new();
+    let awaited = Awaited::begin(&proxy.world.process);
     let (read, talked) = tokio::join!(
         client.read_to_string(&mut answer),
-        talk::talk(talk::Client::Unix(server), &bind, &proxy)
+        talk::talk(talk::Client::Unix(server), awaited, &bind, &proxy)
     );
     read.unwrap();
     talked.unwrap();
