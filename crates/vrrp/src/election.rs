@@ -134,15 +134,26 @@ impl Engine {
     }
 
     /// Ignores a master that we are about to preempt: the timer keeps running.
+    ///
+    /// It begins anew if the first such advert of our master is late. We may have stood still, and that itself changes
+    /// priorities (`track_bfd`): ours or the master's, and only until we run again.
     fn discard_lower(&mut self, id: RouterId, advert: &Advert, cause: Cause) {
+        let now = self.now.mono;
         let (from, theirs) = (advert.from, advert.priority);
         let router = &mut self.routers[id];
         let ours = router.effective;
-        router.pending = Some(cause);
+        let has_followed = router.pending.replace(cause).is_none()
+            && router.master.is_some_and(|(master, _)| master == from);
         let told = router.discarding.replace(from) == Some(from);
         if told {
             return;
         }
+        if has_followed && now.since(router.silent_since) > router.master_interval * 5 / 4 {
+            router.silent_since = now;
+            let wait = router.down_time();
+            self.arm(id, Timer::MasterDown, Some(now + wait));
+        }
+        let router = &self.routers[id];
         if router.handed_over {
             // With the longest skew time: a third router takes over first, if it can.
             let at = router.silent_since + (router.down_time() - router.skew() + router.skew_of(0));

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use vrrp::State::{Backup, Master};
-use vrrp::{Announced, Auth, Cause, EventKind, Family, Input, Secret, Version};
+use vrrp::{
+    Announced, Auth, Cause, EventKind, Family, Input, Secret, Track, TrackerState, Version,
+};
 
 use crate::support::lan::{Lan, secs};
-use crate::support::{ms, router, unicast, vip};
-use crate::{V, cause, fifo, lan, lines, pair, settled, states, until};
+use crate::support::{ms, router, script, unicast, vip};
+use crate::{V, cause, fifo, lan, lines, pair, settled, states, tracker, until};
 
 #[test]
 fn start_waits_the_master_down_time_whatever_state_says() {
@@ -295,6 +297,48 @@ fn a_backup_that_slept_reads_before_it_takes_over() {
     lan.run(ms(40_000));
     assert_eq!(states(&lan), [Master, Backup]);
     assert_eq!(fifo(&mut lan, 1), ["INSTANCE V BACKUP 100"]);
+}
+
+/// A BACKUP stands still. Before it reads its adverts it learns that a session is down, which makes it the better one.
+fn risen_by_a_standstill(millis: u64) -> Lan {
+    let mut low = router(V, 1, Version::V2, Family::V4, 100);
+    low.tracks = vec![Track { reverse: true, ..script(1, Some(-20)) }];
+    let mut lan = settled(lan(vec![router(V, 0, Version::V2, Family::V4, 110), low]));
+    lan.pause(1, ms(millis + 1));
+    lan.run(ms(millis));
+    tracker(&mut lan, 1, 1, TrackerState::Down);
+    lan
+}
+
+#[test]
+fn a_priority_that_rises_by_a_standstill_counts_from_its_end() {
+    for millis in [1000, 2000, 2700, 5000, 30_000] {
+        let mut lan = risen_by_a_standstill(millis);
+        lan.run(ms(2000));
+        tracker(&mut lan, 1, 1, TrackerState::Up);
+        lan.run(ms(10_000));
+        assert_eq!(fifo(&mut lan, 1), ["INSTANCE V BACKUP 100"], "{millis}");
+
+        let mut lan = risen_by_a_standstill(millis);
+        let waited = until(&mut lan, |lan| lan.state(1, V) == Master);
+        // Three intervals and the skew of priority 120.
+        assert!((3531.0..3533.0).contains(&waited), "{millis}: {waited}");
+    }
+}
+
+#[test]
+fn a_master_that_is_lower_only_while_its_backup_stands_still_stays() {
+    for millis in [2700, 3300, 5000, 30_000] {
+        let mut high = router(V, 0, Version::V2, Family::V4, 110);
+        high.tracks = vec![script(1, Some(-20))];
+        let mut lan = settled(lan(vec![high, router(V, 1, Version::V2, Family::V4, 100)]));
+        lan.pause(1, ms(millis));
+        tracker(&mut lan, 0, 1, TrackerState::Down);
+        lan.run(ms(millis + 1000));
+        tracker(&mut lan, 0, 1, TrackerState::Up);
+        lan.run(ms(10_000));
+        assert_eq!(fifo(&mut lan, 1), ["INSTANCE V BACKUP 100"], "{millis}");
+    }
 }
 
 #[test]
