@@ -19,9 +19,11 @@ const ERRORS: u64 = 20;
 const PART: u64 = 20;
 /// Older failures explain no burst, in seconds.
 const LATELY: u32 = 10;
-/// How often certificates are looked at, in microseconds.
-const DAY: u64 = 24 * 3600 * 1_000_000;
-/// Maximum number of certificates that are told of in a day.
+/// How often certificates are looked at, in microseconds: short-lived ones are overdue for less than a day.
+const HOUR: u64 = 3600 * 1_000_000;
+/// How often the same is told of them again.
+const DAY: u64 = 24 * HOUR;
+/// Maximum number of certificates that are told of at once.
 const CERTIFICATES: usize = 20;
 
 /// What was seen before.
@@ -30,6 +32,8 @@ pub(super) struct Watch {
     backends: HashMap<String, Backend>,
     /// When certificates were looked at.
     certificates: Option<Timestamp>,
+    /// When all that are overdue were told of.
+    reminded: Option<Timestamp>,
 }
 
 /// The counters of a backend.
@@ -116,11 +120,25 @@ impl Watch {
         if self.backends.len() > backends().count() {
             self.backends.retain(|name, _| world.backends.contains_key(name.as_str()));
         }
-        if self.certificates.is_none_or(|then| now.micros.saturating_sub(then.micros) >= DAY) {
-            self.certificates = Some(now);
-            records.extend(ending(world, now));
-        }
+        records.extend(self.ending(|| overdue(world), now));
         records
+    }
+
+    /// Certificates for clients that end soon: each once a day, and when it has become overdue or has expired.
+    fn ending<'a>(
+        &mut self,
+        overdue: impl FnOnce() -> BTreeMap<&'a Path, Range<i64>>,
+        now: Timestamp,
+    ) -> Vec<Record> {
+        let is_within = |then: &Timestamp, time| now.micros.saturating_sub(then.micros) < time;
+        if self.certificates.is_some_and(|then| is_within(&then, HOUR)) {
+            return Vec::new();
+        }
+        let mut since = self.certificates.replace(now);
+        if !self.reminded.is_some_and(|then| is_within(&then, DAY)) {
+            (self.reminded, since) = (Some(now), None);
+        }
+        ending(overdue(), since, now)
     }
 }
 
@@ -170,15 +188,21 @@ fn overdue(world: &World) -> BTreeMap<&Path, Range<i64>> {
     certificates.filter_map(|it| Some((it.path.as_path(), it.overdue()?))).collect()
 }
 
-/// Certificates for clients that end soon, each once.
-fn ending(world: &World, now: Timestamp) -> Vec<Record> {
+/// Those that end soon, but for those of which nothing new is to be said `since` then.
+fn ending(
+    all: BTreeMap<&Path, Range<i64>>,
+    since: Option<Timestamp>,
+    now: Timestamp,
+) -> Vec<Record> {
     let mut records = Vec::new();
-    let now = i64::try_from(now.secs()).unwrap_or(i64::MAX);
-    for (path, time) in overdue(world) {
+    let seconds = |time: Timestamp| i64::try_from(time.secs()).unwrap_or(i64::MAX);
+    let (since, now) = (since.map_or(i64::MIN, seconds), seconds(now));
+    let is_news = |moment: i64| since < moment && moment <= now;
+    for (path, time) in all {
         if records.len() >= CERTIFICATES {
             break;
         }
-        if now < time.start {
+        if !is_news(time.start) && !is_news(time.end + 1) {
             continue;
         }
         let left = time.end - now;
@@ -221,6 +245,18 @@ mod tests {
         let sum = Counts { requests: 100_200, errors: 100_055 };
         assert_eq!(look(100, 0), Some(News::Ended(began, sum)));
         assert_eq!(look(0, 0), None);
+    }
+
+    #[test]
+    fn a_certificate_that_is_overdue_for_hours_is_told_of_before_it_expires() {
+        let mut watch = Watch::default();
+        let all = || BTreeMap::from([(Path::new("/a.pem"), 5 * 3600 + 1..14 * 3600 + 1)]);
+        let told = (0..50).flat_map(|hour| {
+            let records = watch.ending(all, Timestamp::from_micros(hour * HOUR));
+            records.into_iter().map(move |it| (hour, it.severity))
+        });
+        let (warning, error) = (Severity::Warning, Severity::Error);
+        assert_eq!(told.collect::<Vec<_>>(), [(6, warning), (15, error), (24, error), (48, error)]);
     }
 
     #[test]
