@@ -44,8 +44,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use duty::Duties;
-pub(crate) use effect::observed_try;
 use effect::{Check, Why, happen};
+pub(crate) use effect::{failed_handshake, observed_try};
 pub use effect::{observed, observed_answer, tell};
 use external::ChildReaper;
 use subject::Subject;

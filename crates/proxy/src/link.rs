@@ -327,7 +327,9 @@ async fn make(
             }
             return Err(match tls::server_failure(&error, spec.name.is_some()) {
                 Some((error, tls_error)) => {
-                    world.process.failed_handshakes.fetch_add(1, Ordering::Relaxed);
+                    if let Some(server) = server {
+                        crate::health::failed_handshake(world, server);
+                    }
                     NoLink::Handshake(error, tls_error)
                 }
                 None => error.into(),

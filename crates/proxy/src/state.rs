@@ -152,8 +152,6 @@ pub struct Process {
     pub(crate) tls_rate: Rate,
     /// Those of them that needed a new key: their client did not go on with an earlier session.
     pub key_rate: Rate,
-    /// How often TLS has found something wrong with a server that a client was to be sent to.
-    pub(crate) failed_handshakes: AtomicU64,
     /// It was told to stop softly, and says so to who asks. With `grace` it serves as before for a while.
     pub(crate) told_to_stop: AtomicBool,
     /// It ends: no new connections, no keep-alive.

@@ -76,6 +76,19 @@ pub(crate) fn observed_try(
     }
 }
 
+/// TLS has found something wrong with a server that a client was to be sent to. The check that speaks for it, which may
+/// be that of a server that it tracks, is told. No others are: with `sni req.hdr(host)` any client can bring this about.
+pub(crate) fn failed_handshake(world: &World, server: &ServerState) {
+    let chain = std::iter::successors(Some(server), |server| {
+        let (backend, name) = server.config.track.as_ref()?;
+        let backend = world.proxies.get(*world.backends.get(backend)?)?;
+        backend.servers.get(backend.server_named(name)?).map(|it| &**it)
+    });
+    for server in chain.take(world.followers.len() + 1) {
+        server.checks.failed_handshake.store(true, Ordering::Relaxed);
+    }
+}
+
 /// `observe layer7`: the server answered with this status, or failed.
 pub fn observed_answer(
     world: &World,

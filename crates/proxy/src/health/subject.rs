@@ -24,8 +24,6 @@ pub(super) struct Subject {
     pub(super) server: Arc<ServerState>,
     /// Made for the first check that needs it.
     client: OnceCell<Result<Arc<Connector>, String>>,
-    /// Those of the process, before the last check.
-    failed_handshakes: u64,
 }
 
 impl Subject {
@@ -39,7 +37,6 @@ impl Subject {
             proxy: Arc::clone(proxy),
             server: Arc::clone(server),
             client: OnceCell::new(),
-            failed_handshakes: 0,
         }
     }
 
@@ -67,10 +64,9 @@ impl Subject {
     }
 
     /// If a handshake for traffic has failed, the next check makes a whole one: who goes on with a session sees no
-    /// certificate, and does so for ever. Any server counts, since others may `track` this one.
+    /// certificate, and does so for ever.
     pub(super) fn doubt_sessions(&mut self) {
-        let failed = self.world.process.failed_handshakes.load(Relaxed);
-        if std::mem::replace(&mut self.failed_handshakes, failed) != failed {
+        if self.server.checks.failed_handshake.swap(false, Relaxed) {
             self.client.take();
         }
     }
