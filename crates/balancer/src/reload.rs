@@ -44,6 +44,7 @@ impl Balancer {
         self.frame.reload_worker(worker);
         self.frame.set_up_mail(MailConfig::of(&self.global), true);
         self.frame.set_up_webhooks(WebhookConfig::of(&self.global.webhooks));
+        self.checks.checkers.read_files_again();
         self.core.handle(Input::Reload(Box::new(plan)), now());
         self.adjust_limits();
         self.watch_addresses();

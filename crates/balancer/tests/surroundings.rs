@@ -57,6 +57,28 @@ fn only_the_start_of_the_daemon_overwrites_a_tracked_file() {
     }
 }
 
+#[test]
+fn a_reload_reads_the_files_of_ssl_again() {
+    let mut scene = Scene::new("");
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (port, file) = (listener.local_addr().unwrap().port(), scene.path("client.pem"));
+    let check = format!(
+        "SSL_GET {{\n connect_ip 127.0.0.1\n connect_port {port}\n url {{\n path /\n }}\n }}"
+    );
+    let ssl = format!("SSL {{\n certificate {}\n}}\n", file.display());
+    let text = ssl + &web("198.51.100.1", "", &check);
+    scene.text.clone_from(&text);
+    let stage = scene.start();
+    let says = |what: &str| {
+        eventually(what, || format!("{:?}", stage.status()).contains(what).then_some(()));
+    };
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    says("cannot read");
+    std::fs::write(&file, "something else").unwrap();
+    stage.reload(&text, 2);
+    says("has no certificate");
+}
+
 /// A script that exits with the status that a file names, and tells another file how it was called.
 fn script(scene: &Scene, name: &str, text: &str) -> String {
     use std::os::unix::fs::PermissionsExt as _;

@@ -158,6 +158,11 @@ impl Checkers {
         self.inner.borrow_mut().interrupt_scripts();
     }
 
+    /// Has certificates and keys read again for the next probes.
+    pub fn read_files_again(&self) {
+        self.inner.borrow().shared.http.read_files_again();
+    }
+
     /// Reports the value of a tracked file. The last value is kept for checks that start later.
     pub fn file_value(&self, name: &str, value: i64) {
         let mut inner = self.inner.borrow_mut();

@@ -66,7 +66,7 @@ pub(crate) async fn run_probe(
 
 /// State that probes share.
 pub(crate) struct Shared {
-    http: http::Shared,
+    pub(crate) http: http::Shared,
     pub(crate) processes: command::ChildReaper,
     ping: ping::Access,
 }

@@ -58,6 +58,13 @@ pub struct Shared {
     expressions: Expressions,
 }
 
+impl Shared {
+    /// Has certificates and keys read again for the next looks.
+    pub fn read_files_again(&self) {
+        self.tls.read_files_again();
+    }
+}
+
 /// Asks for `check.pages[page]`.
 ///
 /// # Errors

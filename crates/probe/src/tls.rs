@@ -190,7 +190,8 @@ pub(crate) async fn goes_on(stream: &TlsStream<TcpStream>) {
 struct Client {
     config: Result<Arc<ClientConfig>, TlsFailure>,
     files: Vec<Stamp>,
-    looked: Instant,
+    /// `None`: the files are read again, changed or not.
+    looked: Option<Instant>,
     used: Instant,
 }
 
@@ -243,17 +244,21 @@ impl Clients {
         }
     }
 
+    /// Has each client read its files again for its next handshake.
+    pub fn read_files_again(&self) {
+        self.0.borrow_mut().values_mut().for_each(|client| client.looked = None);
+    }
+
     /// Files that cannot be used any more go on to count as they were read last.
     fn client(&self, settings: &Settings, now: Instant) -> Result<Arc<ClientConfig>, TlsFailure> {
         let mut known = self.0.borrow_mut();
         if let Some(client) = known.get_mut(settings) {
             client.used = now;
-            if now.duration_since(client.looked) < FRESH {
+            if client.looked.is_some_and(|at| now.duration_since(at) < FRESH) {
                 return client.config.clone();
             }
-            client.looked = now;
-            // Nothing is verified, so every scheme is acceptable.
-            if client.config.is_ok() && client.files == settings.stamps() {
+            let may_stay = client.looked.replace(now).is_some() && client.config.is_ok();
+            if may_stay && client.files == settings.stamps() {
                 return client.config.clone();
             }
         }
@@ -269,7 +274,7 @@ impl Clients {
         };
         known.insert(
             settings.clone(),
-            Client { config: config.clone(), files, looked: now, used: now },
+            Client { config: config.clone(), files, looked: Some(now), used: now },
         );
         config
     }
