@@ -5,6 +5,8 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::time::Duration;
 
 use keepalived_conf::model::checker::{Checker, CheckerKind, Timing};
+use probe::http::Version;
+use probe::tls::Settings;
 
 use super::plan::CheckPlan;
 
@@ -25,19 +27,25 @@ impl CheckPlan {
     }
 }
 
-/// Computes [`CheckPlan::question`].
+/// Computes [`CheckPlan::question`]. As in Keepalived, it does not matter who asks (the user of a script, the block
+/// `SSL`), nor in which version of HTTP.
 pub(super) fn question(kind: &CheckerKind) -> u64 {
     let keyword = kind.keyword();
     let bytes = match kind {
         CheckerKind::Misc(misc) => {
-            let user = misc.command.user.as_ref().map(|user| (&user.user, &user.group));
-            postcard::to_stdvec(&(keyword, &misc.command.words, user, misc.dynamic))
+            postcard::to_stdvec(&(keyword, &misc.command.words, misc.dynamic))
         }
         // The value is reported at once, whatever the weight.
         CheckerKind::File(file) => postcard::to_stdvec(&(keyword, &file.file)),
         kind => {
             let mut kind = kind.clone();
             kind.targets().iter_mut().for_each(|target| target.timeout = Duration::ZERO);
+            if let CheckerKind::Http(http) = &mut kind {
+                http.version = Version::default();
+                if let Some(tls) = &mut http.tls {
+                    *tls = Settings { sni: tls.sni, ..Settings::default() };
+                }
+            }
             postcard::to_stdvec(&(keyword, kind))
         }
     };

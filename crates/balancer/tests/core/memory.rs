@@ -61,6 +61,25 @@ fn a_check_that_is_started_anew_is_told_what_is_known() {
 }
 
 #[test]
+fn who_asks_brings_no_dead_server_back() {
+    let (script, web) = ("MISC_CHECK {\n misc_path /a\n }", "SSL_GET {\n url {\n path /\n }\n }");
+    let text = |global: &str, check: &str| format!("{global}\n{}", vs(&rs_with(11, "", check)));
+    for (before, after) in [
+        (script, text("global_defs {\n script_user nobody\n}", script)),
+        (web, text("SSL {\n certificate /new.pem\n key /new.key\n password x\n}", web)),
+        (web, text("SSL {\n ca /ca.pem\n verify\n}", web)),
+        (web, text("", &web.replace("url", "http_protocol 1.1\n url"))),
+    ] {
+        let mut world = World::new(&text("", before));
+        world.down(A, 0);
+        world.told_all();
+        world.reload(&after);
+        assert_eq!((world.servers(), resumed(&world)), (vec![], vec![Some(false)]), "{after}");
+        assert_eq!(world.told_all(), [""; 0], "{after}");
+    }
+}
+
+#[test]
 fn a_check_that_asks_something_else_knows_nothing() {
     let text = |check: &str| vs(&rs_with(11, "", check));
     for (before, after) in [
