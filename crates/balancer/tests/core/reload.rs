@@ -277,6 +277,20 @@ fn a_member_that_leaves_a_group_leaves_the_kernel() {
     );
 }
 
+#[test]
+fn a_group_without_members_is_none_as_in_2_2_7() {
+    let group = |members: &str| format!("virtual_server_group G {{\n {members}\n}}\n");
+    let (empty, full, server) =
+        (group(""), group("198.51.100.1 80"), vs_on("group G", &rs(11, "")));
+    assert_eq!(World::new(&format!("{empty}{server}")).told(), [""; 0]);
+    let mut world = World::new(&format!("{empty}{full}{server}"));
+    assert_eq!(world.servers(), [format!("{A} 1")]);
+    world.told();
+    world.reload(&format!("{server}{empty}"));
+    assert!(world.told().contains(&"fifo VS [G]:0 DOWN".to_owned()));
+    assert!(world.table().is_empty() && world.checks.is_empty());
+}
+
 /// Keepalived does not notice.
 #[test]
 fn other_thresholds_scheduler_and_method_are_applied() {

@@ -143,7 +143,7 @@ impl<'a> Lowering<'a> {
                 model.bfd_instances.last().map(|bfd| bfd.weight)
             }),
             "virtual_server_group" => self.named(item, keyword, Kind::Group, |cx, model, name| {
-                model.virtual_server_groups.push(cx.server_group(item, name));
+                model.virtual_server_groups.push(cx.server_group(item, name)?);
                 Some(Weight::default())
             }),
             "vrrp_sync_group" => {
@@ -198,7 +198,7 @@ impl<'a> Lowering<'a> {
     /// What needs all blocks.
     fn finish(self) -> Lowered {
         let Self { mut cx, mut model, groups, void } = self;
-        server_group::check_groups(&mut cx, &model);
+        server_group::settle_services(&mut cx, &mut model);
         cx.duplicate_vrids(&mut model.vrrp);
         for instance in &mut model.vrrp {
             instance.bear_interruptions(&model.interface_delays);

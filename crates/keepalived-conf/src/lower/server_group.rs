@@ -12,8 +12,8 @@ use crate::model::{Family, Model, Name, VirtualServer, VirtualServerGroup};
 use crate::tree::{Item, Token};
 
 impl Context<'_> {
-    /// A `virtual_server_group` block.
-    pub(super) fn server_group(&mut self, block: &Item, name: Name) -> VirtualServerGroup {
+    /// A `virtual_server_group` block; `None` if it has no members.
+    pub(super) fn server_group(&mut self, block: &Item, name: Name) -> Option<VirtualServerGroup> {
         let mut entries: Vec<GroupEntry> = Vec::new();
         for line in block.items() {
             let Some(entry) = self.group_entry(line) else { continue };
@@ -27,9 +27,17 @@ impl Context<'_> {
             }
             entries.push(entry);
         }
+        if entries.is_empty() {
+            // A generated file may have one for a while: no reason to refuse a reload.
+            Language::Incomplete
+                .warning(format!("`virtual_server_group {name}` has no members"))
+                .at(name.span, "not used, nor is a virtual server that has only this group")
+                .report_to(self);
+            return None;
+        }
         let group = VirtualServerGroup { name, entries };
         self.names.define_family(&group);
-        group
+        Some(group)
     }
 
     fn group_entry(&mut self, line: &Item) -> Option<GroupEntry> {
@@ -155,10 +163,15 @@ fn check_sorry_server(
     }
 }
 
-/// What a group and the services that name it do not agree on: groups may stand below them.
-pub(super) fn check_groups(cx: &mut Context<'_>, model: &Model) {
-    let groups = model.virtual_server_groups.iter().filter(|group| !group.entries.is_empty());
+/// What a group and the services that name it do not agree on: groups may stand below them. Services of a
+/// group without members are left out.
+pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
+    let groups = model.virtual_server_groups.iter();
     let groups: FxHashMap<&str, _> = groups.map(|group| (&*group.name, group)).collect();
+    model.virtual_servers.retain(|vs| match &vs.service {
+        Service::Group(name) => groups.contains_key(&**name),
+        _ => true,
+    });
     for vs in &model.virtual_servers {
         check_sorry_server(cx, vs, &groups);
         let Service::Group(name) = &vs.service else { continue };
