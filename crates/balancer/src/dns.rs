@@ -16,6 +16,7 @@ use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{Hosts, TokioResolver, lookup};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use crate::core::{Answer, Input, Lookup};
@@ -53,13 +54,15 @@ pub(crate) struct Names {
     sender: UnboundedSender<Input>,
     answers: UnboundedReceiver<Input>,
     running: HashMap<Lookup, AbortHandle>,
+    /// Ends the pauses between lookups.
+    again: watch::Sender<()>,
 }
 
 impl Names {
     /// None yet.
     pub(crate) fn new(source: Source) -> Self {
         let (sender, answers) = unbounded_channel();
-        Self { source, sender, answers, running: HashMap::new() }
+        Self { source, sender, answers, running: HashMap::new(), again: watch::Sender::new(()) }
     }
 
     /// Waits for the next answer or failure.
@@ -72,11 +75,17 @@ impl Names {
 
     /// Starts looking a name up, now and repeatedly. Needs a `LocalRuntime`.
     pub(crate) fn start(&mut self, lookup: Lookup) {
-        let task = follow(lookup.clone(), Rc::clone(&self.source), self.sender.clone());
+        let (source, again) = (Rc::clone(&self.source), self.again.subscribe());
+        let task = follow(lookup.clone(), source, self.sender.clone(), again);
         let handle = tokio::task::spawn_local(task).abort_handle();
         if let Some(before) = self.running.insert(lookup, handle) {
             before.abort();
         }
+    }
+
+    /// Looks all names up again soon, whatever their time to live.
+    pub(crate) fn ask_again(&self) {
+        self.again.send_replace(());
     }
 
     /// Asks no more.
@@ -93,7 +102,12 @@ impl Drop for Names {
     }
 }
 
-async fn follow(lookup: Lookup, source: Source, answers: UnboundedSender<Input>) {
+async fn follow(
+    lookup: Lookup,
+    source: Source,
+    answers: UnboundedSender<Input>,
+    mut again: watch::Receiver<()>,
+) {
     let mut failures = 0;
     loop {
         let hosts = Hosts::from_system().unwrap_or_default();
@@ -114,7 +128,9 @@ async fn follow(lookup: Lookup, source: Source, answers: UnboundedSender<Input>)
         if answers.send(answer).is_err() {
             return;
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(SOONEST).await;
+        // Either way it is time.
+        let _ = tokio::time::timeout(pause.saturating_sub(SOONEST), again.changed()).await;
     }
 }
 

@@ -45,6 +45,7 @@ impl Balancer {
         self.frame.set_up_mail(MailConfig::of(&self.global), true);
         self.frame.set_up_webhooks(WebhookConfig::of(&self.global.webhooks));
         self.checks.checkers.read_files_again();
+        self.names.ask_again();
         self.core.handle(Input::Reload(Box::new(plan)), now());
         self.adjust_limits();
         self.watch_addresses();

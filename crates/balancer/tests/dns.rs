@@ -29,6 +29,8 @@ struct Answers {
     records: HashMap<(String, RecordType), Vec<RData>>,
     /// It answers nothing but SERVFAIL.
     sick: bool,
+    /// Its answers hold for an hour, as those of `/etc/hosts` do, and not for a second.
+    lasting: bool,
 }
 
 impl Zone {
@@ -62,8 +64,9 @@ impl Zone {
         if !known {
             reply.metadata.response_code = ResponseCode::NXDomain;
         }
+        let ttl = if zone.lasting { 3600 } else { 1 };
         for data in zone.records.get(&(name, query.query_type())).into_iter().flatten() {
-            reply.add_answer(Record::from_rdata(query.name().clone(), 1, data.clone()));
+            reply.add_answer(Record::from_rdata(query.name().clone(), ttl, data.clone()));
         }
         reply
     }
@@ -127,6 +130,21 @@ fn destinations_come_and_go_with_the_answer() {
     let status = stage.status();
     let real = &status.virtual_servers[0].real_servers[0];
     assert_eq!(real.found_by.as_deref(), Some("web.example.com:8080"));
+}
+
+#[test]
+fn a_reload_asks_again() {
+    let zone = Zone::default();
+    zone.0.lock().unwrap().lasting = true;
+    zone.addresses("web.example.com.", &["203.0.113.1"]);
+    let text = "virtual_server 198.51.100.1 80 {\n protocol TCP\n real_server web.example.com 80 {\n }\n}\n";
+    let mut scene = Scene::new(text);
+    scene.names = Some(zone.source());
+    let stage = scene.start();
+    stage.await_table(VIP, &[(at("203.0.113.1:80"), 1)]);
+    zone.addresses("web.example.com.", &["203.0.113.2"]);
+    stage.reload(text, 2);
+    stage.await_table(VIP, &[(at("203.0.113.2:80"), 1)]);
 }
 
 /// A registry drops a server while it is down for maintenance.
