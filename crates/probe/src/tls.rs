@@ -17,6 +17,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -43,6 +44,8 @@ pub use key::{KeyError, Password};
 
 /// Interval for checking certificate files for changes.
 const FRESH: Duration = Duration::from_secs(60);
+/// How long their file system may take to answer.
+const PATIENCE: Duration = Duration::from_secs(2);
 /// Unused clients are dropped after this time.
 const KEEP: Duration = Duration::from_secs(3600);
 
@@ -193,6 +196,30 @@ struct Client {
     /// `None`: the files are read again, changed or not.
     looked: Option<Instant>,
     used: Instant,
+    /// The last look at the files, if it did not end in time.
+    hanging: Option<Receiver<Vec<Stamp>>>,
+}
+
+impl Client {
+    /// Looks at the files, on another thread; `None` if they do not answer. A file server that hangs must not stop
+    /// all checks.
+    fn stamps(&mut self, settings: &Settings) -> Option<Vec<Stamp>> {
+        if settings.files().next().is_none() {
+            return Some(Vec::new());
+        }
+        if self.hanging.as_ref().is_some_and(|it| it.try_recv() == Err(TryRecvError::Empty)) {
+            return None;
+        }
+        let ((tell, told), settings) = (channel(), settings.clone());
+        let thread = std::thread::Builder::new().name("tls-files".to_owned());
+        thread.spawn(move || tell.send(settings.stamps())).ok()?;
+        let stamps = told.recv_timeout(PATIENCE).ok();
+        if stamps.is_none() {
+            log::warn!("TLS: the files do not answer; what was read before goes on to count");
+        }
+        self.hanging = stamps.is_none().then_some(told);
+        stamps
+    }
 }
 
 /// Modification time and length, to detect changed files.
@@ -258,7 +285,7 @@ impl Clients {
                 return client.config.clone();
             }
             let may_stay = client.looked.replace(now).is_some() && client.config.is_ok();
-            if may_stay && client.files == settings.stamps() {
+            if client.stamps(settings).is_none_or(|files| may_stay && client.files == files) {
                 return client.config.clone();
             }
         }
@@ -274,19 +301,23 @@ impl Clients {
         };
         known.insert(
             settings.clone(),
-            Client { config: config.clone(), files, looked: Some(now), used: now },
+            Client { config: config.clone(), files, looked: Some(now), used: now, hanging: None },
         );
         config
     }
 }
 
 impl Settings {
+    fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.ca, &self.certificate, &self.key].into_iter().flatten()
+    }
+
     fn stamps(&self) -> Vec<Stamp> {
         let stamp = |path: &PathBuf| {
             let file = std::fs::metadata(path).ok()?;
             Some((file.modified().ok()?, file.len()))
         };
-        [&self.ca, &self.certificate, &self.key].into_iter().flatten().map(stamp).collect()
+        self.files().map(stamp).collect()
     }
 
     fn config(&self) -> Result<ClientConfig, TlsFailure> {

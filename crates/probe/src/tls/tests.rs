@@ -38,6 +38,25 @@ fn files_that_go_away_count_as_they_were() {
 }
 
 #[test]
+fn files_that_hang_are_left_alone_until_they_answer() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let ca = directory.path().join("ca.pem");
+    certificate(&ca);
+    let settings = Settings { verify: true, ca: Some(ca), ..Settings::default() };
+    let clients = Clients::default();
+    let anew = || {
+        clients.read_files_again();
+        clients.client(&settings, Instant::now()).expect("a client")
+    };
+    let first = anew();
+    let (look, hanging) = channel();
+    clients.0.borrow_mut().get_mut(&settings).expect("it is known").hanging = Some(hanging);
+    assert!(Arc::ptr_eq(&first, &anew()));
+    drop(look);
+    assert!(!Arc::ptr_eq(&first, &anew()));
+}
+
+#[test]
 fn keys_with_a_password_are_read_as_openssl_writes_them() {
     let directory = tempfile::tempdir().expect("a directory");
     let [certificate, plain, key] = ["c.pem", "c.key", "e.key"].map(|it| directory.path().join(it));
