@@ -103,6 +103,19 @@ impl<'l> Args<'l> {
         None
     }
 
+    /// Whether such a list has another word, which stays.
+    pub(crate) fn goes_on(&mut self) -> bool {
+        match self.peek() {
+            Some("") => self.word_of_list().is_some(),
+            next => next.is_some(),
+        }
+    }
+
+    /// Whether `if` or `unless` is among the words that are left.
+    pub(crate) fn has_condition(&self) -> bool {
+        self.words[self.at..].iter().any(|word| matches!(word.text.as_str(), "if" | "unless"))
+    }
+
     /// All words of such a list.
     pub(crate) fn list(&mut self) -> &'l [Word] {
         let rest = &self.words[self.at..];

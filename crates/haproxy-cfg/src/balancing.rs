@@ -168,7 +168,7 @@ static ALGORITHMS: &[Row] = &[
 /// `uri [len <n>] [depth <n>] [whole] [path-only]`
 fn uri(_: &mut Context<'_>, args: &mut Args<'_>, _: &Word) -> Result<Balance, Fault> {
     let (mut length, mut depth, mut whole, mut path_only) = (usize::MAX, u32::MAX, false, false);
-    while args.peek().is_some() {
+    while args.goes_on() {
         match args.choice(&[("len", 0), ("depth", 1), ("whole", 2), ("path-only", 3)])? {
             0 => length = args.number(1..=u32::MAX)? as usize,
             1 => depth = args.number(1..=u32::MAX)?,
@@ -198,7 +198,7 @@ fn domain(host: &[u8]) -> &[u8] {
 
 /// `balance …`
 pub(crate) fn balance(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Balance, Fault> {
-    let Some(word) = args.word() else { return Ok(Balance::default()) };
+    let Some(word) = args.word_of_list() else { return Ok(Balance::default()) };
     let (name, inside) = match word.text.split_once('(') {
         Some((name, inside)) => (name, Some(inside.trim_end_matches(')'))),
         None => (word.text.as_str(), None),
@@ -229,7 +229,7 @@ pub(crate) fn hash_type(args: &mut Args<'_>) -> Result<HashType, Fault> {
     let consistent =
         args.choice(&[("map-based", false), ("consistent", true), ("avalanche", false)])?;
     let mut hash = HashType { consistent, function: Function::default(), avalanche: consistent };
-    if args.peek().is_some_and(|text| text != "avalanche") {
+    if args.goes_on() && args.peek() != Some("avalanche") {
         hash.function = args.choice(&[
             ("sdbm", Function::Sdbm),
             ("djb2", Function::Djb2),
@@ -285,7 +285,7 @@ pub(crate) fn cookie(
 pub(crate) fn retry_on(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<RetryOn, Fault> {
     let mut retry =
         RetryOn { connect: false, empty: false, junk: false, timeout: false, statuses: Vec::new() };
-    while let Some(word) = args.word() {
+    while let Some(word) = args.word_of_list() {
         match word.text.as_str() {
             "none" => {}
             "conn-failure" => retry.connect = true,

@@ -497,7 +497,7 @@ fn tls_options(
     args: &mut Args<'_>,
     mut other: impl FnMut(&str) -> bool,
 ) -> Result<(), Fault> {
-    while let Some(word) = args.word() {
+    while let Some(word) = args.word_of_list() {
         if other(&word.text) || tls::version_flag(versions, &word.text) {
             continue;
         }

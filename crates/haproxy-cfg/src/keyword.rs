@@ -336,6 +336,10 @@ fn end(
     site: SectionInfo<'_>,
     form: impl FnOnce() -> String,
 ) -> Result<(), Fault> {
+    // An empty word ends the line, unless a rule would lose its condition by that.
+    if !args.has_condition() && !args.goes_on() {
+        return Ok(());
+    }
     match args.end(form) {
         Err(fault)
             if OPEN.contains(&args.keyword.as_str()) || OPEN_SECTIONS.contains(&site.section) =>

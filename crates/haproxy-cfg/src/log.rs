@@ -132,10 +132,10 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
         }
     }
     target.facility = number(args, FACILITIES, "facility")?;
-    if args.peek().is_some() {
+    if args.goes_on() {
         target.level = number(args, LEVELS, "optional log level")?;
     }
-    if args.peek().is_some() {
+    if args.goes_on() {
         target.least_level = number(args, LEVELS, "optional minimum log level")?;
     }
     Ok(target)

@@ -40,7 +40,7 @@ fn compression(draft: &mut Draft) -> &mut Compression {
 }
 
 fn algorithms(draft: &mut Draft, args: &mut crate::arguments::Args<'_>) -> Result<(), Fault> {
-    while args.peek().is_some() {
+    while args.goes_on() {
         let algorithm = args.choice(&[
             ("identity", Algorithm::Identity),
             ("gzip", Algorithm::Gzip),
@@ -129,11 +129,11 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("compression algo", "<algorithm>…", ALL, |_, draft, args| algorithms(draft, args)),
     key("compression algo-res", "<algorithm>…", ALL, |_, draft, args| algorithms(draft, args)),
     key("compression type", "<type>…", ALL, |_, draft, args| {
-        compression(draft).types.extend(args.rest().iter().map(|word| word.text.clone()));
+        compression(draft).types.extend(args.list().iter().map(|word| word.text.clone()));
         Ok(())
     }),
     key("compression type-res", "<type>…", ALL, |_, draft, args| {
-        compression(draft).types.extend(args.rest().iter().map(|word| word.text.clone()));
+        compression(draft).types.extend(args.list().iter().map(|word| word.text.clone()));
         Ok(())
     }),
     field_in("compression minsize-res", ALL, SIZE, |it| &mut compression(it).least),

@@ -627,3 +627,12 @@ fn use_server_needs_a_condition() {
     let loaded = read("listen a\n bind :81\n server s 198.51.100.1:80\n use-server s");
     assert!(loaded.config.is_none());
 }
+
+#[test]
+fn an_empty_word_takes_no_condition_from_a_rule() {
+    for rule in ["use_backend a", "http-request allow"] {
+        listen(&format!("{rule} if TRUE"));
+        let loaded = read(&format!("listen a\n bind :81\n mode http\n {rule} '' if TRUE"));
+        assert!(loaded.config.is_none(), "{rule}");
+    }
+}
