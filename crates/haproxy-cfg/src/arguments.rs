@@ -98,8 +98,9 @@ impl<'l> Args<'l> {
         }
         self.rest();
         let message = "the rest of the line behind an empty word is not read";
-        let finding = Finding::warning(Usage::Arguments, message).at(word.place, "");
-        self.warnings.push(finding.help("is it a variable that is not set?"));
+        // HAProxy 2.6 says nothing of it, so `zero-warning` must not count it.
+        let finding = Finding::warning(Usage::Arguments, message).class(HaproxyLevel::Notice);
+        self.warnings.push(finding.at(word.place, "").help("is it a variable that is not set?"));
         None
     }
 
