@@ -267,13 +267,26 @@ fn can_serve(world: &World, part: &Part) -> bool {
 fn is_untried(world: &World, part: &Part) -> bool {
     let Part::Backend(name) = part else { return false };
     let is_known_to_serve = |server: &Arc<ServerState>| {
-        let has_verdict = lock(&server.checks.check).is_some();
-        let health = lock(&server.health);
-        health.usable() == Usable::Yes && (has_verdict || !health.is_checked())
+        let is_usable = lock(&server.health).usable() == Usable::Yes;
+        is_usable && !awaits_check(world, server)
     };
     world.backends.get(name.as_str()).is_some_and(|place| {
         let servers = &world.proxies[*place].servers;
         !servers.is_empty() && !servers.iter().any(is_known_to_serve)
+    })
+}
+
+/// Whether the first check of this server, or of the one that it tracks, is still to end.
+fn awaits_check(world: &World, server: &Arc<ServerState>) -> bool {
+    let chain = std::iter::successors(Some(server), |server| {
+        let (backend, name) = server.config.track.as_ref()?;
+        let backend = &world.proxies[*world.backends.get(backend)?];
+        // Nobody checks the servers of a backend that is `disabled`.
+        backend.servers.iter().find(|it| it.config.name == *name && !backend.config.disabled)
+    });
+    chain.take(world.followers.len() + 1).any(|server| {
+        let has_verdict = lock(&server.checks.check).is_some();
+        !has_verdict && lock(&server.health).is_checked()
     })
 }
 
@@ -422,14 +435,32 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn an_answer_that_did_not_come_is_an_error_of_its_server() {
-        let text = "listen web\n mode http\n bind :80\n server a 127.0.0.1:9\n";
+    fn world(text: &str) -> World {
         let path = std::path::PathBuf::from("haproxy.cfg");
         let here = haproxy_cfg::Memory::new().with(&path, text);
         let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
-        let world =
-            World::new(config.unwrap().into(), crate::state::Process::new().into(), None, 1);
+        World::new(config.unwrap().into(), crate::state::Process::new().into(), None, 1)
+    }
+
+    #[test]
+    fn a_server_that_tracks_another_is_untried_until_that_one_is_checked() {
+        use balance::health::{Status, Verdict};
+        let world = world(
+            "listen web\n bind :80\n server a 127.0.0.1:9 check\n\
+             backend near\n server a 127.0.0.1:9 track web/a\n\
+             backend far\n server a 127.0.0.1:9 track near/a\n\
+             backend plain\n server a 127.0.0.1:9\n",
+        );
+        let names = ["web", "near", "far", "plain"];
+        let untried = || names.map(|name| is_untried(&world, &Part::Backend(name.into())));
+        assert_eq!(untried(), [true, true, true, false]);
+        *lock(&world.proxies[0].servers[0].checks.check) = Some(Verdict::new(Status::L4Ok));
+        assert_eq!(untried(), [false; 4]);
+    }
+
+    #[test]
+    fn an_answer_that_did_not_come_is_an_error_of_its_server() {
+        let world = world("listen web\n mode http\n bind :80\n server a 127.0.0.1:9\n");
         world.proxies[0].servers[0].counters.response_errors.store(3, Relaxed);
         assert_eq!(status(&world).backends[0].servers[0].errors, 3);
     }
