@@ -67,6 +67,8 @@ pub struct Facts {
     pub programs: Vec<Program>,
     /// The daemon answers on its socket.
     pub daemon_answers: bool,
+    /// The keepalived.conf of its service, if it is missing or empty.
+    pub unwritten_file: Option<PathBuf>,
     /// Services that start with the machine: `keepalived`, `standfast`, `haproxy`, `standfast-proxy`.
     pub enabled: BTreeSet<String>,
     /// Of these four those with files, or settings by `systemctl edit`, that the service in their place lacks.

@@ -27,7 +27,20 @@ fn absent(facts: &Facts, found: &mut Vec<Complaint>) {
     let is_hidden = facts.unseen.iter().any(|(area, _)| *area == "programs");
     let service = ["standfast", "keepalived"].into_iter().find(|it| facts.enabled.contains(*it));
     let Some(service) = service.filter(|_| !is_hidden && !facts.daemon_answers) else { return };
-    if facts.programs.iter().all(|it| it.role != "keepalived") {
+    if facts.programs.iter().any(|it| it.role == "keepalived") {
+        return;
+    }
+    // Debian's package enables the service on machines that have no use for it, and systemd passes over it there.
+    if let Some(file) = facts.unwritten_file.as_ref().filter(|_| service == "keepalived") {
+        found.push(
+            Complaint::advice(
+                "daemon-not-configured",
+                format!("keepalived.service is enabled, but {} is missing or empty", file.display()),
+                "This node takes over no virtual IP. Where only the proxy is wanted, nothing is wrong.",
+            )
+            .mend("for a virtual IP: write or restore keepalived.conf, then `systemctl start keepalived`"),
+        );
+    } else {
         found.push(
             Complaint::error(
                 "daemon-does-not-run",

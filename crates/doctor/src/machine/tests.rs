@@ -286,6 +286,19 @@ fn two_daemons_for_one_task_are_an_error() {
 }
 
 #[test]
+fn a_service_that_only_its_package_has_enabled_need_not_run() {
+    let said = |service: &str, is_unwritten: bool| {
+        said(|it| {
+            it.enabled.insert(service.to_owned());
+            it.unwritten_file = is_unwritten.then(|| "/k.conf".into());
+        })
+    };
+    assert_eq!(said("keepalived", true), ["daemon-not-configured"]);
+    assert_eq!(said("keepalived", false), ["daemon-does-not-run"]);
+    assert_eq!(said("standfast", true), ["daemon-does-not-run"]);
+}
+
+#[test]
 fn a_service_that_changed_over_must_be_complete() {
     let ours = |service: &str| Program {
         role: "haproxy",

@@ -42,6 +42,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         tracked_connections: number("net/netfilter/nf_conntrack_count"),
         programs: system::programs(),
         enabled: services::enabled(),
+        unwritten_file: Some(services::failover()).filter(|it| is_unwritten(it)),
         edited: system::edited(),
         tied: system::tied(),
         has_haproxy: machine::has_original("haproxy"),
@@ -76,6 +77,11 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         facts.missing_folders = folders(config);
     }
     facts
+}
+
+/// Missing or empty. A file that we may not look at is neither.
+fn is_unwritten(file: &Path) -> bool {
+    matches!(file.try_exists(), Ok(false)) || file.metadata().is_ok_and(|it| it.len() == 0)
 }
 
 fn number(setting: &str) -> Option<u64> {
