@@ -391,7 +391,7 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
     found.push(Problem {
         why: last.check.clone(),
         remedy: remedy.to_owned(),
-        command: by_hand(last),
+        command: by_hand(backend, last),
         since: Some(last.since(now)),
         ..problem(weight, &backend.name, what)
     });
@@ -415,8 +415,10 @@ fn withdrawn(backend: &Backend) -> Option<Problem> {
 }
 
 /// Asks a server what its check asked.
-fn by_hand(server: &Server) -> String {
+fn by_hand(backend: &Backend, server: &Server) -> String {
     match server.address.rsplit_once(':') {
+        // What a program asks is not known: the port may well be open.
+        _ if server.check.starts_with("External") => format!("standfast explain {}", backend.name),
         Some(_) if server.check.starts_with("Layer7") && !server.by_hand.is_empty() => {
             server.by_hand.clone()
         }
@@ -524,6 +526,17 @@ mod tests {
             (Intended, "spare: no server takes clients".to_owned()),
         ];
         assert_eq!(told(&Status { proxies, ..Status::default() }), expected);
+    }
+
+    #[test]
+    fn an_open_port_says_nothing_of_an_external_check() {
+        let command = |check: &str| {
+            let address = "192.0.2.7:80".into();
+            let server = Server { address, check: check.into(), ..Server::default() };
+            by_hand(&Backend { name: "db".into(), ..Backend::default() }, &server)
+        };
+        assert_eq!(command("Layer4 timeout"), "nc -zv 192.0.2.7 80");
+        assert_eq!(command("External check error"), "standfast explain db");
     }
 
     #[test]
