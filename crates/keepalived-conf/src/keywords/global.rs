@@ -79,7 +79,7 @@ macro_rules! process {
             kw(
                 concat!($prefix, "_rlimit_rttime"),
                 RTTIME,
-                "10000",
+                "none",
                 $role,
                 "Real-time budget between two waits.",
             )
