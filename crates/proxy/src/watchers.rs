@@ -277,14 +277,8 @@ fn is_untried(world: &World, part: &Part) -> bool {
 }
 
 /// Whether the first check of this server, or of the one that it tracks, is still to end.
-fn awaits_check(world: &World, server: &Arc<ServerState>) -> bool {
-    let chain = std::iter::successors(Some(server), |server| {
-        let (backend, name) = server.config.track.as_ref()?;
-        let backend = &world.proxies[*world.backends.get(backend)?];
-        // Nobody checks the servers of a backend that is `disabled`.
-        backend.servers.iter().find(|it| it.config.name == *name && !backend.config.disabled)
-    });
-    chain.take(world.followers.len() + 1).any(|server| {
+fn awaits_check(world: &World, server: &ServerState) -> bool {
+    crate::health::with_tracked(world, server).any(|server| {
         let has_verdict = lock(&server.checks.check).is_some();
         !has_verdict && lock(&server.health).is_checked()
     })

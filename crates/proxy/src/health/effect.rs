@@ -79,14 +79,23 @@ pub(crate) fn observed_try(
 /// TLS has found something wrong with a server that a client was to be sent to. The check that speaks for it, which may
 /// be that of a server that it tracks, is told. No others are: with `sni req.hdr(host)` any client can bring this about.
 pub(crate) fn failed_handshake(world: &World, server: &ServerState) {
+    for server in with_tracked(world, server) {
+        server.checks.failed_handshake.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A server, the one that it tracks, and so on. Nobody checks those of a backend that is `disabled`: the chain ends there.
+pub(crate) fn with_tracked<'a>(
+    world: &'a World,
+    server: &'a ServerState,
+) -> impl Iterator<Item = &'a ServerState> {
     let chain = std::iter::successors(Some(server), |server| {
         let (backend, name) = server.config.track.as_ref()?;
         let backend = world.proxies.get(*world.backends.get(backend)?)?;
-        backend.servers.get(backend.server_named(name)?).map(|it| &**it)
+        let tracked = backend.servers.get(backend.server_named(name)?)?;
+        (!backend.config.disabled).then_some(&**tracked)
     });
-    for server in chain.take(world.followers.len() + 1) {
-        server.checks.failed_handshake.store(true, Ordering::Relaxed);
-    }
+    chain.take(world.followers.len() + 1)
 }
 
 /// `observe layer7`: the server answered with this status, or failed.
