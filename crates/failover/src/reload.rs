@@ -42,6 +42,7 @@ impl Role {
         self.tuning.apply(&model.global);
         self.model = model;
         self.notifications.keep_scripts(&self.plan);
+        self.trackers.follow_renamed(&self.plan.worker, &plan.worker);
         self.plan = plan;
         self.interfaces.watch(
             self.plan.interfaces.iter().map(|(name, _)| name.clone()),
@@ -110,7 +111,7 @@ impl Role {
     }
 
     /// The engine judges a new configuration at once, and forgets the objects that no router tracks. So it is told
-    /// beforehand all that is known, also of new interfaces and renamed sessions.
+    /// beforehand all that is known, also of new interfaces and what was renamed.
     fn tell_trackers_ahead(&mut self) {
         self.feed_links();
         self.follow_renamed_sessions();

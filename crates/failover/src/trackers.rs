@@ -2,7 +2,9 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
+use keepalived_conf::model::TrackProcess;
 use notify::event::{KnownTrackers, TrackerId};
+use notify::settings::WorkerConfig;
 use serde::{Deserialize, Serialize};
 use status::Timestamp;
 use vrrp::{TrackKind, TrackerState};
@@ -79,6 +81,38 @@ impl Trackers {
             TrackerStatus { state, detail, since: same.unwrap_or(now), failure, changes },
         );
         self.unsaved = true;
+    }
+
+    /// At a reload: what is known of a script, file or process holds under its new name too, until the first result.
+    pub(crate) fn follow_renamed(&mut self, old: &WorkerConfig, new: &WorkerConfig) {
+        let (scripts, files) = ([&*old.scripts, &new.scripts], [&*old.files, &new.files]);
+        self.inherit(
+            TrackKind::Script,
+            scripts,
+            |it| &it.name,
+            |a, b| (&a.command.program, &a.command.args) == (&b.command.program, &b.command.args),
+        );
+        self.inherit(TrackKind::File, files, |it| &it.name, |a, b| a.path == b.path);
+        let is_same = |a: &TrackProcess, b: &TrackProcess| {
+            *a == TrackProcess { name: a.name.clone(), ..b.clone() }
+        };
+        self.inherit(TrackKind::Process, [&old.processes, &new.processes], |it| &it.name, is_same);
+    }
+
+    /// Gives each object with a new name the state of an old one that looked at the same thing.
+    fn inherit<T>(
+        &mut self,
+        kind: TrackKind,
+        [old, new]: [&[T]; 2],
+        name: impl Fn(&T) -> &str,
+        is_same: impl Fn(&T, &T) -> bool,
+    ) {
+        for heir in new.iter().filter(|new| old.iter().all(|old| name(old) != name(new))) {
+            let before = old.iter().find(|old| is_same(old, heir));
+            if let Some(fact) = before.and_then(|old| self.get(kind, name(old))).cloned() {
+                self.facts.insert((kind, name(heir).to_owned()), fact);
+            }
+        }
     }
 
     /// Drops what a plan no longer tracks.

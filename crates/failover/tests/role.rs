@@ -42,7 +42,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 47] = [
+    let tests: [(&str, fn()); 48] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -51,6 +51,7 @@ fn main() -> ExitCode {
         ("a_master_keeps_a_source_that_is_set_again", a_source_that_is_set_again),
         ("a_router_with_many_peers_goes_on", a_router_with_many_peers),
         ("a_reload_touches_what_changed_only", a_reload_touches_what_changed_only),
+        ("what_is_renamed_keeps_its_state", what_is_renamed_keeps_its_state),
         ("what_is_no_configuration_is_refused", what_is_no_configuration_is_refused),
         ("an_address_that_is_removed_comes_back", an_address_that_is_removed_comes_back),
         ("without_a_supervisor_it_gives_up", without_a_supervisor_it_gives_up),
@@ -549,6 +550,49 @@ fn a_reload_touches_what_changed_only() {
     node.await_address("198.51.100.100", false);
     assert_eq!(ear.resignations(), 1);
     assert!(!node.was_removed("198.51.100.200"));
+}
+
+/// Scripts hear nothing of it: `notify_backup` might start a service on a node that is in FAULT.
+fn what_is_renamed_keeps_its_state() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    std::fs::write(path("file"), "1\n").unwrap();
+    nix::unistd::mkfifo(path("fifo").as_str(), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let fifo = OpenOptions::new().read(true).write(true).open(path("fifo")).unwrap();
+    let text = |name: &str| {
+        let tracking = |what: &str, vrid| {
+            let list = format!("{{\n track_{what} {{\n {name}\n }}\n");
+            instance(what, vrid, "198.51.100.100/24").replacen("{\n", &list, 1)
+        };
+        format!(
+            "global_defs {{\n vrrp_notify_fifo {}\n}}\ntrack_file {name} {{\n file {}\n weight -254\n}}\n\
+             vrrp_track_process {name} {{\n process standfast-no-such-process\n}}\n\
+             vrrp_script {name} {{\n script /bin/false\n}}\n{}{}{}",
+            path("fifo"),
+            path("file"),
+            tracking("file", 51),
+            tracking("process", 52),
+            tracking("script", 53),
+        )
+    };
+    let told_until = |word: &str, count| {
+        let deadline = Instant::now() + PATIENCE;
+        let mut told = String::new();
+        while told.matches(word).count() < count {
+            wait(fifo.as_fd(), deadline);
+            let mut bytes = [0; 4096];
+            let length = std::io::Read::read(&mut &fifo, &mut bytes).unwrap();
+            told += std::str::from_utf8(&bytes[..length]).unwrap();
+        }
+        told
+    };
+    let node = Node::start(&text("old"));
+    told_until("FAULT", 3);
+    let next = text("new") + &instance("last", 54, "198.51.100.101/24");
+    let file = sys::memfd::sealed("next", &passed(&next)).unwrap();
+    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+    let told = told_until("\"last\" MASTER", 1);
+    assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
 }
 
 fn what_is_no_configuration_is_refused() {
