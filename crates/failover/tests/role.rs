@@ -42,7 +42,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 48] = [
+    let tests: [(&str, fn()); 49] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         ("a_router_with_many_peers_goes_on", a_router_with_many_peers),
         ("a_reload_touches_what_changed_only", a_reload_touches_what_changed_only),
         ("what_is_renamed_keeps_its_state", what_is_renamed_keeps_its_state),
+        ("a_reload_applies_noprefixroute", a_reload_applies_noprefixroute),
         ("what_is_no_configuration_is_refused", what_is_no_configuration_is_refused),
         ("an_address_that_is_removed_comes_back", an_address_that_is_removed_comes_back),
         ("without_a_supervisor_it_gives_up", without_a_supervisor_it_gives_up),
@@ -593,6 +594,20 @@ fn what_is_renamed_keeps_its_state() {
     node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
     let told = told_until("\"last\" MASTER", 1);
     assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
+}
+
+/// The kernel accepts other flags for an IPv4 address that exists, and ignores them.
+fn a_reload_applies_noprefixroute() {
+    let text = |flag| instance("A", 51, &format!("203.0.113.100/24 {flag}"));
+    let mut node = Node::start(&text("noprefixroute"));
+    node.await_address("203.0.113.100", true);
+    for (generation, flag) in [(2, ""), (3, "noprefixroute")] {
+        let file = sys::memfd::sealed("next", &passed(&text(flag))).unwrap();
+        node.order(&ToRole::Reload { generation }, &[file.as_fd()]);
+        node.await_word(&FromRole::Reloaded { generation });
+        assert!(node.has("203.0.113.100"));
+        assert_eq!(node.has_route("203.0.113.0/24"), flag.is_empty());
+    }
 }
 
 fn what_is_no_configuration_is_refused() {

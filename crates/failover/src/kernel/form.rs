@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use netlink::{AddMode, Family, Network, Request, RuleAction};
+use netlink::{AddMode, AddressFlags, Family, Network, Request, RuleAction};
 
 /// The thing itself.
 #[derive(Clone, Debug, PartialEq)]
@@ -80,12 +80,15 @@ impl Form {
     }
 
     /// Whether changing `old`, which is the [same](Self::same) object, to this requires removing it
-    /// first: only lifetimes and flags of addresses can be changed in place.
+    /// first: only lifetimes of addresses, and flags of those of IPv6, can be changed in place.
     pub(super) fn needs_removal_of(&self, old: &Self) -> bool {
         match (self, old) {
             (Self::Address(new), Self::Address(old)) => {
+                let lacks_route =
+                    |it: &netlink::Address| it.flags.contains(AddressFlags::NOPREFIXROUTE);
                 (&new.label, new.scope, new.broadcast, new.peer)
                     != (&old.label, old.scope, old.broadcast, old.peer)
+                    || new.ip.is_ipv4() && lacks_route(new) != lacks_route(old)
             }
             (new, old) => new != old,
         }
