@@ -272,10 +272,29 @@ pub(crate) fn counted_in<'a>(
     })
 }
 
-/// Whether a frontend gives connections variables at their beginning.
+/// The counters by which rules would follow this client: conditions, or an `accept` before them, may exempt it.
+pub(crate) fn would_track<'a>(
+    front: &'a Proxy,
+    txn: &'a Transaction,
+) -> impl Iterator<Item = usize> + 'a {
+    [&front.connection_rules, &front.session_rules].into_iter().flat_map(move |rules| {
+        let applies = move |rule: &&Rule| {
+            matches!(rule.action, Action::Allow | Action::Track { .. })
+                && holds(rule.condition.as_ref(), txn, Received::default())
+        };
+        rules.iter().filter(applies).map_while(|rule| match rule.action {
+            Action::Track { counter, .. } => Some(counter),
+            _ => None,
+        })
+    })
+}
+
+/// Whether a frontend gives connections something at their beginning: variables, other addresses, marks.
 pub(crate) fn sets_early(front: &Proxy) -> bool {
     let mut rules = front.connection_rules.iter().chain(&front.session_rules);
-    rules.any(|rule| matches!(rule.action, Action::SetVariable(..)))
+    rules.any(|rule| {
+        matches!(rule.action, Action::SetVariable(..) | Action::Edit(_) | Action::Script { .. })
+    })
 }
 
 /// The action takes a part of the stream that has not come yet. It may be run only once, so it waits for that.

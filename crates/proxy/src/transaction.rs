@@ -20,7 +20,7 @@ use crate::brake::Brake;
 use crate::buffer::Text;
 use crate::cache::Visit;
 use crate::clock::{self, Millis};
-use crate::rules::{counted_in, sets_early, would_expect, would_reject};
+use crate::rules::{counted_in, sets_early, would_expect, would_reject, would_track};
 use crate::script::filter;
 use crate::script::service::Service;
 use crate::service::Reporting;
@@ -401,15 +401,16 @@ impl Transaction {
         (!has_socket || self.socket_in(front).is_some()) && !front.config.disabled
     }
 
-    /// Whether the frontend has changed, and rejects this client now, expects another header or might give it other
-    /// variables: who is banned by a reload must not go on over a connection that it keeps, and rules must not miss what
-    /// they count on.
+    /// Whether the frontend has changed, and rejects this client now, expects another header, tracks it otherwise or
+    /// might give it other variables or addresses: who is banned by a reload must not go on over a connection that it
+    /// keeps, and rules must not miss what they count on.
     fn would_begin_otherwise(&self, front: &Arc<Proxy>) -> bool {
         let lists = [&front.connection_rules, &front.session_rules];
         let before = &self.front.config;
         !Arc::ptr_eq(front, before)
             && (lists.into_iter().any(|rules| would_reject(rules, self))
                 || would_expect(front, self) != would_expect(before, self)
+                || would_track(front, self).ne(would_track(before, self))
                 || sets_early(front)
                 || sets_early(before))
     }
