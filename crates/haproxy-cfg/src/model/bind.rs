@@ -217,8 +217,11 @@ impl ServerTls {
             let named = [&own.authorities, &own.unnamed_authorities, &own.revoked];
             files.extend(named.into_iter().flatten().map(|file| (&file.path, &file.pem)));
             let paths = named.map(|file| file.as_ref().map(|file| &file.path));
-            if own.verify.is_some() || paths.iter().any(Option::is_some) {
-                lines.push((&it.path, &it.names, own.verify, paths));
+            if own.verify.is_some()
+                || paths.iter().any(Option::is_some)
+                || own.versions != Versions::default()
+            {
+                lines.push((&it.path, &it.names, own.verify, paths, &own.versions));
             }
         }
         let named = [&self.authorities, &self.unnamed_authorities, &self.revoked];
