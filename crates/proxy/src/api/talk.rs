@@ -126,12 +126,12 @@ pub(super) async fn talk(
             if line.as_deref() == Some("_getsocks") && bind.expose_listeners {
                 return handover::give(stream, proxy).await;
             }
-            converse(&mut stream, input, line, session, Some(awaited), proxy).await
+            converse(&mut stream, input, line, session, Some(awaited), bind, proxy).await
         }
         Client::Tcp(mut stream) => {
             let mut input = Input::default();
             let line = input.commands(&mut stream, timeout).await?;
-            converse(&mut stream, input, line, session, Some(awaited), proxy).await
+            converse(&mut stream, input, line, session, Some(awaited), bind, proxy).await
         }
     }
 }
@@ -142,9 +142,15 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     mut next: Option<String>,
     mut session: Session,
     mut awaited: Option<Awaited>,
+    bind: &Bind,
     proxy: &dyn Running,
 ) -> io::Result<()> {
     while let Some(line) = next.take().filter(|line| !is_http(line)) {
+        // A prompt outlasts reloads, and its orders count for the new configuration.
+        if session.interactive {
+            let Some(level) = level_now(bind, proxy) else { break };
+            session.level = session.level.min(level);
+        }
         awaited.get_or_insert_with(|| Awaited::begin(&proxy.world().process));
         // A payload belongs to the last command of its line.
         let (commands, payload) = match with_payload(&line) {
@@ -216,6 +222,18 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     // A client that neither reads nor closes is left alone.
     let _ = tokio::time::timeout(Duration::from_secs(1), drain).await;
     Ok(())
+}
+
+/// What the configuration in force allows at the sockets of this line. `None`: it has none of them.
+fn level_now(bind: &Bind, proxy: &dyn Running) -> Option<Level> {
+    // The master's clients come by no line.
+    if bind.endpoints.is_empty() {
+        return Some(bind.level);
+    }
+    let is_there = |line: &&Bind| {
+        line.network == bind.network && line.endpoints.iter().any(|it| bind.endpoints.contains(it))
+    };
+    proxy.world().config.global.api.iter().filter(is_there).map(|line| line.level).max()
 }
 
 fn has_left(error: &io::Error) -> bool {
