@@ -162,12 +162,6 @@ impl Global {
         let all = || std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
         self.threads.unwrap_or_else(all).clamp(1, 256)
     }
-
-    /// Whether programs that the proxy starts may gain privileges, as `sudo` and `ping` do.
-    pub fn allows_setuid(&self) -> bool {
-        // Such checks have worked only before HAProxy 2.2, which allowed it and knew neither keyword.
-        self.wants_setuid || (self.external_check && !self.wants_forks)
-    }
 }
 
 /// Buffers and limits.

@@ -54,6 +54,7 @@ use haproxy_cfg::{System, Verdict};
 
 use crate::cli::haproxy::{Action, Options, parse};
 
+pub(crate) use confinement::allows_setuid;
 pub(crate) use keeper::{KEEPER_WORD, run as keeper};
 pub(crate) use virtual_ips::VirtualIps;
 pub(crate) use worker::{WORKER_WORD, run as worker};

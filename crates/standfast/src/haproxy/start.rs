@@ -486,7 +486,7 @@ pub(super) fn settle(options: &Options, config: &Config) -> Result<u32, String> 
         let (uid, gid) = (global.uid.unwrap_or_default(), global.gid.unwrap_or_default());
         format!("[haproxy.main()] Cannot set uid {uid}, gid {gid}: {error}")
     })?;
-    if !global.allows_setuid()
+    if !super::allows_setuid(global)
         && let Err(error) = sys::caps::gain_no_more()
     {
         log::warn!("programs that the proxy starts can still gain privileges: {error}");

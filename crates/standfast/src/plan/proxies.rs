@@ -151,7 +151,7 @@ fn confining(sections: &BTreeMap<String, Section>) -> (BTreeSet<&String>, bool) 
         external_check: has(&["external-check"]),
         ..Global::default()
     };
-    (with(CONFINING).collect(), global.allows_setuid())
+    (with(CONFINING).collect(), crate::haproxy::allows_setuid(&global))
 }
 
 /// The namespaces that lines of servers name, if there is a `chroot`.
