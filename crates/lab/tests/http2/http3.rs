@@ -3,6 +3,7 @@
 
 mod admission;
 mod flow;
+mod resets;
 
 use std::collections::HashSet;
 use std::fs;

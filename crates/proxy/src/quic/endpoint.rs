@@ -139,7 +139,8 @@ struct Ways {
     endpoint: Endpoint,
     paths: HashMap<ConnectionHandle, Path>,
     out: Vec<u8>,
-    since: Instant,
+    /// From when on clients are told that their connection is gone. `None`: it may be one of who has taken our place.
+    resets_from: Option<Instant>,
 }
 
 impl Ways {
@@ -180,7 +181,7 @@ impl Ways {
             // All other answers have a long header.
             DatagramEvent::Response(_)
                 if self.out.first().is_some_and(|first| *first < 0x80)
-                    && now < self.since + OVERLAP => {}
+                    && self.resets_from.is_none_or(|from| now < from) => {}
             DatagramEvent::Response(answer) => drop(gate.send(&answer, &self.out)),
         }
         None
@@ -283,8 +284,8 @@ impl Socket {
         let (config, context) = (config(context), Rc::downgrade(context));
         let finds_sizes = !gate.state.may_fragment();
         let endpoint = Endpoint::new(Arc::new(settings), config.clone(), finds_sizes, None);
-        let (paths, out, since) = (HashMap::new(), Vec::new(), Instant::now());
-        let ways = Ways { endpoint, paths, out, since };
+        let (paths, out) = (HashMap::new(), Vec::new());
+        let ways = Ways { endpoint, paths, out, resets_from: Some(Instant::now() + OVERLAP) };
         Self { shared, context, config, gate, handshakes: Arc::default(), ways, sender }
     }
 
@@ -337,6 +338,9 @@ impl Socket {
 
     /// Takes datagrams that came together from one client; `open`: it may be a new one.
     fn take(&mut self, meta: &RecvMeta, bytes: &[u8], open: bool) {
+        if !open {
+            self.ways.resets_from = None;
+        }
         if is_privileged(meta.addr)
             && current(&self.shared).world.config.global.tune.quic.rejects_privileged_ports
         {
