@@ -25,6 +25,9 @@ use crate::state::ProxyState;
 use crate::stream::Stream;
 use crate::transaction::{Transaction, size};
 
+/// So much of a body most servers of HTTP/2 let come before they have looked at its request: the first window of a stream.
+const UNASKED: usize = 65536;
+
 /// A request that a server has answered: the answer's head stands in [`Transaction::response`].
 #[derive(Debug)]
 pub(crate) struct Asked {
@@ -181,7 +184,9 @@ impl Session {
         let most = self.txn.world.config.global.tune.buffer;
         let may_retry = answers && attempts.left > 0 && !self.txn.overrides.no_retry;
         // A server of HTTP/2 may have had enough with the requests before this one.
-        if may_retry || !bodiless && is_http2(&link) {
+        if !bodiless && is_http2(&link) {
+            up.keep(most + UNASKED);
+        } else if may_retry {
             up.keep(most);
         }
         let came_whole = may_retry && self.client.has_all_of(framing, most);
@@ -202,7 +207,7 @@ impl Session {
             let is_safe =
                 came_whole || may_retry && matches!(heard, Err(Halt::Server)) && !up.body.is_done();
             let may_repeat =
-                is_safe && attempts.left > 0 && up.can_repeat() && (!is_cut || is_lost);
+                is_safe && attempts.left > 0 && up.can_repeat_within(most) && (!is_cut || is_lost);
             let nothing = link.side.input.is_empty();
             let answered = heard.is_ok();
             let (failed, again) = match heard {

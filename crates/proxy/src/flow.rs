@@ -155,6 +155,11 @@ impl Flow {
         self.kept.is_some()
     }
 
+    /// Likewise, and that is no more than so many bytes.
+    pub(crate) fn can_repeat_within(&self, most: usize) -> bool {
+        self.kept.as_ref().is_some_and(|kept| kept.sent.len() <= most)
+    }
+
     /// Sends all of it again, with another head. Only if it [can be](Self::can_repeat).
     pub(crate) fn repeat(&mut self, mut head: Text) {
         let Some(kept) = &mut self.kept else { return };
