@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use keepalived_conf::model::TrackProcess;
 use notify::event::{KnownTrackers, TrackerId};
-use notify::settings::WorkerConfig;
+use notify::settings::{ScriptTrackerConfig, WorkerConfig};
 use serde::{Deserialize, Serialize};
 use status::Timestamp;
 use vrrp::{TrackKind, TrackerState};
@@ -86,12 +86,11 @@ impl Trackers {
     /// At a reload: what is known of a script, file or process holds under its new name too, until the first result.
     pub(crate) fn follow_renamed(&mut self, old: &WorkerConfig, new: &WorkerConfig) {
         let (scripts, files) = ([&*old.scripts, &new.scripts], [&*old.files, &new.files]);
-        self.inherit(
-            TrackKind::Script,
-            scripts,
-            |it| &it.name,
-            |a, b| (&a.command.program, &a.command.args) == (&b.command.program, &b.command.args),
-        );
+        // As another user, or with more time, the same command may have another result.
+        let runs_alike = |a: &ScriptTrackerConfig, b: &ScriptTrackerConfig| {
+            (&a.command, a.timeout) == (&b.command, b.timeout)
+        };
+        self.inherit(TrackKind::Script, scripts, |it| &it.name, runs_alike);
         self.inherit(TrackKind::File, files, |it| &it.name, |a, b| a.path == b.path);
         let is_same = |a: &TrackProcess, b: &TrackProcess| {
             *a == TrackProcess { name: a.name.clone(), ..b.clone() }

@@ -1,0 +1,69 @@
+//! What FIFOs hear of a reload.
+
+use std::fs::{File, OpenOptions};
+use std::io::Read as _;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::time::Instant;
+
+use status::control::ToRole;
+
+use super::{Node, PATIENCE, instance, passed, wait};
+
+struct Fifo {
+    file: File,
+    /// The block that names it.
+    setting: String,
+    _directory: tempfile::TempDir,
+}
+
+impl Fifo {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("fifo");
+        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).custom_flags(nix::libc::O_NONBLOCK);
+        let file = options.open(&path).unwrap();
+        let setting = format!("global_defs {{\n vrrp_notify_fifo {}\n}}\n", path.display());
+        Self { file, setting, _directory: directory }
+    }
+
+    /// What comes until all these words have.
+    fn told_until(&self, words: &[&str]) -> String {
+        let deadline = Instant::now() + PATIENCE;
+        let mut told = String::new();
+        while !words.iter().all(|word| told.contains(word)) {
+            wait(self.file.as_fd(), deadline);
+            let mut bytes = [0; 4096];
+            let length = (&self.file).read(&mut bytes).expect(&told);
+            told += std::str::from_utf8(&bytes[..length]).unwrap();
+        }
+        told
+    }
+}
+
+fn reload(node: &Node, text: &str) {
+    let file = sys::memfd::sealed("next", &passed(text)).unwrap();
+    node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+}
+
+/// That a command has not ended in a short time says nothing of a check that gives it longer.
+pub(crate) fn a_new_script_is_not_taken_for_another() {
+    let fifo = Fifo::new();
+    let script = |name, timeout| {
+        format!("vrrp_script {name} {{\n script \"/bin/sleep 60\"\n timeout {timeout}\n}}\n")
+    };
+    let tracking = |text: String, name| {
+        text.replacen("{\n", &format!("{{\n track_script {{\n {name}\n }}\n"), 1)
+    };
+    let first = tracking(instance("A", 51, "198.51.100.100/24"), "quick");
+    let first = format!("{}{}{first}", fifo.setting, script("quick", 1));
+    let master = instance("B", 52, "198.51.100.101/24");
+    let node = Node::start(&format!("{first}{master}"));
+    fifo.told_until(&["\"A\" FAULT", "\"B\" MASTER"]);
+    let last = instance("last", 53, "198.51.100.102/24");
+    reload(&node, &format!("{first}{}{}{last}", script("slow", 50), tracking(master, "slow")));
+    let told = fifo.told_until(&["\"last\" MASTER"]);
+    assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
+}
