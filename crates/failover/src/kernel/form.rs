@@ -94,6 +94,14 @@ impl Form {
         }
     }
 
+    /// The address that is away for a moment when `old` is changed to this, where Keepalived would leave it alone: it
+    /// sets an address anew only for another label or scope.
+    pub(super) fn interrupts(&self, old: &Self) -> Option<IpAddr> {
+        let (Self::Address(new), Self::Address(before)) = (self, old) else { return None };
+        let is_alike = (&new.label, new.scope) == (&before.label, before.scope);
+        (is_alike && self.needs_removal_of(old)).then_some(new.ip)
+    }
+
     /// The interface that it requires. A route over several requires none of them.
     pub(super) fn interface(&self) -> Option<u32> {
         match self {

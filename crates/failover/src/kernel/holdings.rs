@@ -138,7 +138,10 @@ impl KernelState {
                     }
                     known => {
                         piece.lost_source = known.as_ref().is_some_and(|(it, _)| it.lost_source);
-                        piece.ours = known.is_some_and(|(known, old)| known.ours && old.same(form));
+                        let old = known.filter(|(known, old)| known.ours && old.same(form));
+                        piece.ours = old.is_some();
+                        let lost = old.and_then(|(_, old)| form.interrupts(&old));
+                        self.lost.extend(lost.map(|ip| (owner, ip)));
                         additions.push((index, form.clone()));
                     }
                 }

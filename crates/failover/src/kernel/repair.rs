@@ -103,7 +103,7 @@ impl KernelState {
         }
     }
 
-    /// The held addresses that others have removed since the last call.
+    /// The held addresses that others have removed since the last call, or that a reload has set anew.
     pub(crate) fn lost_addresses(&mut self) -> Vec<(Owner, IpAddr)> {
         std::mem::take(&mut self.lost)
     }

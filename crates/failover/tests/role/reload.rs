@@ -67,3 +67,13 @@ pub(crate) fn a_new_script_is_not_taken_for_another() {
     let told = fifo.told_until(&["\"last\" MASTER"]);
     assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
 }
+
+/// The routes of `notify_master` have gone with the address.
+pub(crate) fn an_address_that_is_set_anew_is_told() {
+    let fifo = Fifo::new();
+    let text = |flag| fifo.setting.clone() + &instance("A", 51, &format!("203.0.113.9/24 {flag}"));
+    let node = Node::start(&text(""));
+    fifo.told_until(&["MASTER"]);
+    reload(&node, &text("noprefixroute"));
+    assert_eq!(fifo.told_until(&["MASTER"]), "INSTANCE \"A\" MASTER 200\n");
+}
