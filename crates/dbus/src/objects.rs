@@ -86,12 +86,14 @@ impl Objects {
 
     /// Takes over the instances of the configuration in force. Returns what has changed.
     pub(crate) fn load(&mut self, snapshot: &Snapshot) -> Vec<Change> {
+        // Not for each router: when a reload passes names on, one may be left without a history.
+        let records = snapshot.instances.iter().filter_map(|it| it.history.last());
+        let seen = records.map(|record| record.seq).max().unwrap_or(0);
         let mut routers = Vec::new();
         for it in &snapshot.instances {
             let interface = it.interface.as_deref().map_or(self.no_interface.clone(), element);
             let path =
                 format!("{}/Instance/{interface}/{}/IPv{}", self.root, it.vrid, it.ip_version);
-            let seen = it.history.last().map_or(0, |record| record.seq);
             let newer = self.heard.get(&it.name).copied().filter(|(seq, _)| *seq > seen);
             let (seen, state) = newer.unwrap_or((seen, it.state));
             routers.push(Router { name: it.name.clone(), path, state, seen });
@@ -105,6 +107,10 @@ impl Objects {
 
     /// Takes in an event of the failover role. Returns what has changed.
     pub(crate) fn hear(&mut self, record: &Record) -> Option<Change> {
+        // A sync group may have the name of an instance.
+        if record.kind != "transition" {
+            return None;
+        }
         let (name, to) = (record.subject.as_deref()?, record.to.as_deref()?);
         let states = [State::Init, State::Backup, State::Master, State::Fault];
         let state = states.into_iter().find(|state| state.word() == to)?;
@@ -415,6 +421,18 @@ mod tests {
         assert!(objects.hear(&event("A", 9, State::Master)).is_some());
         assert!(objects.load(&snapshot(State::Backup)).is_empty());
         assert_eq!(objects.states()[0], (A.to_owned(), State::Master));
+    }
+
+    #[test]
+    fn a_state_does_not_stay_with_a_name() {
+        let mut objects = objects();
+        objects.hear(&event("A", 6, State::Fault));
+        // A reload has given that name to another router, and the history has not followed.
+        let mut renamed = snapshot(State::Master);
+        renamed.instances[0].history.clear();
+        assert_eq!(objects.load(&renamed), [(A.to_owned(), State::Master)]);
+        let of_group = Record { kind: "group-transition".into(), ..event("A", 8, State::Fault) };
+        assert_eq!(objects.hear(&of_group), None);
     }
 
     #[test]
