@@ -283,6 +283,10 @@ pub(crate) fn cookie(
 
 /// `retry-on …`
 pub(crate) fn retry_on(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<RetryOn, Fault> {
+    // It would mean `none`, also where a variable is not set.
+    if !args.goes_on() {
+        return Err(args.missing("at least one event, or `none`"));
+    }
     let mut retry =
         RetryOn { connect: false, empty: false, junk: false, timeout: false, statuses: Vec::new() };
     while let Some(word) = args.word_of_list() {
