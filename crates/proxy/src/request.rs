@@ -439,6 +439,7 @@ impl Session {
         let failed =
             fails.iter().any(|fail| rules::holds(Some(fail), &self.txn, Received::default()));
         self.txn.overrides.log_level = Some(None);
+        self.unless_module_missed()?;
         self.answer_here();
         Err(self.error(if failed { 503 } else { 200 }))
     }

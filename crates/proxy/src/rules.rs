@@ -212,7 +212,7 @@ pub fn run<'a>(
 #[inline]
 fn after_fetches(txn: &mut Transaction, of_response: bool) -> Option<Verdict<'static>> {
     script::catch_up(txn);
-    script::has_missed_module(txn).then(|| {
+    script::take_missed_module(txn).then(|| {
         let body = answer::error(txn, if of_response { 502 } else { 500 });
         Verdict::Answer { body, denied: false }
     })

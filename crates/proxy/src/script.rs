@@ -96,7 +96,7 @@ struct Private {
     kept: Rc<Cell<Option<Kept>>>,
     /// Calls of fetches that change the request or the response: expressions cannot, so they wait for [`catch_up`].
     changes: Vec<(String, Vec<Datum>)>,
-    /// For [`has_missed_module`].
+    /// For [`take_missed_module`].
     has_missed_module: bool,
 }
 
@@ -134,10 +134,10 @@ pub(crate) fn catch_up(txn: &mut Transaction) {
     }
 }
 
-/// Whether a fetch or a converter has failed for a module in C since this was last asked. In HAProxy it would have had
+/// Whether a fetch or a converter has failed for a module in C; the mark is taken away. In HAProxy it would have had
 /// a value, and a guard may rest on that: the request must end.
 #[inline]
-pub(crate) fn has_missed_module(txn: &mut Transaction) -> bool {
+pub(crate) fn take_missed_module(txn: &mut Transaction) -> bool {
     let private = txn.private.get_mut().as_mut().and_then(|it| it.downcast_mut::<Private>());
     private.is_some_and(|it| std::mem::take(&mut it.has_missed_module))
 }

@@ -51,6 +51,9 @@ pub(crate) fn statistics(
     }
     let admin =
         settings.admin.iter().any(|when| rules::holds(when.as_ref(), txn, Received::default()));
+    if crate::script::take_missed_module(txn) {
+        return Err(End::Answer(answer::error(txn, 500)));
+    }
     let answer = stats::answer(&txn.world, &proxy.config, &txn.request, body, admin);
     take(txn, answer.ok_or(End::Close)?)
 }

@@ -476,12 +476,12 @@ impl Session {
         Ok(back)
     }
 
-    /// A backend or a server was chosen, and scripts may have had a say.
+    /// Something was decided outside the lists of rules, and scripts may have had a say.
     ///
     /// # Errors
-    /// One of them [has missed a module](crate::script::has_missed_module).
+    /// One of them [has missed a module](crate::script::take_missed_module).
     pub(crate) fn unless_module_missed(&mut self) -> Result<(), End> {
-        if !crate::script::has_missed_module(&mut self.txn) {
+        if !crate::script::take_missed_module(&mut self.txn) {
             return Ok(());
         }
         self.letters(b"PR");
@@ -558,7 +558,7 @@ impl Session {
         self.txn.see_connections();
         self.log();
         // Nothing rests on a log line: the rules that follow must not hear of it.
-        crate::script::has_missed_module(&mut self.txn);
+        crate::script::take_missed_module(&mut self.txn);
         self.txn.overrides.log_level = Some(None);
     }
 
