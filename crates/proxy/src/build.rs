@@ -254,9 +254,12 @@ fn state(
         })
         .collect();
     let dealt = dealt_names(before);
+    let probes = |it: &Proxy| it.options.keep_alive_server.then_some(it.options.probes_server);
+    let same_probes = old.is_some_and(|old| probes(&old.config) == probes(proxy));
     let servers: Vec<_> = (proxy.servers.iter().zip(&known))
         .map(|(it, known)| {
-            server_state(it, known.map(|(_, old)| old), lasts(it), is_reload, &dealt, resolvers)
+            let old = known.map(|(_, old)| old);
+            server_state(it, old, lasts(it), is_reload, &dealt, resolvers, same_probes)
         })
         .collect();
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
@@ -310,7 +313,7 @@ fn state(
         back: old.map_or_else(new_counters, |old| Arc::clone(&old.back)),
         listening: listening(proxy, front),
         demands: front
-            .filter(|old| judges_as(&old.config, proxy))
+            .filter(|old| judges_as(&old.config, proxy, is_reload))
             .map_or_else(Arc::default, |old| Arc::clone(&old.demands)),
         // What an operator set counts until the file says something else.
         maxconn: match front.filter(|old| old.config.maxconn == proxy.maxconn) {
@@ -347,10 +350,12 @@ fn namesakes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>
     lines.map(|(at, line)| edit.origin(at).or_else(|| places.get(&*line.name).copied())).collect()
 }
 
-/// Whether both frontends ask the same of clients in a handshake.
-fn judges_as(one: &Proxy, other: &Proxy) -> bool {
+/// Whether both frontends ask the same of clients in a handshake. After an order only their certificates count: who
+/// adds a site to a `crt-list` must not end the connections of all others.
+fn judges_as(one: &Proxy, other: &Proxy, is_reload: bool) -> bool {
     let [own, others] = [one, other].map(|proxy| {
-        proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands)
+        let all = proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands);
+        all.map(|(certificates, rest)| (certificates, is_reload.then_some(rest)))
     });
     std::ptr::eq(one, other) || own.eq(others)
 }
@@ -455,6 +460,7 @@ fn server_state(
     is_reload: bool,
     dealt: &HashSet<&str>,
     same_resolvers: &[&String],
+    same_probes: bool,
 ) -> Arc<ServerState> {
     if let Some(same) = old.filter(|old| Arc::ptr_eq(&old.config, server)) {
         return Arc::clone(same);
@@ -501,7 +507,7 @@ fn server_state(
         health,
         counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
         idle: old
-            .filter(|_| keeps_connections(server))
+            .filter(|old| same_probes && keeps_connections(&old.config, server))
             .map_or_else(Arc::default, |old| Arc::clone(&old.idle)),
         tls: server.tls.as_ref().filter(|tls| tls.traffic).map(|tls| {
             // Certificates are read anew only where settings changed, and sessions can go on.
@@ -516,10 +522,14 @@ fn server_state(
 
 /// Whether connections from before a change may serve on. The path of a unix socket may lead to another program by now,
 /// while the old one still answers. And one of HTTP/2 outlives requests that time out: if it is dead, it gets ever more.
-fn keeps_connections(server: &Server) -> bool {
+/// One of FastCGI logs by the old file, and occupies a process of the application even if no request can use it.
+fn keeps_connections(before: &Server, server: &Server) -> bool {
     let may_speak_http2 = server.protocol.as_deref() == Some("h2")
         || server.tls.iter().flat_map(|tls| &tls.alpn).any(|name| name == b"h2");
-    !matches!(server.address.host, Host::Unix(_)) && !may_speak_http2
+    !matches!(server.address.host, Host::Unix(_))
+        && !may_speak_http2
+        && server.protocol.as_deref() != Some("fcgi")
+        && before.user_timeout == server.user_timeout
 }
 
 /// Whether its line leads where the server is already: its port stays, which SRV records or an operator may have set. The

@@ -125,26 +125,45 @@ impl Default for To {
 
 impl PartialEq for ConnectSpec {
     fn eq(&self, other: &Self) -> bool {
-        let same_tls = match (&self.tls, &other.tls) {
-            (None, None) => true,
-            (Some(one), Some(other)) => Arc::ptr_eq(one, other),
-            _ => false,
-        };
+        // All fields are named, so that a new one needs a decision.
+        let Self {
+            owner,
+            to,
+            via,
+            from,
+            buffers,
+            last_port,
+            transparent,
+            interface,
+            namespace,
+            tls,
+            name,
+            pool_name,
+            marks,
+            header,
+            protocol,
+            watched,
+            // A server of FastCGI is another `owner` after each reload.
+            listener: _,
+        } = self;
         // `memcmp` with AVX-512 is very slow for empty vectors, whose pointers lead to no page.
-        let no_header = self.header.is_empty() && other.header.is_empty();
-        same_tls
-            && self.owner == other.owner
-            && self.to == other.to
-            && self.via == other.via
-            && self.from == other.from
-            && self.transparent == other.transparent
-            && self.interface == other.interface
-            && self.namespace == other.namespace
-            && self.name == other.name
-            && self.pool_name == other.pool_name
-            && self.marks == other.marks
-            && (no_header || self.header == other.header)
-            && self.protocol == other.protocol
+        let no_header = header.is_empty() && other.header.is_empty();
+        tls.as_ref().map(Arc::as_ptr) == other.tls.as_ref().map(Arc::as_ptr)
+            && *owner == other.owner
+            && *to == other.to
+            && *via == other.via
+            && *from == other.from
+            && *buffers == other.buffers
+            && *last_port == other.last_port
+            && *transparent == other.transparent
+            && *interface == other.interface
+            && *namespace == other.namespace
+            && *name == other.name
+            && *pool_name == other.pool_name
+            && *marks == other.marks
+            && (no_header || *header == other.header)
+            && *protocol == other.protocol
+            && *watched == other.watched
     }
 }
 

@@ -207,26 +207,65 @@ impl ServerTls {
         self.lists.iter().chain(filled.map(|it| &it.list)).map(|name| &**name)
     }
 
-    /// What it and the lines of its lists ask of the certificates of clients, and what it lets them speak, to be compared.
-    pub fn demands(&self) -> impl PartialEq {
+    /// What a connection that stands may lack after a change, to be compared: what it and the lines of its lists ask of the
+    /// certificates of clients, and the rest of a handshake. All fields are named, so that a new one needs a decision.
+    pub fn demands(&self) -> (impl PartialEq, impl PartialEq) {
+        let Self {
+            certificates,
+            verify,
+            authorities,
+            unnamed_authorities,
+            revoked,
+            ignored_errors,
+            ignored_ca_errors,
+            versions,
+            alpn,
+            strict_sni,
+            captured,
+            // These are in `certificates` and `alpn`.
+            lists: _,
+            no_usual_alpn: _,
+            // These keep no client out, and no rule rests on them.
+            no_names: _,
+            issuer: _,
+            client_order: _,
+            record: _,
+            no_tickets: _,
+            ticket_keys: _,
+        } = self;
         // Thousands of lines may name the same large file.
         let mut files = BTreeMap::new();
-        let mut lines = Vec::new();
-        for it in &self.certificates {
-            let Some(own) = &it.settings else { continue };
-            let named = [&own.authorities, &own.unnamed_authorities, &own.revoked];
+        let (mut asking, mut speaking) = (Vec::new(), Vec::new());
+        for it in certificates {
+            let Some(OwnTls {
+                verify,
+                authorities,
+                unnamed_authorities,
+                revoked,
+                versions,
+                alpn,
+                no_names: _,
+                ocsp_update: _,
+                wish: _,
+            }) = it.settings.as_deref()
+            else {
+                continue;
+            };
+            let named = [authorities, unnamed_authorities, revoked];
             files.extend(named.into_iter().flatten().map(|file| (&file.path, &file.pem)));
             let paths = named.map(|file| file.as_ref().map(|file| &file.path));
-            if own.verify.is_some()
-                || paths.iter().any(Option::is_some)
-                || own.versions != Versions::default()
-            {
-                lines.push((&it.path, &it.names, own.verify, paths, &own.versions));
+            if verify.is_some() || paths.iter().any(Option::is_some) {
+                asking.push((&it.path, &it.names, verify, paths));
+            }
+            if alpn.is_some() || *versions != Versions::default() {
+                speaking.push((&it.path, &it.names, versions, alpn));
             }
         }
-        let named = [&self.authorities, &self.unnamed_authorities, &self.revoked];
-        let spoken = (&self.versions, &self.alpn, self.strict_sni);
-        (self.verify, named, &self.ignored_errors, &self.ignored_ca_errors, lines, files, spoken)
+        let named = [authorities, unnamed_authorities, revoked];
+        (
+            (verify, named, ignored_errors, ignored_ca_errors, asking, files),
+            (versions, alpn, strict_sni, captured, speaking),
+        )
     }
 }
 

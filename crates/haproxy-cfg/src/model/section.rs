@@ -48,7 +48,7 @@ pub struct Resolvers {
 }
 
 /// `nameserver`
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameServer {
     /// Its name.
     pub name: String,
@@ -68,21 +68,6 @@ impl NameServer {
         Self { name: name.to_owned(), address, by_tcp: false, tls: None, source: None }
     }
 }
-
-impl PartialEq for NameServer {
-    fn eq(&self, other: &Self) -> bool {
-        let Self { name, address, by_tcp, tls, source } = self;
-        let has_same_tls = match (tls, &other.tls) {
-            (Some(own), Some(other)) => own.is_same(other) && own.sni == other.sni,
-            (own, other) => own.is_none() && other.is_none(),
-        };
-        has_same_tls
-            && (name, address, by_tcp, source)
-                == (&other.name, &other.address, &other.by_tcp, &other.source)
-    }
-}
-
-impl Eq for NameServer {}
 
 /// `hold`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -284,18 +284,36 @@ pub struct ClientTls {
 impl ClientTls {
     /// Whether one connector serves for both. `sni` does not count for that.
     pub fn is_same(&self, other: &Self) -> bool {
-        let pem = |tls: &Self| tls.certificate.as_ref().map(|own| std::sync::Arc::clone(&own.pem));
-        self.verify == other.verify
-            && self.authorities == other.authorities
-            && self.revoked == other.revoked
-            && pem(self) == pem(other)
-            && self.host == other.host
-            && self.alpn == other.alpn
-            && self.versions == other.versions
-            && self.no_reuse == other.no_reuse
-            && self.no_tickets == other.no_tickets
+        self.of_connector() == other.of_connector()
+    }
+
+    /// All fields are named, so that a new one needs a decision.
+    fn of_connector(&self) -> impl PartialEq {
+        let Self {
+            verify,
+            authorities,
+            revoked,
+            certificate,
+            host,
+            alpn,
+            versions,
+            no_reuse,
+            no_tickets,
+            traffic: _,
+            sni: _,
+        } = self;
+        let pem = certificate.as_ref().map(|own| &own.pem);
+        (verify, authorities, revoked, pem, host, alpn, versions, no_reuse, no_tickets)
     }
 }
+
+impl PartialEq for ClientTls {
+    fn eq(&self, other: &Self) -> bool {
+        self.is_same(other) && self.traffic == other.traffic && self.sni == other.sni
+    }
+}
+
+impl Eq for ClientTls {}
 
 /// `cookie NAME …`
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -125,11 +125,7 @@ impl Outlet {
 
     /// Whether it leads there, and in that way.
     pub(super) fn is(&self, sink: &Sink, tls: Option<&ClientTls>) -> bool {
-        self.sink == *sink
-            && match (self.tls.as_deref().map(lock), tls) {
-                (Some(own), Some(tls)) => own.is_same(tls) && own.sni == tls.sni,
-                (own, tls) => own.is_none() && tls.is_none(),
-            }
+        self.sink == *sink && self.tls.as_deref().map(lock).as_deref().map(Arc::as_ref) == tls
     }
 
     /// If it leads there by TLS, it does so with these settings from now on, also for the lines that wait.

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use ::peers::{Event, Fault, Position, Session};
-use haproxy_cfg::model::server::Server;
+use haproxy_cfg::model::server::Source;
 use socket2::SockRef;
 use tokio::net::{TcpSocket, UnixStream};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -49,14 +49,14 @@ pub(super) enum Ended {
     Done,
 }
 
-/// Connects by the options of its line.
-pub(super) async fn connect(to: &To, server: &Server) -> io::Result<Socket> {
+/// Connects from the `source` of its line.
+pub(super) async fn connect(to: &To, source: Option<&Source>) -> io::Result<Socket> {
     let address = match to {
         To::Ip(address) => *address,
         To::Unix(path) => return Ok(UnixStream::connect(OsStr::from_bytes(path)).await?.into()),
     };
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    if let Some(source) = &server.source {
+    if let Some(source) = source {
         leave_from(&SockRef::from(&socket), source, address)?;
     }
     let _ = socket.set_nodelay(true);

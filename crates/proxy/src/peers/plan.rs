@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ::peers::Shared;
-use haproxy_cfg::model::bind::Endpoint;
+use haproxy_cfg::model::bind::{Endpoint, ServerTls};
 use haproxy_cfg::model::section::Peers as Settings;
-use haproxy_cfg::model::server::{Host, Port, Server};
+use haproxy_cfg::model::server::{ClientTls, Host, Port, Server, Source};
 use socket2::SockRef;
 use sys::readiness::Readiness;
 use tokio::net::{TcpStream, UnixStream};
@@ -36,15 +36,24 @@ pub(super) struct Peer {
     pub(super) name: Arc<str>,
     /// `None`: it is this process, or `disabled`.
     pub(super) address: Option<To>,
-    pub(super) server: Server,
+    pub(super) way: Way,
+    /// Made of [`Way::tls`].
     pub(super) tls: Option<Arc<tls::Connector>>,
+}
+
+/// How a peer is called. Nothing else is kept of its line: what is used is also compared at a reload.
+#[derive(PartialEq)]
+pub(super) struct Way {
+    pub(super) source: Option<Source>,
+    pub(super) tls: Option<Box<ClientTls>>,
 }
 
 /// A socket where others come in.
 pub(super) struct BoundSocket {
     listener: Listener,
     pub(super) tls: Option<Arc<tls::Acceptor>>,
-    settings: haproxy_cfg::model::bind::Bind,
+    /// What `tls` is made of.
+    settings: Option<Box<ServerTls>>,
 }
 
 impl BoundSocket {
@@ -100,7 +109,7 @@ impl Plan {
                 bound_sockets.push(Rc::new(BoundSocket {
                     listener,
                     tls: tls.clone(),
-                    settings: bind.clone(),
+                    settings: bind.tls.clone(),
                 }));
             }
         }
@@ -113,7 +122,7 @@ impl Plan {
             peers.push(Peer {
                 name: Arc::clone(&server.name),
                 address: address(server).filter(|_| called),
-                server: server.clone(),
+                way: Way { source: server.source.clone(), tls: server.tls.clone() },
                 tls,
             });
         }
@@ -125,33 +134,20 @@ impl Plan {
 
     /// Both do the same: connections that stand may stay.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        let all = |one: &[Peer], two: &[Peer]| {
-            one.len() == two.len()
-                && one.iter().zip(two).all(|(one, two)| {
-                    let tls = match (&one.server.tls, &two.server.tls) {
-                        (None, None) => true,
-                        (Some(one), Some(two)) => {
-                            one.is_same(two) && one.traffic == two.traffic && one.sni == two.sni
-                        }
-                        _ => false,
-                    };
-                    one.name == two.name
-                        && one.address == two.address
-                        && one.server.source == two.server.source
-                        && tls
-                })
-        };
-        let bound_sockets = |one: &[Rc<BoundSocket>], two: &[Rc<BoundSocket>]| {
-            one.len() == two.len()
-                && one.iter().zip(two).all(|(one, two)| {
-                    Arc::ptr_eq(&one.listener.socket, &two.listener.socket)
-                        && one.settings.tls == two.settings.tls
-                })
-        };
-        self.own == other.own
-            && same_tables(&self.tables, &other.tables)
-            && all(&self.peers, &other.peers)
-            && bound_sockets(&self.bound_sockets.borrow(), &other.bound_sockets.borrow())
+        fn called(Peer { name, address, way, tls: _ }: &Peer) -> impl PartialEq {
+            (name, address, way)
+        }
+        fn heard(bound: &Rc<BoundSocket>) -> impl PartialEq {
+            let BoundSocket { listener, settings, tls: _ } = &**bound;
+            (Arc::as_ptr(&listener.socket), settings)
+        }
+        // The name tells which ones are compared, and `affinity` follows from the sockets.
+        let Self { own, tables, peers, bound_sockets, name: _, affinity: _ } = self;
+        let sockets = [bound_sockets.borrow(), other.bound_sockets.borrow()];
+        *own == other.own
+            && same_tables(tables, &other.tables)
+            && peers.iter().map(called).eq(other.peers.iter().map(called))
+            && sockets[0].iter().map(heard).eq(sockets[1].iter().map(heard))
     }
 }
 

@@ -277,10 +277,10 @@ impl Section {
     /// Connects and says who we are.
     async fn reach(&self, place: usize, address: &To, name: &str) -> io::Result<(Stream, Vec<u8>)> {
         let peer = &self.plan.peers[place];
-        let socket = link::connect(address, &peer.server).await?;
+        let socket = link::connect(address, peer.way.source.as_ref()).await?;
         let mut stream = match &peer.tls {
             Some(config) => {
-                let name = peer.server.tls.as_ref().and_then(|tls| tls.sni.as_ref()?.constant());
+                let name = peer.way.tls.as_ref().and_then(|tls| tls.sni.as_ref()?.constant());
                 tls::connect(config, name, socket).await?.0
             }
             None => Stream::Plain(socket),

@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
-use haproxy_cfg::model::bind::{Bind, Endpoint, Network};
+use haproxy_cfg::model::bind::{Bind, Endpoint, Network, Permissions};
 
 use super::Counters;
 
@@ -36,24 +37,62 @@ impl Listening {
     }
 }
 
-/// Where the clients of a `bind` line come from, and what they must begin with.
+/// Where the clients of a `bind` line come from, what they must begin with, and what their sockets inherit.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Access {
     network: Network,
+    transparent: bool,
+    v6_only: Option<bool>,
+    permissions: Permissions,
     proxy: bool,
     netscaler: Option<u32>,
     tls: bool,
     protocol: Option<String>,
+    mss: Option<i32>,
+    user_timeout: Option<Duration>,
 }
 
 impl Access {
     pub(crate) fn of(bind: &Bind) -> Self {
+        // All fields are named, so that a new one needs a decision.
+        let Bind {
+            ref network,
+            transparent,
+            v6_only,
+            permissions,
+            accept_proxy: proxy,
+            accept_netscaler: netscaler,
+            // What is in it is compared by `ServerTls::demands`.
+            ref tls,
+            ref protocol,
+            mss,
+            user_timeout,
+            // `Listening` has these.
+            endpoints: _,
+            name: _,
+            id: _,
+            maxconn: _,
+            // These do not concern a client of a frontend that has come in.
+            place: _,
+            backlog: _,
+            defer_accept: _,
+            fast_open: _,
+            quic: _,
+            level: _,
+            severity: _,
+            expose_listeners: _,
+        } = *bind;
         Self {
-            network: bind.network.clone(),
-            proxy: bind.accept_proxy,
-            netscaler: bind.accept_netscaler,
-            tls: bind.tls.is_some(),
-            protocol: bind.protocol.clone(),
+            network: network.clone(),
+            transparent,
+            v6_only,
+            permissions,
+            proxy,
+            netscaler,
+            tls: tls.is_some(),
+            protocol: protocol.clone(),
+            mss,
+            user_timeout,
         }
     }
 }
