@@ -53,7 +53,10 @@ impl World {
     pub(crate) fn next(&self, config: Config, cause: Cause, maxconn: Option<u32>) -> Self {
         let is_reload = cause == Cause::Reload;
         let process = Arc::clone(&self.process);
-        Self::build(Arc::new(config), process, Some(self), self.generation + 1, is_reload, maxconn)
+        let generation = self.generation + 1;
+        let next =
+            Self::build(Arc::new(config), process, Some(self), generation, is_reload, maxconn);
+        if cause == Cause::Order { Self { loaded: self.loaded, ..next } } else { next }
     }
 
     fn build(
@@ -130,6 +133,7 @@ impl World {
         });
         Self {
             generation,
+            loaded: generation,
             followers: followers(&proxies, before),
             caches: caches.collect(),
             frontends: places(|proxy| proxy.kind.is_frontend(), before.map(|it| &it.frontends)),

@@ -38,6 +38,8 @@ use crate::spoe::EngineState;
 pub struct World {
     /// Number of the configuration, from 1.
     pub generation: u64,
+    /// The generation for which files were read last: later ones come from orders, and have the same rules.
+    pub(crate) loaded: u64,
     /// The configuration.
     pub config: Arc<Config>,
     /// In the order of [`Config::proxies`].

@@ -371,7 +371,7 @@ impl Transaction {
         let front = front.filter(|front| {
             front.config.mode == before.mode
                 && self.leads_to(front)
-                && !self.would_begin_otherwise(&front.config)
+                && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
                 && counted_in(front, &world).eq(counted_in(&self.front, &self.world))
                 && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
         });
