@@ -261,6 +261,7 @@ impl Engine {
         router.told_nobody |= alone;
         router.acting_254 = false;
         router.lost_by_bfd = router.lost_master();
+        router.watch.restart_reminders(now);
         router.master = None;
         router.master_interval = router.config.advert_interval;
         router.pending = None;

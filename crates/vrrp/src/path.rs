@@ -60,9 +60,18 @@ pub struct Watch {
     answered: Option<Time>,
     /// How long BFD was not trusted after the last false alarm, and when that ends.
     distrust: Option<(Duration, Time)>,
-    /// From when the master is to be told again that we have had its addresses, and how often it was.
     #[serde(skip)]
-    reminder: Option<(Time, u32)>,
+    reminder: Option<Reminder>,
+}
+
+/// A master is to be told again that we have had its addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Reminder {
+    master: IpAddr,
+    /// From when.
+    at: Time,
+    /// How often it was told.
+    sent: u32,
 }
 
 /// A master from which a router has taken over because BFD lost it.
@@ -97,6 +106,11 @@ impl Watch {
     /// Until when BFD is not trusted.
     pub(crate) fn distrusted(&self, now: Time) -> Option<Time> {
         self.distrust.map(|(_, until)| until).filter(|&until| now < until)
+    }
+
+    /// We take the addresses once more. A master that is still to be told must not wait for that as long as by now.
+    pub(crate) fn restart_reminders(&mut self, now: Time) {
+        self.reminder = self.reminder.map(|it| Reminder { at: now, sent: 0, ..it });
     }
 
     fn distrust_from(&mut self, now: Time, [least, most]: [Duration; 2]) -> Duration {
@@ -369,7 +383,8 @@ impl Engine {
         }
         // In strict mode it announces nothing, and our advert would only draw a virtual MAC to us.
         let announces = router.config.garp.lower_prio_repeat > 0;
-        router.watch.reminder = announces.then(|| (now + router.down_time(), 0));
+        let reminder = Reminder { master: advert.from, at: now + router.down_time(), sent: 0 };
+        router.watch.reminder = announces.then_some(reminder);
         for member in self.unit_led_by(id) {
             let router = &mut self.routers[member];
             if let Some(LostMaster { address: master, .. }) = router.lost_by_bfd {
@@ -383,7 +398,7 @@ impl Engine {
     pub(crate) fn plan_reminder(&mut self, id: RouterId) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
-        let Some((at, sent)) = router.watch.reminder else { return };
+        let Some(Reminder { at, sent, .. }) = router.watch.reminder else { return };
         let interval = router.master_interval;
         if sent > 0 && router.last_advert.is_some_and(|last| now.since(last) < interval / 4) {
             router.watch.reminder = None;
@@ -400,13 +415,20 @@ impl Engine {
         let router = &mut self.routers[id];
         let has_master = router.master.is_some_and(|(_, priority)| priority > 1);
         let is_following = router.state == State::Backup && has_master && router.pending.is_none();
-        let Some((_, before)) = router.watch.reminder.filter(|_| is_following) else { return };
-        let sent = before + 1;
-        let next = self.now.mono + router.down_time() * (1 << sent);
+        let Some(Reminder { master, sent, .. }) = router.watch.reminder.take_if(|_| is_following)
+        else {
+            return;
+        };
+        // Another master has announced the addresses when it took over.
+        if router.master.is_some_and(|(address, _)| address != master) {
+            return;
+        }
+        let sent = sent + 1;
+        let at = self.now.mono + router.down_time() * (1 << sent);
         // An owner may ignore adverts: its silence does not mean that it was deaf.
         let is_owner = router.master.is_some_and(|(_, priority)| priority == 255);
         let repeats = sent < REMINDERS && !does_harm && !is_owner;
-        router.watch.reminder = repeats.then_some((next, sent));
+        router.watch.reminder = repeats.then_some(Reminder { master, at, sent });
         // The lowest priority: the master's may have fallen since its advert.
         self.send_advert_as_backup(id, 1);
     }

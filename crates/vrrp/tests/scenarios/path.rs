@@ -588,6 +588,45 @@ fn reminders_and_transitions(routers: Vec<RouterConfig>) -> (u64, usize) {
     (lan.nodes[1].sent - before, transitions(&lan))
 }
 
+/// Node 1 has reminded node 0, which is deaf, so often that the next time is minutes away.
+fn reminded_in_vain(priorities: &[u8]) -> Lan {
+    let mut lan = watched(lan(routers(priorities, Version::V2)));
+    (lan.faults[0].deaf[0], lan.faults[0].mute[0]) = (true, true);
+    lan.run(ms(400));
+    lan.faults[0].mute[0] = false;
+    lan.run(ms(250_000));
+    lan
+}
+
+#[test]
+fn reminders_begin_anew_after_another_takeover() {
+    let mut lan = reminded_in_vain(&[150, 100]);
+    lan.faults[0].mute[0] = true;
+    until(&mut lan, |lan| lan.state(1, V) == Master);
+    lan.faults[0].mute[0] = false;
+    until(&mut lan, |lan| lan.state(1, V) == Backup);
+    lan.run(ms(100));
+    lan.faults[0].deaf[0] = false;
+    let before = lan.nodes[1].sent;
+    for time in [5_000, 1_000_000] {
+        lan.run(ms(time));
+        assert_eq!(lan.nodes[1].sent - before, 1);
+    }
+}
+
+#[test]
+fn another_master_is_not_reminded() {
+    let mut lan = reminded_in_vain(&[150, 100, 90]);
+    let mut config = lan.nodes[2].config.clone();
+    config.routers[0].priority = 200.try_into().unwrap();
+    lan.input(2, Input::Reload(Box::new(config)));
+    until(&mut lan, |lan| lan.state(2, V) == Master);
+    lan.kill(0);
+    let before = lan.nodes[1].sent;
+    lan.run(ms(1_000_000));
+    assert_eq!((lan.nodes[1].sent - before, lan.holders(V)), (0, vec![2]));
+}
+
 /// Who took it for a question would ask too, get no answer, and take over from a master that serves.
 #[test]
 fn a_third_node_does_not_take_a_reminder_for_a_question() {
