@@ -174,7 +174,25 @@ impl Router {
     /// backups, and they need no more time than after a loss.
     pub(crate) fn skew_after_resignation(&self) -> Duration {
         let skew = self.skew();
-        if self.watch.detection.is_some() { self.fast_skew().min(skew) } else { skew }
+        if self.watch.detection.is_none() {
+            return skew;
+        }
+        // High priorities have less time to give away, and must stay in order.
+        let fast = self.fast_skew();
+        fast.saturating_sub(self.head_start()).max(fast / 4).min(skew)
+    }
+
+    /// Nobody asks after a resignation, and a step of priority is worth too little of [`SKEW`] for one backup to hear
+    /// the other in time. But all know the master's priority, and who is close to that can go early. A better backup
+    /// never has less of a head start than a worse one.
+    fn head_start(&self) -> Duration {
+        // A master that we were about to preempt has fallen below us since we noted its priority.
+        let master = self.master.filter(|&(address, _)| self.discarding != Some(address));
+        match master.map_or(0, |(_, theirs)| theirs.saturating_sub(self.effective)) {
+            0..=1 => Duration::from_millis(10),
+            2..=15 => Duration::from_millis(4),
+            _ => Duration::ZERO,
+        }
     }
 
     /// The longest time from the death of the master until this router takes over.

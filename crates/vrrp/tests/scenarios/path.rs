@@ -252,6 +252,35 @@ fn after_a_resignation_the_skew_is_short_too() {
     assert!((19.0..21.0).contains(&waited), "{waited}");
 }
 
+/// Without BFD one step of priority is worth 3.9 ms.
+#[test]
+fn backups_with_close_priorities_hear_each_other_after_a_resignation() {
+    for priorities in [[101, 100, 99], [100, 99, 98], [150, 149, 148], [110, 100, 90]] {
+        let mut lan = watched(lan(routers(&priorities, Version::V2)));
+        lan.faults[0].delay = (ms(5), ms(5));
+        lan.input(0, Input::Release);
+        let waited = until(&mut lan, |lan| lan.state(1, V) == Master);
+        assert!(waited < 25.0, "{priorities:?}: {waited}");
+        lan.nodes[0].events.clear();
+        lan.run(ms(10_000));
+        assert_eq!((lan.holders(V), transitions(&lan)), (vec![1], 1), "{priorities:?}");
+    }
+}
+
+/// One backup has followed it down, the other one was about to preempt it.
+#[test]
+fn the_order_holds_if_a_master_resigns_whose_priority_has_just_fallen() {
+    let mut routers = routers(&[150, 100, 90], Version::V2);
+    routers[0].tracks = vec![script(1, Some(-59))];
+    let mut lan = watched(lan(routers));
+    lan.track(0, 1, TrackerState::Down);
+    lan.run(ms(1_100));
+    lan.input(0, Input::Release);
+    lan.nodes[0].events.clear();
+    lan.run(ms(10_000));
+    assert_eq!((lan.holders(V), transitions(&lan)), (vec![1], 1));
+}
+
 #[test]
 fn a_handed_over_router_takes_over_as_fast() {
     let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
