@@ -266,21 +266,19 @@ fn can_serve(world: &World, part: &Part) -> bool {
 /// Whether a backend serves only because servers are UP until their first check.
 fn is_untried(world: &World, part: &Part) -> bool {
     let Part::Backend(name) = part else { return false };
-    let is_known_to_serve = |server: &Arc<ServerState>| {
-        let is_usable = lock(&server.health).usable() == Usable::Yes;
-        is_usable && !awaits_check(world, server)
-    };
     world.backends.get(name.as_str()).is_some_and(|place| {
         let servers = &world.proxies[*place].servers;
-        !servers.is_empty() && !servers.iter().any(is_known_to_serve)
+        !servers.is_empty() && !servers.iter().any(|server| is_known_to_serve(world, server))
     })
 }
 
-/// Whether the first check of this server, or of the one that it tracks, is still to end.
-fn awaits_check(world: &World, server: &ServerState) -> bool {
-    crate::health::with_tracked(world, server).any(|server| {
+/// Whether this server and those that it tracks are usable, and none waits for its first check. One that tracks another
+/// goes down a moment after it, when watchers have been woken already.
+fn is_known_to_serve(world: &World, server: &ServerState) -> bool {
+    crate::health::with_tracked(world, server).all(|server| {
         let has_verdict = lock(&server.checks.check).is_some();
-        !has_verdict && lock(&server.health).is_checked()
+        let health = lock(&server.health);
+        health.usable() == Usable::Yes && (has_verdict || !health.is_checked())
     })
 }
 
@@ -438,7 +436,7 @@ mod tests {
 
     #[test]
     fn a_server_that_tracks_another_is_untried_until_that_one_is_checked() {
-        use balance::health::{Status, Verdict};
+        use balance::health::{Event, Outcome, Status, Verdict};
         let world = world(
             "listen web\n bind :80\n server a 127.0.0.1:9 check\n\
              backend near\n server a 127.0.0.1:9 track web/a\n\
@@ -450,6 +448,10 @@ mod tests {
         assert_eq!(untried(), [true, true, true, false]);
         *lock(&world.proxies[0].servers[0].checks.check) = Some(Verdict::new(Status::L4Ok));
         assert_eq!(untried(), [false; 4]);
+        // Had that check failed, the others would not have followed yet.
+        let failed = Event::Check(Outcome::Failed);
+        lock(&world.proxies[0].servers[0].health).handle(failed, crate::transaction::time());
+        assert_eq!(untried(), [true, true, true, false]);
     }
 
     #[test]
