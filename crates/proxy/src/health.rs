@@ -45,7 +45,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use duty::Duties;
 use effect::{Check, Why, happen};
-pub(crate) use effect::{failed_handshake, observed_try, with_tracked};
+pub(crate) use effect::{doubt_sessions, observed_try, with_tracked};
 pub use effect::{observed, observed_answer, tell};
 use external::ChildReaper;
 use subject::Subject;

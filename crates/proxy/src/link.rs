@@ -16,7 +16,7 @@ use std::task::{Context, Waker};
 use haproxy_cfg::model::proxy::{Mode, Reuse};
 use haproxy_cfg::model::server::Source;
 use nix::sys::socket::{setsockopt, sockopt::IpBindAddressNoPort};
-use sample::inputs::Connection;
+use sample::inputs::{Connection, Tls};
 use socket2::SockRef;
 use sys::accept::Choice;
 use tokio::net::{TcpSocket, UnixStream};
@@ -302,6 +302,11 @@ async fn make(
                     socket.listen_in();
                 }
                 let made = tls::connect(tls, spec.name.as_deref(), socket).await;
+                if let Some(server) = server
+                    && casts_doubt(server, made.as_ref().ok().map(|(_, session)| &**session))
+                {
+                    crate::health::doubt_sessions(world, server);
+                }
                 let of_server = server.map(|server| &server.counters);
                 for counters in [Some(&back.back), of_server].into_iter().flatten() {
                     match &made {
@@ -326,12 +331,7 @@ async fn make(
                 server.counters.failures.refused(&error);
             }
             return Err(match tls::server_failure(&error, spec.name.is_some()) {
-                Some((error, tls_error)) => {
-                    if let Some(server) = server {
-                        crate::health::failed_handshake(world, server);
-                    }
-                    NoLink::Handshake(error, tls_error)
-                }
+                Some((error, tls_error)) => NoLink::Handshake(error, tls_error),
                 None => error.into(),
             });
         }
@@ -385,6 +385,13 @@ async fn make(
     }
     side.listens = back.config.options.independent_streams;
     Ok(Box::new(Link::new(side, connection, spec)))
+}
+
+/// Whether the server may have refused a handshake that its check is spared. Without a `session` it has, with or without an
+/// alert. In TLS 1.3 it judges our certificate when the handshake is over for us.
+fn casts_doubt(server: &ServerState, session: Option<&Tls>) -> bool {
+    let has_certificate = server.config.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
+    session.is_none_or(|it| has_certificate && !it.resumed && it.version == "TLSv1.3")
 }
 
 /// `source` for a connection that has no client. An address of another family than that of `to` does not count.

@@ -76,11 +76,11 @@ pub(crate) fn observed_try(
     }
 }
 
-/// TLS has found something wrong with a server that a client was to be sent to. The check that speaks for it, which may
+/// A handshake with a server that a client was to be sent to has failed, or may have. The check that speaks for it, which may
 /// be that of a server that it tracks, is told. No others are: with `sni req.hdr(host)` any client can bring this about.
-pub(crate) fn failed_handshake(world: &World, server: &ServerState) {
+pub(crate) fn doubt_sessions(world: &World, server: &ServerState) {
     for server in with_tracked(world, server) {
-        server.checks.failed_handshake.store(true, Ordering::Relaxed);
+        server.checks.doubts_sessions.store(true, Ordering::Relaxed);
     }
 }
 

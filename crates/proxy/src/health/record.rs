@@ -27,8 +27,8 @@ pub struct Record {
     pub traffic_failures: AtomicU32,
     /// Connections that `observe` saw fail since the last one was made, whatever checks have said meanwhile.
     pub(super) failed_connections: AtomicU32,
-    /// A handshake for traffic has failed since the last check began, here or at a server that tracks this one.
-    pub(super) failed_handshake: AtomicBool,
+    /// A handshake for traffic may have failed since the last check began, here or at a server that tracks this one.
+    pub(super) doubts_sessions: AtomicBool,
     /// When it was down.
     pub outages: Outages,
     /// The number of the configuration of the last reload, until a check has passed since; else 0.

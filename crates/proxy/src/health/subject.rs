@@ -63,10 +63,10 @@ impl Subject {
         true
     }
 
-    /// If a handshake for traffic has failed, the next check makes a whole one: who goes on with a session sees no
-    /// certificate, and does so for ever.
+    /// If a handshake for traffic may have failed, the next check makes a whole one: who goes on with a session sees and
+    /// shows no certificate, and does so for ever.
     pub(super) fn doubt_sessions(&mut self) {
-        if self.server.checks.failed_handshake.swap(false, Relaxed) {
+        if self.server.checks.doubts_sessions.swap(false, Relaxed) {
             self.client.take();
         }
     }
