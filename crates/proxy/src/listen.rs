@@ -14,8 +14,9 @@ use haproxy_cfg::model::bind::{Bind, Endpoint, Network, Permissions};
 use haproxy_cfg::model::proxy::Proxy;
 use nix::sys::stat::fstat;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
+use sys::readiness::Readiness;
 
-use crate::datagrams;
+use crate::{datagrams, stream};
 
 /// Sockets that listen, each with what it was bound for.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +39,26 @@ impl Listener {
     /// Whether it is a socket of that line. Other lines may have the same address on other interfaces.
     pub(crate) fn is_of(&self, bind: &Bind) -> bool {
         bind.endpoints.contains(&self.endpoint) && bind.network == self.network
+    }
+
+    /// Takes it into the event loop of this thread, for [`Self::accept`].
+    pub(crate) fn readiness(&self) -> io::Result<Readiness> {
+        SockRef::from(&self.socket).set_nonblocking(true)?;
+        Readiness::new(&self.socket)
+    }
+
+    /// The next caller, and its address unless it comes by a unix socket.
+    pub(crate) async fn accept(
+        &self,
+        listening: &Readiness,
+    ) -> io::Result<(stream::Socket, Option<SocketAddr>)> {
+        listening.readable().await?;
+        let (socket, from) = sys::accept::accept(&self.socket)?;
+        let Some(from) = from.as_socket() else {
+            return Ok((tokio::net::UnixStream::from_std(socket.into())?.into(), None));
+        };
+        let _ = socket.set_tcp_nodelay(true);
+        Ok((tokio::net::TcpStream::from_std(socket.into())?.into(), Some(from)))
     }
 
     /// Its line has other `mode`, `user` or `group` now. If the last line is not known, the file stays as it is.

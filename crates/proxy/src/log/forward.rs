@@ -1,6 +1,7 @@
 //! `log-forward`: takes the log lines of others, from datagrams and streams, and sends them on.
 
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +9,7 @@ use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::log::Target;
 use haproxy_cfg::model::section::LogForward;
 use tokio::io::AsyncReadExt as _;
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::UdpSocket;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -24,6 +25,8 @@ use crate::tls::{self, Acceptor};
 
 /// The longest line that is taken from a stream.
 const LONGEST: usize = 65536;
+/// Stands for another process that has come by a unix socket.
+const NAMELESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// Serves these sockets until the sender of `stopped` is dropped, and then their clients until they have gone.
 pub(crate) async fn serve_all(
@@ -61,9 +64,8 @@ async fn serve(
     alive: mpsc::Sender<()>,
 ) -> io::Result<()> {
     let process = Arc::clone(&running.world().process);
-    let socket = listener.socket.try_clone()?;
     if matches!(listener.endpoint, Endpoint::Datagram(_)) {
-        let socket = UdpSocket::from_std(socket.into())?;
+        let socket = UdpSocket::from_std(listener.socket.try_clone()?.into())?;
         let mut room = vec![0; LONGEST];
         loop {
             // An error belongs to one datagram.
@@ -72,16 +74,14 @@ async fn serve(
             }
         }
     }
-    let socket = std::net::TcpListener::from(socket);
-    socket.set_nonblocking(true)?;
-    let socket = TcpListener::from_std(socket)?;
+    let listening = listener.readiness()?;
     let acceptor =
         |bind: &Bind| bind.tls.as_deref().map(|tls| Acceptor::new(tls).map(Arc::new)).transpose();
     let (mut tls, proxied) = (acceptor(&bind).map_err(io::Error::other)?, bind.accept_proxy);
     let room = Arc::new(Semaphore::new(section.connections as usize));
     loop {
         let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return Ok(()) };
-        let Ok((client, from)) = socket.accept().await else {
+        let Ok((client, from)) = listener.accept(&listening).await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
@@ -96,7 +96,9 @@ async fn serve(
             (bind, tls) = (line.clone(), renewed);
         }
         let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
-        let held = (permit, alive.clone(), process.logger.0.forwarding.enter(from));
+        let from = from.or_else(|| (!is_own(&client)).then_some(NAMELESS));
+        let held =
+            (permit, alive.clone(), from.map(|from| process.logger.0.forwarding.enter(from)));
         tokio::task::spawn_local(async move {
             // Who has gone has said everything.
             let _ = stream(client, &*running, &section, proxied, tls.as_deref()).await;
@@ -110,15 +112,21 @@ pub(crate) fn is_idle(process: &Process) -> bool {
     process.logger.0.forwarding.are_among(&super::stream::OWN)
 }
 
+/// Whether the client of a unix socket is this process.
+fn is_own(client: &Socket) -> bool {
+    let caller = client.options().and_then(|socket| sys::process::at_other_end(&*socket));
+    caller == Some(std::process::id())
+}
+
 async fn stream(
-    client: TcpStream,
+    client: Socket,
     running: &dyn Running,
     section: &LogForward,
     proxied: bool,
     tls: Option<&Acceptor>,
 ) -> io::Result<()> {
     let patience = section.timeout.unwrap_or(Duration::MAX);
-    let mut client = tokio::time::timeout(patience, greet(client.into(), proxied, tls)).await??;
+    let mut client = tokio::time::timeout(patience, greet(client, proxied, tls)).await??;
     let (mut input, mut news) = (Vec::new(), Buffer::default());
     while tokio::time::timeout(patience, news.fill(&mut client)).await?? > 0 {
         input.extend_from_slice(news.bytes());

@@ -12,7 +12,6 @@ use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::server::{ClientTls, Host, Port, Server, Source};
 use socket2::SockRef;
 use sys::readiness::Readiness;
-use tokio::net::{TcpStream, UnixStream};
 
 use crate::connect_spec::To;
 use crate::listen::{Listener, Listeners};
@@ -58,19 +57,12 @@ pub(super) struct BoundSocket {
 
 impl BoundSocket {
     pub(super) fn listen(&self) -> io::Result<Readiness> {
-        SockRef::from(&self.listener.socket).set_nonblocking(true)?;
-        Readiness::new(&self.listener.socket)
+        self.listener.readiness()
     }
 
     /// The next caller. `listening` is from [`Self::listen`].
     pub(super) async fn accept(&self, listening: &Readiness) -> io::Result<Socket> {
-        listening.readable().await?;
-        let (socket, from) = sys::accept::accept(&self.listener.socket)?;
-        if from.as_socket().is_none() {
-            return Ok(UnixStream::from_std(socket.into())?.into());
-        }
-        let _ = socket.set_tcp_nodelay(true);
-        Ok(TcpStream::from_std(socket.into())?.into())
+        Ok(self.listener.accept(listening).await?.0)
     }
 
     /// How it is reached from this machine.
