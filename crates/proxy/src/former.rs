@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use haproxy_cfg::outages;
+use tokio::sync::watch;
 
 use crate::state::{Counters, Process, World};
 
@@ -17,6 +18,8 @@ pub(crate) struct Former {
     pub(crate) count: AtomicU32,
     /// For how many connections, old and new together, there are descriptors.
     room: AtomicU32,
+    /// `hard-stop-after` is over for configurations before this one.
+    pub(crate) overdue: watch::Sender<u64>,
 }
 
 impl Former {

@@ -61,6 +61,7 @@ impl Retired {
     pub(crate) fn cut_overdue(&mut self, world: &World) {
         let over = self.limits.extract_if(.., |(at, _)| *at <= clock::tick());
         let Some(generation) = over.map(|(_, generation)| generation).max() else { return };
+        world.process.former.overdue.send_modify(|before| *before = generation.max(*before));
         if let count @ 1.. = world.process.clients.hard_stop(Some(generation)) {
             let text = format!("hard-stop-after: closing {count} session(s) from before a reload.");
             log::warn!("{text}");

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use haproxy_cfg::model::bind::{Bind, Endpoint};
+use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
 use haproxy_cfg::model::log::Target;
 use haproxy_cfg::model::section::LogForward;
 use tokio::io::AsyncReadExt as _;
@@ -19,7 +19,7 @@ use crate::api::Running;
 use crate::buffer::Buffer;
 use crate::listen::Listener;
 use crate::proxy_protocol;
-use crate::state::Process;
+use crate::state::{Access, Process};
 use crate::stream::{Socket, Stream};
 use crate::tls::{self, Acceptor};
 
@@ -60,10 +60,11 @@ async fn serve(
     listener: Listener,
     running: Arc<dyn Running>,
     section: Arc<LogForward>,
-    mut bind: Bind,
+    bind: Bind,
     alive: mpsc::Sender<()>,
 ) -> io::Result<()> {
     let process = Arc::clone(&running.world().process);
+    let (generation, mut bind) = (running.world().generation, Arc::new(bind));
     if matches!(listener.endpoint, Endpoint::Datagram(_)) {
         let socket = UdpSocket::from_std(listener.socket.try_clone()?.into())?;
         let mut room = vec![0; LONGEST];
@@ -93,17 +94,47 @@ async fn serve(
             && line.tls != bind.tls
             && let Ok(renewed) = acceptor(line)
         {
-            (bind, tls) = (line.clone(), renewed);
+            (bind, tls) = (Arc::new(line.clone()), renewed);
         }
         let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
         let from = from.or_else(|| (!is_own(&client)).then_some(NAMELESS));
         let held =
             (permit, alive.clone(), from.map(|from| process.logger.0.forwarding.enter(from)));
+        let (bind, endpoint) = (Arc::clone(&bind), listener.endpoint.clone());
         tokio::task::spawn_local(async move {
-            // Who has gone has said everything.
-            let _ = stream(client, &*running, &section, proxied, tls.as_deref()).await;
+            tokio::select! {
+                // Who has gone has said everything.
+                _ = stream(client, &*running, &section, proxied, tls.as_deref()) => {}
+                () = shut_out(&*running, generation, &section.name, &bind, &endpoint) => {
+                    log::warn!("hard-stop-after: closing a sender of log-forward {}.", section.name);
+                }
+            }
             drop(held);
         });
+    }
+}
+
+/// Returns when `hard-stop-after` is over for this `generation`, and the section has no such line any more. Other senders
+/// stay: they go by the new file, and would lose lines.
+async fn shut_out(
+    running: &dyn Running,
+    generation: u64,
+    section: &str,
+    bind: &Bind,
+    endpoint: &Endpoint,
+) {
+    let is_alike = |line: &Bind| {
+        let [old, new] = [bind, line].map(|it| it.tls.as_deref().map(ServerTls::demands));
+        line.endpoints.contains(endpoint) && Access::of(line) == Access::of(bind) && old == new
+    };
+    let mut overdue = running.world().process.former.overdue.subscribe();
+    // The process lives as long as this task.
+    while overdue.changed().await.is_ok() {
+        let world = running.world();
+        let now = world.config.forwards.iter().filter(|it| it.name == section);
+        if *overdue.borrow() > generation && !now.flat_map(|it| &it.binds).any(is_alike) {
+            return;
+        }
     }
 }
 
