@@ -284,6 +284,10 @@ impl Role {
         self.carry_out();
         self.advance_departure();
         self.keep_news();
+        // Last: what runs after it is mapped again, and stays until the next transition.
+        if self.timers.trim.take_if(|at| *at <= now.mono).is_some() {
+            sys::memory::give_back();
+        }
         Ok(())
     }
 
@@ -341,9 +345,6 @@ impl Role {
         let due = |at: &mut Time| *at <= now.mono;
         if self.timers.begin.take_if(due).is_some() {
             self.start_engine();
-        }
-        if self.timers.trim.take_if(due).is_some() {
-            sys::memory::give_back();
         }
         if self.timers.source.take_if(due).is_some() {
             self.feed_sources_but_keep(false);
