@@ -31,6 +31,8 @@ pub(super) struct Shard {
     free: Vec<u32>,
     oldest: u32,
     newest: u32,
+    /// How often an entry has gone to the end of the line.
+    moves: usize,
     /// Places of entries by the numbers of their last changes.
     changes: BTreeMap<u64, u32>,
 }
@@ -43,6 +45,7 @@ impl Default for Shard {
             free: Vec::new(),
             oldest: NONE,
             newest: NONE,
+            moves: 0,
             changes: BTreeMap::new(),
         }
     }
@@ -100,11 +103,24 @@ impl Shard {
     }
 
     fn put_last(&mut self, place: u32, expires: Time) {
+        self.moves = self.moves.wrapping_add(1);
         if self.newest != place {
             self.unlink(place);
             self.append(place);
         }
         self.entry(place).expires = expires;
+    }
+
+    /// A mark for [`Self::used_since`].
+    pub(super) fn mark(&self) -> usize {
+        self.moves
+    }
+
+    /// All entries that were used since a mark, and maybe some more; the most recently used first.
+    pub(super) fn used_since(&self, mark: usize) -> impl Iterator<Item = &Entry> {
+        let at = |place: u32| self.entries.get(place as usize)?.as_ref();
+        let line = std::iter::successors(at(self.newest), move |entry| at(entry.older));
+        line.take(self.moves.wrapping_sub(mark))
     }
 
     /// Puts entries that came in any order into that of their ends: only the oldest one is looked at to make room.

@@ -196,25 +196,37 @@ impl Table {
             .filter_map(stored)
             .flat_map(|(data, count, period)| (0..count).map(move |index| (data, index, period)))
             .collect();
+        let take = |Changed { key, expires, values, .. }| {
+            if values.iter().any(|it| matches!(it, Datum::Name(Some(name)) if !stays(name))) {
+                return;
+            }
+            // Rates over different periods say different things.
+            let values = stored.iter().zip(values).filter_map(|(&(data, index, period), value)| {
+                (self.period(data, index) == Some(period)).then_some((data, index, value))
+            });
+            self.learn(&key, expires, values, now);
+        };
+        let mut marks: Vec<_> = old.shards.iter().map(|shard| lock(shard).mark()).collect();
         let mut place = Place::default();
         loop {
             let entries = old.copies(&mut place, 1000, now);
             if entries.is_empty() {
                 break;
             }
-            for Changed { key, expires, values, .. } in entries {
-                if values.iter().any(|it| matches!(it, Datum::Name(Some(name)) if !stays(name))) {
-                    continue;
-                }
-                // Rates over different periods say different things.
-                let values =
-                    stored.iter().zip(values).filter_map(|(&(data, index, period), value)| {
-                        (self.period(data, index) == Some(period)).then_some((data, index, value))
-                    });
-                self.learn(&key, expires, values, now);
-            }
+            entries.into_iter().for_each(take);
         }
         self.line_up();
+        // Clients and peers have gone on writing there. Each round is shorter than the one before.
+        for _ in 0..3 {
+            for (shard, mark) in old.shards.iter().zip(&mut marks) {
+                let shard = lock(shard);
+                let used = shard.used_since(std::mem::replace(mark, shard.mark()));
+                let used = used.filter(|entry| !old.is_over(entry, now));
+                let entries: Vec<_> = used.map(|entry| old.copy(entry, now)).collect();
+                drop(shard);
+                entries.into_iter().rev().for_each(take);
+            }
+        }
     }
 
     /// To be called when a whole table has been learned, in any order: the oldest entries are to make room first.

@@ -272,3 +272,23 @@ fn inherited_entries_make_room_when_their_time_is_over() {
     new.inherit(&old, |_| true, at(9000));
     assert_eq!(new.len(at(11_000)), 1);
 }
+
+#[test]
+fn what_is_written_during_the_copy_is_inherited_too() {
+    let [old, new] = [10, 20].map(|size| table(size, Some(10 * SECOND), "gpc0,server_key"));
+    for number in 1..=3 {
+        old.touch(&key(number), at(0));
+    }
+    old.set_server(&key(4), &"s".into(), 1, at(0));
+    let busy = std::sync::Once::new();
+    let stays = |_: &str| {
+        busy.call_once(|| {
+            old.set(&key(1), Data::Gpc0, 0, 7, at(1));
+            old.learn(&key(5), None, [(Data::Gpc0, 0, Datum::Number(9))], at(1));
+        });
+        true
+    };
+    new.inherit(&old, stays, at(0));
+    let found = [1, 5].map(|number| new.get(&key(number), Data::Gpc0, 0, at(2)));
+    assert_eq!((found, new.len(at(2))), ([Some(7), Some(9)], 5));
+}
