@@ -290,8 +290,10 @@ impl Session {
         let values = entry::values(&theirs.fields, &mut self.heard_names, &mut reader)?;
         let position = &mut self.positions[at];
         position.theirs.1 = theirs.last;
-        position.known =
-            position.known.filter(|known| theirs.last <= *known && now < self.began + PATIENCE);
+        // Whom we have called has not said which process it is. A key that we lack shows that this is another one.
+        position.known = position.known.filter(|known| {
+            theirs.last <= *known && now < self.began + PATIENCE && table.contains(&key, now)
+        });
         if position.known.is_none() {
             // A full table forgets old entries, or does not want new ones.
             table.learn(&key, expires, values, now);

@@ -192,6 +192,22 @@ fn what_a_renewed_session_says_again_overwrites_no_count() {
 }
 
 #[test]
+fn a_new_key_shows_that_a_session_is_with_another_process() {
+    let (old, new, there) = (usual(), usual(), usual());
+    for number in 1..=3 {
+        old.touch(&key(number), at(0));
+    }
+    let mut other = session(&there);
+    talk(&mut session(&old), &mut other, at(0), 100);
+    let mut other = Session::new(shared(&there), &[other.positions()[0].renewed()], true, at(0));
+    for number in [4, 1] {
+        new.set(&key(number), Data::Gpc0, 0, 7, at(0));
+    }
+    talk(&mut session(&new), &mut other, at(0), 100);
+    assert_eq!([4, 1].map(|number| there.get(&key(number), Data::Gpc0, 0, at(0))), [Some(7); 2]);
+}
+
+#[test]
 fn who_asks_gets_everything() {
     let (here, there, third) = (usual(), usual(), usual());
     for number in 0..2000 {
