@@ -86,9 +86,11 @@ impl Trackers {
     /// At a reload: what is known of a script, file or process holds under its new name too, until the first result.
     pub(crate) fn follow_renamed(&mut self, old: &WorkerConfig, new: &WorkerConfig) {
         let (scripts, files) = ([&*old.scripts, &new.scripts], [&*old.files, &new.files]);
-        // As another user, or with more time, the same command may have another result.
+        // As another user, or with more time, the same command may have another result. But one that takes the place of
+        // the old one is the same check, whatever its time-out: that changes with `interval`.
+        let is_gone = |old: &ScriptTrackerConfig| new.scripts.iter().all(|it| it.name != old.name);
         let runs_alike = |a: &ScriptTrackerConfig, b: &ScriptTrackerConfig| {
-            (&a.command, a.timeout) == (&b.command, b.timeout)
+            a.command == b.command && (a.timeout == b.timeout || is_gone(a))
         };
         self.inherit(TrackKind::Script, scripts, |it| &it.name, runs_alike);
         self.inherit(TrackKind::File, files, |it| &it.name, |a, b| a.path == b.path);

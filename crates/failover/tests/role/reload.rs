@@ -68,6 +68,23 @@ pub(crate) fn a_new_script_is_not_taken_for_another() {
     assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
 }
 
+/// Its weight counts on until it has a result of its own.
+pub(crate) fn a_renamed_script_may_get_more_time() {
+    let fifo = Fifo::new();
+    let text = |name, interval| {
+        let script = format!("script \"/bin/sleep 60\"\n interval {interval}\n weight -20");
+        let list = format!("{{\n track_script {{\n {name}\n }}\n");
+        let instance = instance("A", 51, "198.51.100.100/24").replacen("{\n", &list, 1);
+        let setting = fifo.setting.replace('}', " vrrp_notify_priority_changes true\n}");
+        format!("{setting}vrrp_script {name} {{\n {script}\n}}\n{instance}")
+    };
+    let node = Node::start(&text("old", 1));
+    fifo.told_until(&["\"A\" MASTER ", "180"]);
+    reload(&node, &(text("new", 50) + &instance("last", 52, "198.51.100.101/24")));
+    let told = fifo.told_until(&["\"last\" MASTER"]);
+    assert!(!told.lines().any(|line| line.contains("\"A\"") && line.ends_with("200")), "{told}");
+}
+
 /// The routes of `notify_master` have gone with the address.
 pub(crate) fn an_address_that_is_set_anew_is_told() {
     let fifo = Fifo::new();
