@@ -147,12 +147,13 @@ pub fn keep_core_dumps() -> io::Result<()> {
 }
 
 /// Limits how long a real-time thread may run without sleeping (`vrrp_rlimit_rttime`), in
-/// microseconds: at half of it the process gets SIGXCPU, at the full time SIGKILL.
+/// microseconds: at half of it the process gets SIGXCPU, at the full time SIGKILL, but not before ten seconds. The usual
+/// limits are shorter than a start or a reload, and each new process would be killed like the one before.
 ///
 /// # Errors
 /// Beyond the hard limit without CAP_SYS_RESOURCE.
 pub fn limit_realtime(micros: u64) -> io::Result<()> {
-    Ok(setrlimit(Resource::RLIMIT_RTTIME, micros / 2, micros)?)
+    Ok(setrlimit(Resource::RLIMIT_RTTIME, micros / 2, micros.max(10_000_000))?)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_backup_that_stood_still_reads_the_adverts_that_wait", backup_wakes),
     ("a_master_that_stood_still_sees_its_fault_before_it_answers", master_wakes),
     ("a_real_time_limit_without_a_priority_kills_nobody", limit_alone),
+    ("a_short_real_time_limit_kills_no_start", short_limit),
     ("a_master_that_asks_for_more_priority_does_not_get_less", punctual),
     ("what_was_known_is_known_after_a_crash", memory),
     ("a_role_that_is_dead_at_a_reload_leaves_nothing_behind", dead_at_a_reload),
@@ -103,6 +104,15 @@ fn limit_alone(stage: &mut Stage) {
         .expect("its limits");
     let limit = limits.lines().find(|it| it.contains("realtime timeout")).expect("a line");
     assert!(!limit.contains("12346"), "{limit}");
+}
+
+fn short_limit(stage: &mut Stage) {
+    let settings = "vrrp_rt_priority 1\n vrrp_rlimit_rttime 12346";
+    stage.start(&format!("global_defs {{\n {settings}\n}}\n{CONFIG}"));
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", stage.wait_role(None)))
+        .expect("its limits");
+    let limit = limits.lines().find(|it| it.contains("realtime timeout")).expect("a line");
+    assert_eq!(limit.split_whitespace().nth(4), Some("10000000"), "{limit}");
 }
 
 /// A master that is watched must answer within a fifth of a second, also on a busy machine.
