@@ -120,6 +120,7 @@ impl Frame {
                     self.launch.options.detail = detail;
                     sys::logging::set_detail(detail);
                 }
+                Ok(ToRole::Name { name }) => sys::process::set_name(&name),
                 Ok(ToRole::Answer { id }) => {
                     self.answers.push((id, descriptors.into_iter().next()));
                 }

@@ -194,6 +194,11 @@ pub enum ToRole {
         /// The level.
         detail: u8,
     },
+    /// Take another process name.
+    Name {
+        /// The name.
+        name: String,
+    },
     /// A BFD session of the failover role has this state. Told at the start too, for each session.
     Session {
         /// Name of its `bfd_instance`.

@@ -18,10 +18,10 @@ use notify::webhook::Published;
 use status::control::{Reason, ToRole};
 use status::proxy::Part;
 
-use super::Supervisor;
 use super::kind::Kind;
 use super::role::{self, Role};
 use super::settings::Settings;
+use super::{Supervisor, process_name};
 use crate::client::proxies;
 use crate::machine::{self, ThisMachine};
 use crate::plan::tracked;
@@ -221,6 +221,7 @@ impl Supervisor {
         self.orders.runs(read);
         self.known_errors = known_errors(read);
         sys::fsafe::set_umask(settings.umask);
+        self.rename_processes(&settings);
         self.settings = settings;
         self.generation += 1;
         for (role, share) in self.roles.iter_mut().zip(shares) {
@@ -236,6 +237,17 @@ impl Supervisor {
         }
         self.pass_on_to_all();
         None
+    }
+
+    /// Gives the processes the names of new settings: monitors look for them.
+    fn rename_processes(&self, new: &Settings) {
+        sys::process::set_name(&new.name.clone().unwrap_or_else(process_name));
+        for role in &self.roles {
+            let name = new.name_of(role.kind);
+            if name != self.settings.name_of(role.kind) {
+                role.tell(&ToRole::Name { name: name.map_or_else(process_name, str::to_owned) });
+            }
+        }
     }
 
     /// Sends all roles their new configuration.

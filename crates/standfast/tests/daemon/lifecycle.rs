@@ -357,6 +357,9 @@ fn process_names(stage: &mut Stage) {
     stage.wait_line("Startup complete");
     let role = stage.wait_role(None);
     assert_eq!((&*name(stage.daemon().pid()), &*name(role)), ("boss\n", "keepalived_vrrp\n"));
+    let since = stage.reload(&format!("global_defs {{\n vrrp_process_name vrrp\n}}\n{CONFIG}"));
+    stage.wait_line_since("Reload complete", since);
+    assert_eq!((&*name(stage.daemon().pid()), &*name(role)), ("keepalived\n", "vrrp\n"));
 }
 
 fn linked_name(stage: &mut Stage) {
