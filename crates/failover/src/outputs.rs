@@ -268,9 +268,6 @@ impl Role {
     fn tell(&mut self, event: &Event) {
         self.handovers.hear(event, || self.engine.router(event.router?));
         let record = records::of_event(event);
-        if let EventKind::Changed { old_name: Some(old) } = &event.kind {
-            self.frame.records.rename(old, &event.name);
-        }
         if records::is_notable(event) || self.frame.launch.options.detail > 0 {
             log_record(&record);
         }

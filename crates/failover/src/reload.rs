@@ -43,6 +43,7 @@ impl Role {
         self.model = model;
         self.notifications.keep_scripts(&self.plan);
         self.trackers.follow_renamed(&self.plan.worker, &plan.worker);
+        let names: Vec<String> = self.plan.routers.iter().map(|it| it.name.clone()).collect();
         self.plan = plan;
         self.interfaces.watch(
             self.plan.interfaces.iter().map(|(name, _)| name.clone()),
@@ -53,6 +54,7 @@ impl Role {
         let count = self.routers.ids.len();
         self.engine.handle(Input::Reload(Box::new(engine_config)), now);
         let old = std::mem::replace(&mut self.routers, Routers::of(&self.engine));
+        self.rename_records(&old, &names);
         if self.routers.ids.len() != count {
             self.record_inputs();
         }
@@ -108,6 +110,14 @@ impl Role {
         self.forget_the_removed();
         self.adverts.retain(|router| self.routers.place(router).is_some());
         Ok(())
+    }
+
+    /// The history of a router follows it to its new name. `names`: those of the `old` routers.
+    fn rename_records(&mut self, old: &Routers, names: &[String]) {
+        let pairs = old.ids.iter().zip(names).filter_map(|(&id, before)| {
+            Some((before.as_str(), self.routers.plan(&self.plan, id)?.name.as_str()))
+        });
+        self.frame.records.rename(pairs.filter(|(before, now)| before != now));
     }
 
     /// The engine judges a new configuration at once, and forgets the objects that no router tracks. So it is told

@@ -135,9 +135,12 @@ impl Records {
         self.by_subject.retain(|subject, _| subject.is_empty() || known(subject));
     }
 
-    /// Moves the records of a subject that a reload renamed.
-    pub fn rename(&mut self, old: &str, new: &str) {
-        if let Some(mut kept) = self.by_subject.remove(old) {
+    /// Moves the records of the subjects that a reload renamed, from the first name to the second. All at once: one
+    /// may get the name that another one had.
+    pub fn rename<'a>(&mut self, names: impl Iterator<Item = (&'a str, &'a str)>) {
+        let taken = names.filter_map(|(old, new)| Some((self.by_subject.remove(old)?, new)));
+        let taken: Vec<_> = taken.collect();
+        for (mut kept, new) in taken {
             for record in Arc::make_mut(&mut kept) {
                 *record = (&Record { subject: Some(new.to_owned()), ..(&*record).into() }).into();
             }
@@ -238,7 +241,7 @@ mod tests {
     fn a_renamed_instance_keeps_its_past() {
         let mut records = Records::default();
         records.add(record("A", "x"));
-        records.rename("A", "B");
+        records.rename([("A", "B")].into_iter());
         assert!(records.of("A").is_empty());
         assert_eq!(records.of("B")[0].subject.as_deref(), Some("B"));
     }

@@ -15,6 +15,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_last_included_file_can_be_removed", last_included),
     ("a_failed_check_is_run_again_at_once", failed_check),
     ("a_removed_instance_with_the_name_of_its_group_has_its_own_scripts", namesakes),
+    ("instances_that_swap_their_names_keep_their_histories", swapped_names),
     ("mistakes_of_the_start_may_stay", old_mistakes),
     ("a_storm_ends_with_the_last_file", storm),
     ("each_configuration_is_saved", saved),
@@ -31,6 +32,25 @@ const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 101));
 
 fn with_other() -> String {
     CONFIG.replace("100.100/24\n", "100.100/24\n 198.51.100.101/24\n")
+}
+
+fn swapped_names(stage: &mut Stage) {
+    let failing = CONFIG.replace("id 51", "id 52").replace("100.100/", "100.101/");
+    let failing = failing.replace("state BACKUP", "track_script {\n no\n }");
+    let config = |good, bad| {
+        let named =
+            |text: &str, name: &str| text.replace("instance A", &format!("instance {name}"));
+        let script = "vrrp_script no {\n script /bin/false\n}\n";
+        format!("{script}{}{}", named(CONFIG, good), named(&failing, bad))
+    };
+    stage.start(&config("A", "B"));
+    stage.wait_line("(B) Entering FAULT STATE");
+    let since = stage.reload(&config("B", "A"));
+    stage.wait_line_since("Reload complete", since);
+    for (name, state) in [("A", "Entering FAULT"), ("B", "Entering MASTER")] {
+        let told = stage.ask(&["explain", name]).to_string();
+        assert!(told.contains(state), "{told}");
+    }
 }
 
 fn last_included(stage: &mut Stage) {
