@@ -358,7 +358,9 @@ impl Socket {
 
     /// Gives each connection a socket of its own, and closes this one. Connections that can have none end.
     fn part(self) -> Rc<RefCell<Ways>> {
-        let Self { gate, ways, shared, .. } = self;
+        let Self { gate, mut ways, shared, .. } = self;
+        // Until it is connected, such a socket gets datagrams of anybody.
+        ways.resets_from = None;
         let context = current(&shared);
         let may_part = datagrams::may_part(&gate.socket);
         let namespace = context.bound.bind_state.bind.network.namespace.as_deref();

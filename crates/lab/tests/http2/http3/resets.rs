@@ -1,10 +1,14 @@
 //! Processes with the same `cluster-secret` tell clients that their connection is gone (RFC 9000, section 10.3).
 
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
-use std::thread;
+use std::sync::Arc;
+use std::{iter, thread};
+
+use quinn::{EndpointConfig, TokioRuntime};
 
 use super::{
-    CONFIG, Duration, NOWHERE, POST, connect, endpoint, fields, is_other, run, start_with,
+    CONFIG, Duration, Endpoint, NOWHERE, POST, Subject, client_config, connect, endpoint, fields,
+    is_other, run, start_with,
 };
 
 /// A socket for one port of the proxy.
@@ -30,6 +34,16 @@ async fn datagram_of_client(port: u16) -> Vec<u8> {
     [&[0x40], &room[at + 1..][..usize::from(room[at])], &[0; 60]].concat()
 }
 
+/// Until it listens no more.
+fn stop(old: &Subject) {
+    old.stop_softly();
+    let has_stopped = (0..1000).any(|_| {
+        thread::sleep(Duration::from_millis(10));
+        TcpStream::connect((Ipv4Addr::LOCALHOST, old.port)).is_err()
+    });
+    assert!(has_stopped);
+}
+
 #[test]
 fn who_goes_leaves_the_clients_of_his_successor_alone() {
     // Only a process that has changed its user goes on reading what is for all.
@@ -50,11 +64,40 @@ fn who_goes_leaves_the_clients_of_his_successor_alone() {
         let (mut sending, _hearing) = connection.open_bi().await.expect("a stream");
         sending.write_all(&fields(&POST)).await.expect("it reads");
         connection.accept_uni().await.expect("a control stream");
-        old.stop_softly();
-        let has_stopped = (0..1000).any(|_| {
-            thread::sleep(Duration::from_millis(10));
-            TcpStream::connect((Ipv4Addr::LOCALHOST, old.port)).is_err()
-        });
-        assert!(has_stopped && !is_reset());
+        stop(&old);
+        assert!(!is_reset());
+    });
+}
+
+/// Until it is connected, such a socket gets datagrams of anybody.
+#[test]
+fn the_socket_that_a_connection_keeps_resets_no_other() {
+    if is_other() {
+        return;
+    }
+    let config = format!("global\n  nbthread 1\n  cluster-secret same{CONFIG}");
+    let [old, new] = ["parted-old", "parted-new"].map(|name| start_with(name, &config, NOWHERE));
+    run(async {
+        let datagram = datagram_of_client(new.port).await;
+        let socket = socket_to(old.port, Duration::from_millis(200));
+        let end_of_next = || {
+            let mut room = [0; 2000];
+            let length = socket.recv(&mut room).ok()?;
+            room[..length].last_chunk::<16>().copied()
+        };
+        let ask = || socket.send(&datagram).expect("a way");
+        let token = (0..100).find_map(|_| (ask(), end_of_next()).1).expect("a reset");
+        let (own, runtime) = (socket.try_clone().expect("a socket"), Arc::new(TokioRuntime));
+        let mut endpoint =
+            Endpoint::new(EndpointConfig::default(), None, own, runtime).expect("a port");
+        endpoint.set_default_client_config(client_config());
+        let connection = connect(&endpoint, old.port).await;
+        let (mut sending, _hearing) = connection.open_bi().await.expect("a stream");
+        sending.write_all(&fields(&POST)).await.expect("it reads");
+        connection.accept_uni().await.expect("a control stream");
+        stop(&old);
+        socket.set_nonblocking(false).expect("a socket");
+        ask();
+        assert!(iter::from_fn(end_of_next).take(100).all(|end| end != token));
     });
 }
