@@ -127,6 +127,9 @@ pub enum Cause {
     /// An unexpected answer, described by its protocol.
     #[error("{0}")]
     Answer(Box<str>),
+    /// The server speaks TLS with us, and its certificate is not accepted.
+    #[error("{0}")]
+    Certificate(Box<str>),
     /// A local problem prevented the probe.
     #[error("{reason}")]
     Ours {

@@ -127,6 +127,9 @@ pub enum TlsFailure {
 impl From<TlsFailure> for Cause {
     fn from(failure: TlsFailure) -> Self {
         match failure {
+            TlsFailure::Session(rustls::Error::InvalidCertificate(_)) => {
+                Self::Certificate(failure.to_string().into())
+            }
             TlsFailure::Session(_) | TlsFailure::Closed | TlsFailure::NoCloseNotify => {
                 Self::answer(&failure)
             }

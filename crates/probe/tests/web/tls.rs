@@ -314,6 +314,18 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
     }
 }
 
+/// It would choose CBC if it could, but it speaks with us.
+#[test]
+fn a_bad_certificate_is_not_excused_by_what_else_the_server_speaks() {
+    let certificates = Certificates::new();
+    let ciphers = "ECDHE-ECDSA-AES256-SHA384:ECDHE-ECDSA-AES256-GCM-SHA384";
+    let server = OpenSsl::start(&certificates, &format!("-www -serverpref -cipher {ciphers}"));
+    let page = get(server.address, "/").tls().virtualhost("another.example");
+    let failure = page.verified_by(certificates.file("ca.pem")).run().expect_err("another name");
+    assert!(!failure.cause.is_ours(), "{failure}");
+    assert!(failure.cause.to_string().starts_with("TLS: invalid peer certificate"), "{failure}");
+}
+
 /// As IIS and Apache do with TLS 1.2, to ask for a certificate that may well be optional.
 #[test]
 fn a_server_that_renegotiates_is_not_to_blame() {
