@@ -18,6 +18,28 @@ pub struct Checks {
     pub send_state: bool,
 }
 
+impl Checks {
+    /// For each `connect`, whether it has a port of its own.
+    pub(crate) fn named_ports(&self) -> impl Iterator<Item = bool> {
+        let steps = match &self.kind {
+            CheckKind::Http(steps) | CheckKind::Tcp(steps) => &steps[..],
+            _ => &[],
+        };
+        steps.iter().filter_map(|step| match &step.action {
+            StepAction::Connect(it) => {
+                Some(it.port.is_some() || it.address.is_some_and(|address| address.port() != 0))
+            }
+            _ => None,
+        })
+    }
+
+    /// They need no port from a `server` line.
+    #[must_use]
+    pub fn name_all_ports(&self) -> bool {
+        self.named_ports().reduce(|all, is_named| all && is_named) == Some(true)
+    }
+}
+
 /// One line of `http-check` or `tcp-check`.
 #[derive(Clone, Debug)]
 pub struct Step {

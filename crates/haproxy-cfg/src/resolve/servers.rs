@@ -8,7 +8,7 @@ use super::logs::format_of;
 use super::wrong;
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, Usage};
-use crate::model::check::{CheckKind, StepAction};
+use crate::model::check::CheckKind;
 use crate::model::proxy::{ServerChoice, ServerState};
 use crate::model::server::{Host, Port, Server};
 use crate::model::{Config, Proxy};
@@ -17,18 +17,7 @@ use crate::saved;
 
 /// Checks of servers without a port need one from somewhere else.
 pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
-    let steps = match &proxy.checks.kind {
-        CheckKind::Http(steps) | CheckKind::Tcp(steps) => &steps[..],
-        _ => &[],
-    };
-    let connects = steps.iter().filter_map(|step| match &step.action {
-        StepAction::Connect(connect) => Some(connect),
-        _ => None,
-    });
-    let (with, without): (Vec<_>, Vec<_>) = connects.partition(|connect| {
-        connect.port.is_some() || connect.address.is_some_and(|address| address.port() != 0)
-    });
-    if !with.is_empty() && without.is_empty() {
+    if proxy.checks.name_all_ports() {
         return;
     }
     for server in &proxy.servers {
@@ -43,7 +32,7 @@ pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
                 server.name,
                 match &proxy.checks.kind {
                     CheckKind::Connect | CheckKind::External { .. } => "",
-                    _ if !with.is_empty() => {
+                    _ if proxy.checks.named_ports().any(|is_named| is_named) => {
                         ", and a tcp_check rule 'connect' with no port information"
                     }
                     _ => " nor tcp_check rule 'connect' with port information",

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 
 use balance::health::State;
 use balance::select::Algorithm;
-use haproxy_cfg::model::Global;
 use haproxy_cfg::model::proxy::{Mode, ServerChoice};
 use haproxy_cfg::model::server::Server;
+use haproxy_cfg::model::{Global, Proxy};
 use haproxy_cfg::{Environment as _, HaproxyLevel, Memory, Options};
 
 use super::command::{Answer, Call};
@@ -64,7 +64,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
         {
             library = library.with("@system-ca", pem);
         }
-        read_line(backend, name, words, library, &call.world.config.global)?
+        read_line(&proxy.config, name, words, library, &call.world.config.global)?
     };
     if !words.iter().any(|word| word == "id") {
         server.id = 0;
@@ -119,7 +119,7 @@ fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
 
 /// Reads a `server` line that has no file; the error is what was found wrong.
 fn read_line(
-    backend: &str,
+    backend: &Proxy,
     name: &str,
     words: &[String],
     library: Memory,
@@ -135,7 +135,12 @@ fn read_line(
     let plain = words.iter().enumerate().filter(|(place, _)| !skipped(place)).map(|(_, word)| word);
     let quoted: Vec<_> = plain.map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
     let bases = pem_files::bases(global);
-    let text = format!("{bases}backend b\n    server '{name}' {}\n", quoted.join(" "));
+    // Only whether the line needs a port is judged by these rules.
+    let rules = match backend.checks.name_all_ports() {
+        true => "    option tcp-check\n    tcp-check connect port 1\n",
+        false => "",
+    };
+    let text = format!("{bases}backend b\n{rules}    server '{name}' {}\n", quoted.join(" "));
     let path = PathBuf::from("runtime API");
     let here = library.with(&path, text);
     let options = Options { trusts_servers: global.trusts_servers, ..Options::default() };
@@ -154,7 +159,7 @@ fn read_line(
     server.check.send_proxy = has("check-send-proxy");
     server.check.tls = Some(has("check-ssl"));
     server.track = track.map(|track| {
-        let (proxy, server) = track.split_once('/').unwrap_or((backend, track));
+        let (proxy, server) = track.split_once('/').unwrap_or((&backend.name, track));
         (proxy.into(), server.into())
     });
     Ok(server)
