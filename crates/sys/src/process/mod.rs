@@ -10,6 +10,7 @@ mod aside;
 mod replace;
 mod sockets;
 mod spawn;
+mod stat;
 
 pub use replace::{installed, is_outdated, predecessor, remember_program, replace};
 pub use sockets::listening_sockets;
@@ -28,6 +29,7 @@ use nix::sys::prctl;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 
+use self::stat::Stat;
 use crate::ffi::check;
 use crate::signals::Signal;
 
@@ -52,14 +54,7 @@ pub fn in_path(name: &str, path: &OsStr) -> PathBuf {
 
 /// Whether a signal (SIGSTOP) or a debugger holds a process.
 pub fn is_held(pid: u32) -> bool {
-    stat_of(pid).starts_with(['T', 't'])
-}
-
-/// The fields of `/proc/PID/stat` from the state on; none if there is no such process.
-fn stat_of(pid: u32) -> String {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The name in parentheses may hold anything.
-    String::from_utf8_lossy(&stat).rsplit_once(") ").map_or("", |(_, fields)| fields).to_owned()
+    Stat::open(pid).and_then(|stat| stat.read()).is_some_and(|now| matches!(now.state, b'T' | b't'))
 }
 
 /// The process at the other end of a connection: who listens there.
@@ -398,12 +393,14 @@ pub struct Child {
     pid: i32,
     pidfd: OwnedFd,
     status: Option<ExitStatus>,
+    /// Open from the first [`Self::is_ending`] on.
+    stat: Option<Stat>,
 }
 
 impl Child {
     /// A child that this process had before it became this program ([`replace`]).
     pub fn inherited(pid: u32, pidfd: OwnedFd) -> Self {
-        Self { pid: pid.cast_signed(), pidfd, status: None }
+        Self { pid: pid.cast_signed(), pidfd, status: None, stat: None }
     }
 
     /// Its pid, which is also its process group.
@@ -422,13 +419,15 @@ impl Child {
 
     /// Whether it has begun to end, and so does nothing any more. No event tells that, and the end itself does not
     /// come while one of its threads waits for a disk.
-    pub fn is_ending(&self) -> bool {
+    pub fn is_ending(&mut self) -> bool {
         // `PF_EXITING`, and `PF_SIGNALED`: a core dump comes before the exit, and waits for all threads too.
         const ENDING: u32 = 0x4 | 0x400;
-        let fields = stat_of(self.id());
-        let field = |place| fields.split(' ').nth(place)?.parse::<u32>().ok();
+        if self.stat.is_none() {
+            self.stat = Stat::open(self.id());
+        }
         // The /proc of another namespace has another process by this number.
-        field(1) == Some(std::process::id()) && field(6).is_some_and(|flags| flags & ENDING != 0)
+        let now = self.stat.as_ref().and_then(Stat::read);
+        now.is_some_and(|now| now.flags & ENDING != 0 && now.parent == std::process::id())
     }
 
     /// Returns its exit status if it has ended. May be called repeatedly.

@@ -64,7 +64,8 @@ impl Birth {
             return None;
         }
         // SAFETY: the kernel has made this descriptor for us, and only one caller gets here.
-        Some(Child { pid, pidfd: unsafe { OwnedFd::from_raw_fd(pidfd) }, status: None })
+        let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
+        Some(Child { pid, pidfd, status: None, stat: None })
     }
 }
 
