@@ -250,12 +250,13 @@ pub(crate) fn would_reject(rules: &[Rule], txn: &Transaction) -> bool {
     rules.iter().find(decides).is_some_and(|rule| !matches!(rule.action, Action::Allow))
 }
 
-/// Whether a frontend's rules would want the header of another proxy from this client.
-pub(crate) fn would_expect(front: &Proxy, txn: &Transaction) -> bool {
-    front.connection_rules.iter().any(|rule| {
-        matches!(rule.action, Action::ExpectProxy | Action::ExpectNetscaler)
+/// Whether these rules would want the header of another proxy from this client: an `accept` before them may exempt it.
+pub(crate) fn would_expect(rules: &[Rule], txn: &Transaction) -> bool {
+    let decides = |rule: &&Rule| {
+        matches!(rule.action, Action::Allow | Action::ExpectProxy | Action::ExpectNetscaler)
             && holds(rule.condition.as_ref(), txn, Received::default())
-    })
+    };
+    rules.iter().find(decides).is_some_and(|rule| !matches!(rule.action, Action::Allow))
 }
 
 /// The counters and tables by which a frontend follows connections from their beginning. One that began with others would
@@ -274,18 +275,16 @@ pub(crate) fn counted_in<'a>(
 
 /// The counters by which rules would follow this client: conditions, or an `accept` before them, may exempt it.
 pub(crate) fn would_track<'a>(
-    front: &'a Proxy,
+    rules: &'a [Rule],
     txn: &'a Transaction,
 ) -> impl Iterator<Item = usize> + 'a {
-    [&front.connection_rules, &front.session_rules].into_iter().flat_map(move |rules| {
-        let applies = move |rule: &&Rule| {
-            matches!(rule.action, Action::Allow | Action::Track { .. })
-                && holds(rule.condition.as_ref(), txn, Received::default())
-        };
-        rules.iter().filter(applies).map_while(|rule| match rule.action {
-            Action::Track { counter, .. } => Some(counter),
-            _ => None,
-        })
+    let applies = move |rule: &&Rule| {
+        matches!(rule.action, Action::Allow | Action::Track { .. })
+            && holds(rule.condition.as_ref(), txn, Received::default())
+    };
+    rules.iter().filter(applies).map_while(|rule| match rule.action {
+        Action::Track { counter, .. } => Some(counter),
+        _ => None,
     })
 }
 

@@ -364,12 +364,11 @@ impl Transaction {
     /// this client in, would count it in other tables, or asks more or less in a handshake than it did of this one.
     pub fn renew(&mut self) -> bool {
         let Some(world) = self.world.process.newer(&self.world) else { return true };
-        let before = &self.front.config;
-        let place = world.frontends.get(&before.name);
+        let place = world.frontends.get(&self.front.config.name);
         let front = place.map(|place| Arc::clone(&world.proxies[*place]));
         let plain = self.client.tls.is_none();
         let front = front.filter(|front| {
-            front.config.mode == before.mode
+            front.config.mode == self.front.config.mode
                 && self.leads_to(front)
                 && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
                 && counted_in(front, &world).eq(counted_in(&self.front, &self.world))
@@ -404,15 +403,25 @@ impl Transaction {
     /// Whether the frontend has changed, and rejects this client now, expects another header, tracks it otherwise or
     /// might give it other variables or addresses: who is banned by a reload must not go on over a connection that it
     /// keeps, and rules must not miss what they count on.
-    fn would_begin_otherwise(&self, front: &Arc<Proxy>) -> bool {
-        let lists = [&front.connection_rules, &front.session_rules];
-        let before = &self.front.config;
-        !Arc::ptr_eq(front, before)
-            && (lists.into_iter().any(|rules| would_reject(rules, self))
-                || would_expect(front, self) != would_expect(before, self)
-                || would_track(front, self).ne(would_track(before, self))
-                || sets_early(front)
-                || sets_early(before))
+    fn would_begin_otherwise(&mut self, front: &Arc<Proxy>) -> bool {
+        let before = Arc::clone(&self.front.config);
+        if Arc::ptr_eq(front, &before) {
+            return false;
+        }
+        let differ = |new, old, txn: &Self| {
+            would_reject(new, txn)
+                || would_expect(new, txn) != would_expect(old, txn)
+                || would_track(new, txn).ne(would_track(old, txn))
+        };
+        // Rules of the connection come before a PROXY header: they judge who has sent it, not whom it names.
+        let named = (self.client.source, self.client.destination);
+        (self.client.source, self.client.destination) = self.client.ends();
+        let for_sender = differ(&front.connection_rules, &before.connection_rules, self);
+        (self.client.source, self.client.destination) = named;
+        for_sender
+            || differ(&front.session_rules, &before.session_rules, self)
+            || sets_early(front)
+            || sets_early(&before)
     }
 
     /// What an expression can look at now. `payload`: bytes under inspection, `body`: those of the
