@@ -101,6 +101,7 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
                     false => hidden.push(value),
                 }
             }
+            "replace-header" | "replace-value" if names_secret(name) => hidden.push(next(3)),
             // In `global`: `set-var proc.token str(TOKEN)`
             "set-var" | "set-var-fmt" if names_secret(name) => {
                 hidden.extend(assigned(line, written, next(2)));
@@ -159,7 +160,10 @@ fn fetches_secret(word: &str) -> bool {
             && !name.contains(')')
             && names_secret(name)
     };
-    matches!(word, "http_auth_pass" | "http_auth_bearer") || fetch.is_some_and(is_named)
+    let is_bearer = fetch.is_some_and(|(it, name)| it == "http_auth_bearer" && !name.contains(')'));
+    matches!(word, "http_auth_pass" | "http_auth_bearer")
+        || is_bearer
+        || fetch.is_some_and(is_named)
 }
 
 /// Whether a word is an action that sets a variable whose name says that it is secret: `set-var(txn.token)`.
@@ -204,24 +208,35 @@ fn patterns(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
 
 /// The keys of converters in a word: `hmac(sha256,KEY)`. A path or a variable is none.
 fn keys(word: &str) -> impl Iterator<Item = Range<usize>> {
-    let has_key = |name: &str| name.ends_with("hmac") || name.ends_with("jwt_verify");
-    let calls = word.match_indices('(').filter(move |(at, _)| has_key(&word[..*at]));
-    calls.filter_map(|(at, _)| {
+    word.match_indices('(').filter_map(|(at, _)| {
+        let is_call = |names: [&str; 2]| names.iter().any(|it| word[..at].ends_with(it));
         let end = word[at..].find(')').map_or(word.len(), |length| at + length);
-        let key = behind(word, at..end, ',')?;
+        let rest = behind(word, at..end, ',')?;
+        let key = if is_call(["aes_gcm_dec", "aes_gcm_enc"]) {
+            // Between the nonce and the tag.
+            let key = behind(word, rest, ',')?;
+            key.start..word[key.clone()].find(',').map_or(end, |length| key.start + length)
+        } else {
+            is_call(["hmac", "jwt_verify"]).then_some(rest)?
+        };
         let elsewhere = ["/", "$", "proc.", "sess.", "txn.", "req.", "res."];
         let text = word[key.clone()].trim_start_matches(['"', '\'']);
         (!elsewhere.iter().any(|it| text.starts_with(it))).then_some(key)
     })
 }
 
-/// The values of secret parameters in a word: `/health?token=TOKEN`.
+/// The values of secret parameters in a word: `/health?token=TOKEN`, `"password=X&user=me"`, `--password=X`.
 fn parameters(word: &str) -> impl Iterator<Item = Range<usize>> {
-    word.match_indices(['?', '&']).filter_map(|(at, _)| {
-        let rest = &word[at + 1..];
+    let bare = word.trim_start_matches(['"', '\'']);
+    let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let first =
+        bare.trim_start_matches(is_name).starts_with('=').then_some(word.len() - bare.len());
+    let others = word.match_indices(['?', '&']).map(|(at, _)| at + 1);
+    first.into_iter().chain(others).filter_map(|start| {
+        let rest = &word[start..];
         let parameter = &rest[..rest.find(['&', '"', '\'', '\\', ' ']).unwrap_or(rest.len())];
         let (name, value) = parameter.split_once('=')?;
-        let end = at + 1 + parameter.len();
+        let end = start + parameter.len();
         (names_secret(name) && !value.starts_with("%[")).then(|| end - value.len()..end)
     })
 }
@@ -317,6 +332,19 @@ mod tests {
             (r#"a,jwt_verify(HS256,"xyz") 1"#, "a,jwt_verify(HS256,*****) 1"),
             (r#"a,jwt_verify(RS256,"/a.pem")"#, r#"a,jwt_verify(RS256,"/a.pem")"#),
             ("option httpchk /?a=b&token=xyz&é=d", "option httpchk /?a=b&token=***&é=d"),
+            (r#"body "password=xyz&user=me""#, r#"body "password=***&user=me""#),
+            ("command /bin/a --password=xyz --user=me", "command /bin/a --password=*** --user=me"),
+            ("set-query apikey=xyz&%[query]", "set-query apikey=***&%[query]"),
+            ("set-query key=%[src]", "set-query key=%[src]"),
+            (
+                "replace-header Authorization .* xyz if a",
+                "replace-header Authorization .* *** if a",
+            ),
+            ("replace-header Host .* xyz", "replace-header Host .* xyz"),
+            ("acl a http_auth_bearer(x-auth) xyz", "acl a http_auth_bearer(x-auth) ***"),
+            ("acl a http_auth_bearer(a),length() 1", "acl a http_auth_bearer(a),length() 1"),
+            ("a,aes_gcm_dec(128,txn.n,eHl6,txn.t)", "a,aes_gcm_dec(128,txn.n,****,txn.t)"),
+            ("a,aes_gcm_enc(128,txn.n,txn.k,txn.t)", "a,aes_gcm_enc(128,txn.n,txn.k,txn.t)"),
             ("server é 127.0.0.1:80", "server é 127.0.0.1:80"),
         ] {
             assert_eq!(masked(line), shown);
