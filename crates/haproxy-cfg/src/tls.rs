@@ -473,12 +473,17 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
     let text = context.file(word, &word.text)?;
     let mut list = Vec::new();
     for (number, line) in (1..).zip(String::from_utf8_lossy(&text).lines()) {
-        let line = line.split_whitespace().take_while(|word| !word.starts_with('#'));
-        let line = line.collect::<Vec<_>>().join(" ");
-        if line.is_empty() {
+        let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
+        if line.is_empty() || line.starts_with('#') {
             continue;
         }
         let told = |what: &str| format!("'crt-list' : parsing [{}:{number}]: {what}", word.text);
+        // As in HAProxy: a name behind it would lose its certificate, and the line's `verify`.
+        if line.contains(" #") {
+            let message = told("'#' begins no comment here: it and what follows count as names");
+            let finding = Finding::warning(Usage::Arguments, message).class(HaproxyLevel::Notice);
+            context.findings.push(finding.at(word.place, "").help("give comments their own lines"));
+        }
         let (path, options, rest) = match line.split_once('[') {
             Some((path, options)) => {
                 let (options, rest) = options.split_once(']').unwrap_or((options, ""));
