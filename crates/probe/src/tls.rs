@@ -165,9 +165,14 @@ pub async fn explain(
     }
     let name = name.filter(|name| settings.sni && name.parse::<IpAddr>().is_err());
     let choice = async { outdated::choice(connect_tcp(target).await.ok()?, name).await };
-    match deadline::within(target.timeout, choice).await.flatten() {
-        Some(choice) => TlsFailure::Outdated(choice).into(),
-        None => cause,
+    let Some(choice) = deadline::within(target.timeout, choice).await.flatten() else {
+        return cause;
+    };
+    let takes_ours =
+        async { Some(outdated::takes_ours(connect_tcp(target).await.ok()?, name).await) };
+    match deadline::within(target.timeout, takes_ours).await.flatten() {
+        Some(true) => cause,
+        Some(false) | None => TlsFailure::Outdated(choice).into(),
     }
 }
 

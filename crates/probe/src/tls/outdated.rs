@@ -1,5 +1,6 @@
 //! Recognises servers that work but speak only what rustls does not: TLS 1.0 and 1.1, RSA key
-//! exchange, CBC. A ClientHello that offers everything shows what the server chooses.
+//! exchange, CBC. A ClientHello that offers everything shows what the server chooses; one that offers
+//! only what rustls speaks shows whether it has to.
 
 use rustls::CipherSuite;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,9 +26,29 @@ const EXTENSIONS: [u8; 47] = [
 /// The part of a ServerHello before its session id, with the header of the record.
 const FIXED: usize = 5 + 4 + 2 + 32;
 
+/// The version and suite of a ServerHello.
+enum Chosen {
+    Ours,
+    /// In words.
+    Other(String),
+}
+
 /// What the server chooses, if we cannot speak it: `TLS 1.2 with TLS_RSA_WITH_AES_128_CBC_SHA`.
-pub(super) async fn choice(mut stream: TcpStream, name: Option<&str>) -> Option<String> {
-    stream.write_all(&hello(name)).await.ok()?;
+pub(super) async fn choice(stream: TcpStream, name: Option<&str>) -> Option<String> {
+    match ask(stream, name, &OTHERS).await? {
+        Chosen::Ours => None,
+        Chosen::Other(choice) => Some(choice),
+    }
+}
+
+/// Whether the server takes what we speak if it is offered nothing else. Many have an order of their own.
+pub(super) async fn takes_ours(stream: TcpStream, name: Option<&str>) -> bool {
+    matches!(ask(stream, name, &[]).await, Some(Chosen::Ours))
+}
+
+/// Offers our suites and `others`; `None`: no ServerHello comes.
+async fn ask(mut stream: TcpStream, name: Option<&str>, others: &[u16]) -> Option<Chosen> {
+    stream.write_all(&hello(name, others)).await.ok()?;
     let mut start = [0; FIXED + 1];
     stream.read_exact(&mut start).await.ok()?;
     let session = usize::from(start[FIXED]);
@@ -37,7 +58,7 @@ pub(super) async fn choice(mut stream: TcpStream, name: Option<&str>) -> Option<
 }
 
 /// Reads the version of a ServerHello.
-fn chosen(start: &[u8; FIXED + 1], suite: u16) -> Option<String> {
+fn chosen(start: &[u8; FIXED + 1], suite: u16) -> Option<Chosen> {
     // A handshake record with a ServerHello.
     if (start[0], start[5]) != (22, 2) {
         return None;
@@ -46,22 +67,23 @@ fn chosen(start: &[u8; FIXED + 1], suite: u16) -> Option<String> {
         [3, 0] => "SSL 3.0",
         [3, 1] => "TLS 1.0",
         [3, 2] => "TLS 1.1",
-        [3, 3] if !OURS.contains(&suite) => "TLS 1.2",
+        [3, 3] if OURS.contains(&suite) => return Some(Chosen::Ours),
+        [3, 3] => "TLS 1.2",
         _ => return None,
     };
     let known = CipherSuite::from(suite);
     let name = known.as_str().map_or_else(|| format!("cipher suite 0x{suite:04X}"), str::to_owned);
-    Some(format!("{version} with {name}"))
+    Some(Chosen::Other(format!("{version} with {name}")))
 }
 
 /// A ClientHello of TLS 1.2 in one record.
-fn hello(name: Option<&str>) -> Vec<u8> {
+fn hello(name: Option<&str>, others: &[u16]) -> Vec<u8> {
     let mut extensions = EXTENSIONS.to_vec();
     if let Some(name) = name {
         let list = with_length(&[&[0], &*with_length(name.as_bytes())].concat());
         extensions.extend([&[0, 0], &*with_length(&list)].concat());
     }
-    let suites: Vec<u8> = OURS.iter().chain(&OTHERS).flat_map(|it| it.to_be_bytes()).collect();
+    let suites: Vec<u8> = OURS.iter().chain(others).flat_map(|it| it.to_be_bytes()).collect();
     let mut random = [0; 32];
     fastrand::fill(&mut random);
     let body = [

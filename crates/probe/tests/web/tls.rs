@@ -302,6 +302,12 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
         ("-tls1 -cipher ECDHE-ECDSA-AES128-SHA:@SECLEVEL=0", Some("TLS 1.0")),
         // It speaks with us, but wants a certificate.
         ("-tls1_2 -Verify 1 -verify_return_error", None),
+        // The same, and it would choose CBC if it could.
+        (
+            "-tls1_2 -Verify 1 -verify_return_error -serverpref \
+             -cipher ECDHE-ECDSA-AES256-SHA384:ECDHE-ECDSA-AES256-GCM-SHA384",
+            None,
+        ),
     ] {
         let server = OpenSsl::start(&certificates, &format!("-www {options}"));
         let failure = get(server.address, "/").tls().run().expect_err("it cannot be judged");
