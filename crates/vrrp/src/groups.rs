@@ -50,13 +50,21 @@ impl Engine {
     /// steps later, by which time the other group has yielded if it lost an earlier turn. Groups
     /// without turns (Keepalived's) yield as soon as they hear us, so our adverts are sent before
     /// the first tie is decided.
+    ///
+    /// A BACKUP that has not heard yet that our priority fell may ask with a higher one whether we are there
+    /// (`ask_master`), and its group need not be ready to take over. So just after a fall the first member
+    /// waits as for a tie: questions are over by then.
     pub(crate) fn must_yield(&mut self, id: RouterId, tie: bool) -> bool {
+        let now = self.now.mono;
         let unit = self.unit(id);
+        let router = &self.routers[id];
+        let has_just_fallen =
+            router.fell_at.is_some_and(|at| now.since(at) < router.config.advert_interval * 2);
         let turn = 2 * self.place_in_group(id, &unit) + u32::from(tie);
+        let turn = turn.max(u32::from(has_just_fallen));
         if unit.len() < 2 || turn == 0 {
             return true;
         }
-        let now = self.now.mono;
         let step = self.step(id);
         let router = &mut self.routers[id];
         let forgotten = router.down_time();

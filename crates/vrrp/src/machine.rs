@@ -77,6 +77,9 @@ impl Engine {
         let router = &mut self.routers[id];
         let before = router.effective;
         router.effective = now.effective;
+        if started && router.state == State::Master && router.effective < before {
+            router.fell_at = Some(self.now.mono);
+        }
         router.total = now.total;
         router.terms = now.terms;
         router.waiting_for = now.waiting_for;

@@ -42,6 +42,8 @@ pub(crate) struct Router {
     pub(crate) timers: Timers,
     pub(crate) source: Option<IpAddr>,
     pub(crate) effective: u8,
+    /// When that last fell while it was MASTER.
+    pub(crate) fell_at: Option<Time>,
     pub(crate) total: i64,
     pub(crate) terms: Vec<Term>,
     pub(crate) faults: Vec<FaultReason>,
@@ -143,6 +145,7 @@ impl Router {
             timers: Timers::default(),
             source: config.source,
             effective: config.priority.get(),
+            fell_at: None,
             total: i64::from(config.priority.get()),
             terms: Vec::new(),
             faults: Vec::new(),

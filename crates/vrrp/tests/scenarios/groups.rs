@@ -133,6 +133,43 @@ fn a_group_decides_on_the_segments_that_there_are() {
     assert_eq!((lan.holders("A"), lan.holders("B")), (vec![0], vec![0]));
 }
 
+/// The backup has not heard of the fall, and asks with its own priority. Its other member is not ready to take over.
+#[test]
+fn a_question_does_not_depose_a_group_whose_priority_has_just_fallen() {
+    for (segment, is_mute) in [(0, true), (0, false), (1, true)] {
+        for phase in 0..20 {
+            let mut lan = group(150, 100);
+            for router in &mut lan.nodes[0].config.routers {
+                router.tracks = vec![script(1, Some(-60))];
+            }
+            lan.bfd.answers = true;
+            let mut lan = settled(lan);
+            lan.no_gap = vec!["A".into(), "B".into()];
+            tracker(&mut lan, 0, 1, TrackerState::Down);
+            lan.run(ms(50 * phase));
+            (lan.faults[segment].mute[0], lan.faults[segment].no_bfd) = (is_mute, true);
+            lan.run(ms(10_000));
+            assert_eq!(lan.broken, None, "{segment} {is_mute} {phase}");
+            assert_eq!((lan.holders("A"), lan.holders("B")), (vec![1], vec![1]));
+        }
+    }
+}
+
+#[test]
+fn a_group_whose_priority_has_just_fallen_yields_to_a_master() {
+    let mut lan = group(150, 100);
+    lan.nodes[0].config.routers[0].tracks = vec![script(1, Some(-60))];
+    let mut lan = settled(lan);
+    lan.faults.iter_mut().for_each(|faults| faults.cell = vec![0, 1]);
+    lan.run(ms(10_000));
+    lan.no_gap = vec!["A".into(), "B".into()];
+    tracker(&mut lan, 0, 1, TrackerState::Down);
+    // B is still the better one on node 0, and A decides first.
+    lan.faults.iter_mut().for_each(|faults| faults.cell = vec![0, 0]);
+    let waited = until(&mut lan, |lan| lan.holders("A") == [1] && lan.holders("B") == [1]);
+    assert!(waited < 1200.0, "{waited}");
+}
+
 #[test]
 fn the_last_word_about_the_addresses_is_the_masters() {
     for phase in 0..10 {
