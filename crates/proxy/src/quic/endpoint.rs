@@ -14,8 +14,7 @@ use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use aws_lc_rs::hmac;
 use bytes::BytesMut;
 use haproxy_cfg::model::action::Admission;
-use haproxy_cfg::model::bind::{Congestion, Endpoint as Address};
-use quinn_proto::congestion::{BbrConfig, CubicConfig, NewRenoConfig};
+use haproxy_cfg::model::bind::Endpoint as Address;
 use quinn_proto::{
     ConnectionEvent, ConnectionHandle, DatagramEvent, EcnCodepoint, Endpoint, EndpointConfig,
     HashedConnectionIdGenerator, IdleTimeout, Incoming, ServerConfig, TransportConfig, VarInt,
@@ -26,6 +25,7 @@ use tokio::io::Interest;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 
+use super::congestion::Algorithm;
 use super::window::{self, Window};
 use super::{Connection, Gate, Handshake, Message, Told};
 use crate::accept::{
@@ -245,16 +245,8 @@ fn config(context: &ListenerContext) -> Option<Arc<ServerConfig>> {
         .stream_receive_window(number(all.min(window::OF_STREAM)))
         .send_window(u64::from(quic.buffers) * tune.buffer as u64)
         .datagram_receive_buffer_size(None)
+        .congestion_controller_factory(Arc::new(Algorithm(own.congestion)))
         .enable_segmentation_offload(!quic.single);
-    match own.congestion {
-        Congestion::Cubic => {
-            transport.congestion_controller_factory(Arc::new(CubicConfig::default()))
-        }
-        Congestion::NewReno => {
-            transport.congestion_controller_factory(Arc::new(NewRenoConfig::default()))
-        }
-        Congestion::Bbr => transport.congestion_controller_factory(Arc::new(BbrConfig::default())),
-    };
     let mut config = ServerConfig::new(Arc::new(crypto), Arc::new(key(context)));
     config.transport_config(Arc::new(transport));
     Some(Arc::new(config))

@@ -12,6 +12,7 @@
 //! own: another process may listen there by then. The protocol is `quinn-proto`, which does no I/O; HTTP/3 is `http::h3`.
 
 mod client;
+mod congestion;
 mod control;
 mod endpoint;
 mod unwanted;
@@ -293,6 +294,7 @@ impl Connection {
     fn close(&mut self, code: u32) {
         if !self.inner.is_closed() {
             self.inner.close(Instant::now(), VarInt::from_u32(code), bytes::Bytes::new());
+            congestion::lift(&self.inner);
         }
     }
 }

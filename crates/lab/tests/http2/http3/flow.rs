@@ -55,6 +55,26 @@ fn who_is_slow_gets_everything() {
 }
 
 #[test]
+fn a_download_that_is_cut_off_hears_of_it() {
+    // Only a process that has changed its user cannot let it end.
+    if is_other() || !nix::unistd::geteuid().is_root() {
+        return;
+    }
+    let config = format!("global\n  uid 65534{CONFIG}").replace("SERVER proto h2", "SERVER");
+    let mut subject = start_with("http3-parted", &config, crate::floods::origin());
+    let end = run(async {
+        let connection = connect(&endpoint(), subject.port).await;
+        let mut hearing = download(&connection).await;
+        hearing.read_chunk(1, true).await.expect("an answer");
+        // Meanwhile the client acknowledges nothing: no more may be on its way to it.
+        subject.stop_softly();
+        assert!(subject.ends());
+        timeout(Duration::from_secs(10), connection.closed()).await
+    });
+    assert!(matches!(end, Ok(quinn::ConnectionError::ApplicationClosed(_))), "{end:?}");
+}
+
+#[test]
 fn an_answer_may_come_later_than_timeout_client() {
     if is_other() {
         return;
