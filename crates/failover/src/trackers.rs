@@ -88,9 +88,12 @@ impl Trackers {
         let (scripts, files) = ([&*old.scripts, &new.scripts], [&*old.files, &new.files]);
         // As another user, or with more time, the same command may have another result. But one that takes the place of
         // the old one is the same check, whatever its time-out: that changes with `interval`.
-        let is_gone = |old: &ScriptTrackerConfig| new.scripts.iter().all(|it| it.name != old.name);
+        let is_among = |all: &[ScriptTrackerConfig], a: &ScriptTrackerConfig| {
+            all.iter().any(|b| a.name == b.name || a.command == b.command && a.timeout == b.timeout)
+        };
         let runs_alike = |a: &ScriptTrackerConfig, b: &ScriptTrackerConfig| {
-            a.command == b.command && (a.timeout == b.timeout || is_gone(a))
+            let takes_place = || !is_among(&new.scripts, a) && !is_among(&old.scripts, b);
+            a.command == b.command && (a.timeout == b.timeout || takes_place())
         };
         self.inherit(TrackKind::Script, scripts, |it| &it.name, runs_alike);
         self.inherit(TrackKind::File, files, |it| &it.name, |a, b| a.path == b.path);

@@ -63,9 +63,15 @@ pub(crate) fn a_new_script_is_not_taken_for_another() {
     let node = Node::start(&format!("{first}{master}"));
     fifo.told_until(&["\"A\" FAULT", "\"B\" MASTER"]);
     let last = instance("last", 53, "198.51.100.102/24");
-    reload(&node, &format!("{first}{}{}{last}", script("slow", 50), tracking(master, "slow")));
+    let second = script("slow", 50) + &tracking(master, "slow") + &last;
+    reload(&node, &format!("{first}{second}"));
     let told = fifo.told_until(&["\"last\" MASTER"]);
     assert!(told.lines().all(|line| line.contains("\"last\"")), "{told}");
+    // Nor when it gets another name while the quick one goes.
+    let end = instance("end", 54, "198.51.100.103/24");
+    reload(&node, &format!("{}{}{end}", fifo.setting, second.replace("slow", "patient")));
+    let told = fifo.told_until(&["\"end\" MASTER"]);
+    assert!(!told.contains("\"B\""), "{told}");
 }
 
 /// Its weight counts on until it has a result of its own.
