@@ -54,7 +54,7 @@ impl Role {
         let count = self.routers.ids.len();
         self.engine.handle(Input::Reload(Box::new(engine_config)), now);
         let old = std::mem::replace(&mut self.routers, Routers::of(&self.engine));
-        self.rename_records(&old, &names);
+        let has_renamed = self.rename_records(&old, &names);
         if self.routers.ids.len() != count {
             self.record_inputs();
         }
@@ -108,16 +108,23 @@ impl Role {
         self.forget_removed_subjects();
         self.announcements.fresh.clear();
         self.forget_the_removed();
+        if has_renamed {
+            // Those that wait to be saved may have the old names too.
+            self.keep_news();
+            self.store.replace_records(&self.frame.records);
+        }
         self.adverts.retain(|router| self.routers.place(router).is_some());
         Ok(())
     }
 
-    /// The history of a router follows it to its new name. `names`: those of the `old` routers.
-    fn rename_records(&mut self, old: &Routers, names: &[String]) {
+    /// The history of a router follows it to its new name. `names`: those of the `old` routers. `false`: none has one.
+    fn rename_records(&mut self, old: &Routers, names: &[String]) -> bool {
         let pairs = old.ids.iter().zip(names).filter_map(|(&id, before)| {
             Some((before.as_str(), self.routers.plan(&self.plan, id)?.name.as_str()))
         });
-        self.frame.records.rename(pairs.filter(|(before, now)| before != now));
+        let renamed: Vec<_> = pairs.filter(|(before, now)| before != now).collect();
+        self.frame.records.rename(renamed.iter().copied());
+        !renamed.is_empty()
     }
 
     /// The engine judges a new configuration at once, and forgets the objects that no router tracks. So it is told

@@ -10,7 +10,7 @@ use role::Backlog;
 use role::store::{Earlier, Section};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use status::Record;
+use status::{Record, Records};
 use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
 
 use crate::anycast::Standing;
@@ -185,6 +185,12 @@ impl Store {
     /// Keeps more records.
     pub(crate) fn add_records(&mut self, records: &[Record]) {
         self.put(RECORDS, records.iter().map(|record| ((record.seq % LATEST) as u32, record)));
+    }
+
+    /// Keeps the latest of these records in place of all others.
+    pub(crate) fn replace_records(&mut self, records: &Records) {
+        self.store.truncate(RECORDS, 0);
+        self.add_records(&records.after(records.last_number().saturating_sub(LATEST)));
     }
 
     /// Changes the general data.

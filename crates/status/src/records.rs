@@ -114,6 +114,11 @@ impl Records {
             .collect()
     }
 
+    /// The number that was given last.
+    pub fn last_number(&self) -> u64 {
+        self.seq
+    }
+
     /// All records, oldest first.
     pub fn all(&self) -> Vec<Record> {
         self.after(0)

@@ -5,9 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use lab::journal::wait_until;
+use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, text};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_good_file_is_a_difference", good),
@@ -47,10 +48,16 @@ fn swapped_names(stage: &mut Stage) {
     stage.wait_line("(B) Entering FAULT STATE");
     let since = stage.reload(&config("B", "A"));
     stage.wait_line_since("Reload complete", since);
-    for (name, state) in [("A", "Entering FAULT"), ("B", "Entering MASTER")] {
-        let told = stage.ask(&["explain", name]).to_string();
-        assert!(told.contains(state), "{told}");
-    }
+    let have_followed = || {
+        for (name, state) in [("A", "Entering FAULT"), ("B", "Entering MASTER")] {
+            let told = stage.ask(&["explain", name]).to_string();
+            assert!(told.contains(state), "{told}");
+        }
+    };
+    have_followed();
+    send(stage.wait_role(None), Signal::SIGKILL);
+    stage.wait_line_since("Startup complete", since);
+    have_followed();
 }
 
 fn last_included(stage: &mut Stage) {
