@@ -385,6 +385,11 @@ impl Supervisor {
             ready_at,
             starting: None,
         };
+        for child in predecessor.iter().flat_map(Predecessor::abandoned) {
+            supervisor.known.reap_later(child);
+        }
+        // Their SIGCHLD may have gone by.
+        supervisor.known.reap();
         supervisor.save();
         supervisor.publish_webhooks();
         supervisor.watch_reload_time();

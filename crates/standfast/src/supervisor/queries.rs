@@ -208,6 +208,11 @@ impl Known {
         self.abandoned.push(child);
     }
 
+    /// Those that are yet to be reaped.
+    pub(super) fn abandoned(&self) -> &[Child] {
+        &self.abandoned
+    }
+
     /// Reaps ended processes.
     pub(super) fn reap(&mut self) {
         self.abandoned.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
@@ -258,7 +263,7 @@ impl Supervisor {
     }
 
     /// Stops a query for a more urgent one.
-    fn interrupt(&mut self) {
+    pub(super) fn interrupt(&mut self) {
         let Some(mut queries) = self.known.queries.take() else { return };
         if let Some((asker, mut verdict)) = queries.rehearsal.take() {
             verdict.refused = Some("another reload has started; try again".to_owned());

@@ -20,7 +20,7 @@ use status::control::ToRole;
 use status::daemon::Upgrade;
 use sys::event_loop::{EventLoop, Token};
 use sys::memfd::Mapped;
-use sys::process;
+use sys::process::{self, Child};
 
 use super::kind::Kind;
 use super::orders::Asker;
@@ -76,6 +76,9 @@ pub(super) struct Predecessor {
     /// Its id for `@ID` lines. Early versions left none.
     pub(super) config_id: Option<String>,
     roles: Vec<Left>,
+    /// Its other processes, which end by themselves: pid and descriptor. Early versions left none.
+    #[serde(default)]
+    abandoned: Vec<(u32, RawFd)>,
 }
 
 /// A role of the old program.
@@ -107,6 +110,13 @@ impl Predecessor {
         read(self.configuration?)
             .inspect_err(|error| log::error!("the configuration is read anew: {error}"))
             .ok()
+    }
+
+    /// Its processes that are only to be reaped. Only the first call gets them.
+    pub(super) fn abandoned(&self) -> impl Iterator<Item = Child> {
+        self.abandoned.iter().filter_map(|&(pid, process)| {
+            Some(Child::inherited(pid, sys::inherited::take(process).ok()?))
+        })
     }
 
     /// The state store of a role, and its process if it has one; `None`: it is a new kind of role.
@@ -209,6 +219,8 @@ impl Supervisor {
 
     /// Returns only on failure.
     fn become_program(&mut self, program: &Path) -> String {
+        self.interrupt();
+        let abandoned = self.known.abandoned();
         let left = |kind: Kind| {
             let role = self.role(kind);
             let process = role.process.as_ref().map(Process::identity);
@@ -230,6 +242,7 @@ impl Supervisor {
             core_pattern: self.core_pattern.as_ref().map(|it| it.before.clone()),
             config_id: self.options.config_id.clone(),
             roles: Kind::all().into_iter().map(left).collect(),
+            abandoned: abandoned.iter().map(|it| (it.id(), it.as_fd().as_raw_fd())).collect(),
         };
         let written = sys::memfd::sealed_by("standfast-predecessor", |to| {
             serde_json::to_writer(to, &predecessor).map_err(io::Error::from)
@@ -239,6 +252,7 @@ impl Supervisor {
             Err(error) => return error.to_string(),
         };
         let mut kept = vec![configuration.as_fd()];
+        kept.extend(abandoned.iter().map(Child::as_fd));
         for role in &self.roles {
             kept.push(role.store.as_fd());
             kept.extend(role.process.iter().flat_map(Process::descriptors));

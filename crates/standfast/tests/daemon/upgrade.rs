@@ -13,6 +13,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, hold, send, t
 pub(crate) const TESTS: &[Test] = &[
     ("another_program_takes_over_without_a_failover", takes_over),
     ("a_role_that_cannot_die_is_replaced_all_the_same", undying),
+    ("a_reader_of_journals_leaves_no_zombie", no_zombie),
     ("the_directory_of_the_start_need_not_be_there", without_directory),
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
@@ -69,6 +70,24 @@ fn undying(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
     stage.wait_no_vip();
+}
+
+fn no_zombie(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let _follower = Reaped(stage.spawn("standfast", &["events", "-f"], &[]));
+    let daemon = stage.daemon().pid();
+    let of_process = |pid: &str| {
+        let read = |path| std::fs::read_to_string(format!("/proc/{pid}/{path}")).ok();
+        read("cmdline")?.contains("\0journals\0").then(|| format!("/proc/{pid}"))
+    };
+    let reader = || {
+        let all = std::fs::read_to_string(format!("/proc/{daemon}/task/{daemon}/children")).ok()?;
+        all.split_whitespace().find_map(of_process)
+    };
+    let reader = wait_until(LIMIT, reader).expect("a reader of journals");
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    let is_reaped = || std::fs::metadata(&reader).is_err().then_some(());
+    assert!(wait_until(LIMIT, is_reaped).is_some(), "{reader} stays");
 }
 
 fn without_directory(stage: &mut Stage) {
