@@ -67,6 +67,11 @@ impl Shard {
             .expect("places of the index and of the line are filled")
     }
 
+    /// What is at any place.
+    pub(super) fn at(&self, place: u32) -> Option<&Entry> {
+        self.entries.get(place as usize)?.as_ref()
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().flatten()
     }
@@ -118,15 +123,21 @@ impl Shard {
 
     /// All entries that were used since a mark, and maybe some more; the most recently used first.
     pub(super) fn used_since(&self, mark: usize) -> impl Iterator<Item = &Entry> {
-        let at = |place: u32| self.entries.get(place as usize)?.as_ref();
-        let line = std::iter::successors(at(self.newest), move |entry| at(entry.older));
+        let line = std::iter::successors(self.at(self.newest), |entry| self.at(entry.older));
         line.take(self.moves.wrapping_sub(mark))
+    }
+
+    /// The ends and places of all entries, the least recently used first.
+    pub(super) fn line(&self) -> impl Iterator<Item = (Time, u32)> {
+        let with_entry = |place| Some((place, self.at(place)?));
+        std::iter::successors(with_entry(self.oldest), move |(_, entry)| with_entry(entry.newer))
+            .map(|(place, entry)| (entry.expires, place))
     }
 
     /// Puts entries that came in any order into that of their ends: only the oldest one is looked at to make room.
     pub(super) fn line_up(&mut self) {
-        let mut line: Vec<_> = self.from(0).map(|(place, entry)| (entry.expires, place)).collect();
-        line.sort_unstable();
+        let mut line: Vec<_> = self.line().collect();
+        line.sort_by_key(|(expires, _)| *expires);
         for (expires, place) in line {
             self.put_last(place, expires);
         }

@@ -207,14 +207,17 @@ impl Table {
             self.learn(&key, expires, values, now);
         };
         let mut marks: Vec<_> = old.shards.iter().map(|shard| lock(shard).mark()).collect();
-        let mut place = Place::default();
-        loop {
-            let entries = old.copies(&mut place, 1000, now);
-            if entries.is_empty() {
-                break;
-            }
-            entries.into_iter().for_each(take);
+        // The oldest come first, and so they are the first to make room: now in a smaller table, or later.
+        let mut line = Vec::new();
+        for shard in &old.shards {
+            line.extend(lock(shard).line().map(|(expires, place)| (expires, shard, place)));
         }
+        line.sort_by_key(|(expires, ..)| *expires);
+        let copies = line.into_iter().filter_map(|(_, shard, place)| {
+            let shard = lock(shard);
+            shard.at(place).filter(|entry| !old.is_over(entry, now)).map(|it| old.copy(it, now))
+        });
+        copies.for_each(take);
         self.line_up();
         // Clients and peers have gone on writing there. Each round is shorter than the one before.
         for _ in 0..3 {

@@ -274,6 +274,21 @@ fn inherited_entries_make_room_when_their_time_is_over() {
 }
 
 #[test]
+fn a_smaller_table_inherits_the_entries_that_were_used_last() {
+    for expire in [None, Some(100 * SECOND)] {
+        let [old, new] = [5000, 3].map(|size| table(size, expire, "gpc0"));
+        for (now, number) in (0..).zip((0..100).chain([7, 3, 5])) {
+            old.touch(&key(number), at(now));
+        }
+        new.inherit(&old, |_| true, at(200));
+        let has = || [7, 3, 5].map(|number| new.contains(&key(number), at(200)));
+        assert_eq!(has(), [true; 3]);
+        new.touch(&key(100), at(200));
+        assert_eq!(has(), [false, true, true]);
+    }
+}
+
+#[test]
 fn what_is_written_during_the_copy_is_inherited_too() {
     let [old, new] = [10, 20].map(|size| table(size, Some(10 * SECOND), "gpc0,server_key"));
     for number in 1..=3 {
