@@ -1,7 +1,6 @@
 //! What a `peers` section is to do, from its settings, and whether a reload changes that.
 
 use std::cell::RefCell;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,11 +10,9 @@ use haproxy_cfg::model::bind::{Endpoint, ServerTls};
 use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::server::{ClientTls, Host, Port, Server, Source};
 use socket2::SockRef;
-use sys::readiness::Readiness;
 
 use crate::connect_spec::To;
 use crate::listen::{Listener, Listeners};
-use crate::stream::Socket;
 use crate::tls;
 
 /// What a section is to do.
@@ -49,22 +46,13 @@ pub(super) struct Way {
 
 /// A socket where others come in.
 pub(super) struct BoundSocket {
-    listener: Listener,
+    pub(super) listener: Listener,
     pub(super) tls: Option<Arc<tls::Acceptor>>,
     /// What `tls` is made of.
     settings: Option<Box<ServerTls>>,
 }
 
 impl BoundSocket {
-    pub(super) fn listen(&self) -> io::Result<Readiness> {
-        self.listener.readiness()
-    }
-
-    /// The next caller. `listening` is from [`Self::listen`].
-    pub(super) async fn accept(&self, listening: &Readiness) -> io::Result<Socket> {
-        Ok(self.listener.accept(listening).await?.0)
-    }
-
     /// How it is reached from this machine.
     fn way_in(&self) -> Option<To> {
         match &self.listener.endpoint {

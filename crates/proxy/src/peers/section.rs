@@ -117,7 +117,7 @@ impl Section {
     pub(super) fn begin(self: &Rc<Self>) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for bound in &*self.plan.bound_sockets.borrow() {
-            match bound.listen() {
+            match bound.listener.readiness() {
                 Ok(listener) => {
                     tasks.spawn_local(Rc::clone(self).accept(Rc::clone(bound), listener));
                 }
@@ -165,7 +165,7 @@ impl Section {
         let mut served = JoinSet::new();
         loop {
             while served.try_join_next().is_some() {}
-            let Ok(socket) = bound.accept(&listener).await else {
+            let Ok((socket, _)) = bound.listener.accept(&listener).await else {
                 sleep(Duration::from_millis(100)).await;
                 continue;
             };
