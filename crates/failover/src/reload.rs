@@ -40,9 +40,9 @@ impl Role {
         let worker_config = plan.worker.clone();
         sys::fsafe::set_umask(model.global.umask);
         self.tuning.apply(&model.global);
+        self.trackers.follow_renamed([&self.plan.worker, &plan.worker], [&self.model, &model]);
         self.model = model;
         self.notifications.keep_scripts(&self.plan);
-        self.trackers.follow_renamed(&self.plan.worker, &plan.worker);
         let names: Vec<String> = self.plan.routers.iter().map(|it| it.name.clone()).collect();
         self.plan = plan;
         self.interfaces.watch(

@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use keepalived_conf::model::TrackProcess;
+use keepalived_conf::model::{Model, TrackProcess, Tracks};
 use notify::event::{KnownTrackers, TrackerId};
-use notify::settings::{ScriptTrackerConfig, WorkerConfig};
+use notify::settings::{ScriptCommand, ScriptTrackerConfig, WorkerConfig};
 use serde::{Deserialize, Serialize};
 use status::Timestamp;
-use vrrp::{TrackKind, TrackerState};
+use vrrp::{Family, TrackKind, TrackerState};
 
 use crate::plan::Plan;
 
@@ -84,23 +84,40 @@ impl Trackers {
     }
 
     /// At a reload: what is known of a script, file or process holds under its new name too, until the first result.
-    pub(crate) fn follow_renamed(&mut self, old: &WorkerConfig, new: &WorkerConfig) {
-        let (scripts, files) = ([&*old.scripts, &new.scripts], [&*old.files, &new.files]);
-        // As another user, or with more time, the same command may have another result. But one that takes the place of
-        // the old one is the same check, whatever its time-out: that changes with `interval`.
-        let is_among = |all: &[ScriptTrackerConfig], a: &ScriptTrackerConfig| {
-            all.iter().any(|b| a.name == b.name || a.command == b.command && a.timeout == b.timeout)
-        };
-        let runs_alike = |a: &ScriptTrackerConfig, b: &ScriptTrackerConfig| {
-            let takes_place = || !is_among(&new.scripts, a) && !is_among(&old.scripts, b);
-            a.command == b.command && (a.timeout == b.timeout || takes_place())
-        };
-        self.inherit(TrackKind::Script, scripts, |it| &it.name, runs_alike);
+    pub(crate) fn follow_renamed(&mut self, [old, new]: [&WorkerConfig; 2], models: [&Model; 2]) {
+        self.follow_renamed_scripts([&old.scripts, &new.scripts], models);
+        let files = [&*old.files, &new.files];
         self.inherit(TrackKind::File, files, |it| &it.name, |a, b| a.path == b.path);
         let is_same = |a: &TrackProcess, b: &TrackProcess| {
             *a == TrackProcess { name: a.name.clone(), ..b.clone() }
         };
         self.inherit(TrackKind::Process, [&old.processes, &new.processes], |it| &it.name, is_same);
+    }
+
+    /// As another user, or with more time, a command may have another result: that it is the same says too little. A
+    /// script goes on with the state of the one whose place it takes in an instance, as if the name had stayed. Of
+    /// several that is the one most like it, and in doubt not a failed one.
+    fn follow_renamed_scripts(
+        &mut self,
+        [old, new]: [&[ScriptTrackerConfig]; 2],
+        models: [&Model; 2],
+    ) {
+        let replaced = replaced_scripts(models);
+        for heir in new.iter().filter(|new| old.iter().all(|old| old.name != new.name)) {
+            let ScriptCommand { program, args, .. } = &heir.command;
+            let before = (old.iter())
+                .filter(|it| it.command.program == *program && it.command.args == *args)
+                .filter(|it| replaced.contains(&(it.name.as_str(), heir.name.as_str())))
+                .filter_map(|it| Some((it, self.get(TrackKind::Script, &it.name)?)))
+                .max_by_key(|(it, fact)| {
+                    let counts_alike = (it.rise, it.fall) == (heir.rise, heir.fall);
+                    let is_up = fact.state == TrackerState::Up;
+                    (it.command == heir.command, it.timeout == heir.timeout, counts_alike, is_up)
+                });
+            if let Some(fact) = before.map(|(_, fact)| fact.clone()) {
+                self.facts.insert((TrackKind::Script, heir.name.clone()), fact);
+            }
+        }
     }
 
     /// Gives each object with a new name the state of an old one that looked at the same thing.
@@ -161,4 +178,43 @@ impl Trackers {
             .map(|(kind, name, fact)| (TrackerId { kind, name: name.to_owned() }, fact.state))
             .collect()
     }
+}
+
+/// Who tracks scripts, by what makes it the same after a reload.
+#[derive(PartialEq, Eq, Hash)]
+enum Dependent<'a> {
+    /// Its interface, family and VRID.
+    Router(Option<&'a str>, Family, u8),
+    Announcement(&'a str),
+}
+
+/// The names of two scripts, where somebody has stopped tracking the first and begun to track the second.
+fn replaced_scripts(models: [&Model; 2]) -> HashSet<(&str, &str)> {
+    let [old, new] = models.map(scripts_by_dependent);
+    let mut pairs = HashSet::new();
+    for (before, now) in old.iter().filter_map(|(who, before)| Some((before, new.get(who)?))) {
+        for &gone in before.difference(now) {
+            pairs.extend(now.difference(before).map(|&come| (gone, come)));
+        }
+    }
+    pairs
+}
+
+/// Those of a sync group count for its members.
+fn scripts_by_dependent(model: &Model) -> HashMap<Dependent<'_>, HashSet<&str>> {
+    let groups: HashMap<&str, &Tracks> = (model.sync_groups.iter())
+        .flat_map(|group| group.members.iter().map(|member| (member.text.as_str(), &group.tracks)))
+        .collect();
+    let routers = model.vrrp.iter().map(|it| {
+        let who = Dependent::Router(it.interface.as_deref(), it.family, it.vrid.get());
+        (who, &it.tracks, groups.get(it.name.text.as_str()).copied())
+    });
+    let announcements =
+        model.announcements.iter().map(|it| (Dependent::Announcement(&it.name), &it.tracks, None));
+    let mut all: HashMap<_, HashSet<&str>> = HashMap::new();
+    for (who, own, of_group) in routers.chain(announcements) {
+        let scripts = of_group.into_iter().chain([own]).flat_map(|tracks| &tracks.scripts);
+        all.entry(who).or_default().extend(scripts.map(|it| it.name.text.as_str()));
+    }
+    all
 }

@@ -74,6 +74,33 @@ pub(crate) fn a_new_script_is_not_taken_for_another() {
     assert!(!told.contains("\"B\""), "{told}");
 }
 
+/// The command is the same for all. It has failed for A and C, and B has not run it yet.
+pub(crate) fn a_script_follows_its_predecessor() {
+    let fifo = Fifo::new();
+    let text = |scripts: [(&str, &str); 3]| {
+        let mut text = fifo.setting.replace('}', " vrrp_notify_priority_changes true\n}");
+        for (vrid, (who, (name, lines))) in (51..).zip(["A", "B", "C"].into_iter().zip(scripts)) {
+            let mut block = instance(who, vrid, &format!("198.51.100.{vrid}/24"));
+            if !name.is_empty() {
+                let script =
+                    format!("vrrp_script {name} {{\n script \"/bin/sleep 60\"\n {lines}\n}}\n");
+                block = script
+                    + &block.replacen("{\n", &format!("{{\n track_script {{\n {name}\n }}\n"), 1);
+            }
+            text += &block;
+        }
+        text
+    };
+    let node = Node::start(&text([("a", "timeout 1"), ("", ""), ("c", "timeout 1\n weight -20")]));
+    fifo.told_until(&["\"A\" FAULT", "\"B\" MASTER ", "\"C\" MASTER ", "180"]);
+    // A's goes, B gets its first one, and C's gets a new name and more time.
+    let next = text([("", ""), ("b", "timeout 50"), ("d", "timeout 50\n weight -20")]);
+    reload(&node, &(next + &instance("last", 54, "198.51.100.54/24")));
+    let told = fifo.told_until(&["\"last\" MASTER"]);
+    assert!(!told.contains("\"B\""), "{told}");
+    assert!(!told.lines().any(|line| line.contains("\"C\"") && line.ends_with("200")), "{told}");
+}
+
 /// Its weight counts on until it has a result of its own.
 pub(crate) fn a_renamed_script_may_get_more_time() {
     let fifo = Fifo::new();
