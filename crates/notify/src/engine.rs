@@ -483,7 +483,7 @@ impl Engine {
                 let lost = self.trackers.lost_processes();
                 // A restart by `notify_master` must not be a failure each time: no node would stay MASTER.
                 if !lost.is_empty() && !self.blames_notification(now) {
-                    lost.iter().for_each(|script| self.scripts.look_now(script, now));
+                    lost.iter().for_each(|script| self.scripts.look_soon(script, now));
                 }
             }
         }

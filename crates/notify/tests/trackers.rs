@@ -576,9 +576,9 @@ fn a_process_that_a_notification_ends_is_missed_only_at_the_next_look() {
         interval,
         ..ScriptTrackerConfig::new(name, ScriptCommand::new("/bin/false"))
     };
-    // It would look at once, and so before the other one has failed three times.
+    // It would look after half a second, and so before the other one has failed twenty times.
     let rare = asks("rare", Duration::from_secs(3600));
-    let often = ScriptTrackerConfig { fall: 3, ..asks("often", TICK) };
+    let often = ScriptTrackerConfig { fall: 20, ..asks("often", TICK) };
     let harness = Harness::start(with_scripts(vec![rare, often]));
     assert_eq!([harness.tracker().state, harness.tracker().state], [TrackerState::Up; 2]);
 

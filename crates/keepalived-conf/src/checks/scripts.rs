@@ -79,7 +79,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
                 .advice(format!("`{program}` need not be started"))
                 .at(
                     script.script.span,
-                    format!("answered at once when {process} ends, as `{program}` would answer"),
+                    format!("answered as by `{program}`, within 0.5 s when {process} ends"),
                 )
                 .report_to(found);
         }

@@ -78,7 +78,7 @@ findings::family! {
         Signal = "SF0708" "signal-as-other-user":
             "`killall -0`, `pkill -0` and `kill -0` ask whether a process may be signalled, and only root may signal the processes of other users. Run as somebody else the script fails although the process runs, and what it checks counts as failed.";
         Answered = "SF0709" "script-answered":
-            "The command only asks whether a process runs. Standfast knows that from the kernel, gives the same answer as the command without starting it, and looks again at once when the process ends. `interval`, `rise`, `fall`, `weight` and `init_fail` mean what they always mean.";
+            "The command only asks whether a process runs. Standfast knows that from the kernel, gives the same answer as the command without starting it, and looks again half a second after the process has ended. `interval`, `rise`, `fall`, `weight` and `init_fail` mean what they always mean.";
         NoInterpreter = "SF0710" "script-without-interpreter":
             "The first line of the script names a program that does not exist, often because the line ends as on Windows. Keepalived counts a check that cannot be started as a success, so nobody may have noticed. Standfast counts it as failed: without a weight that is FAULT. Or the script does not begin with `#!`: a Keepalived that is built without libmagic, as Debian's is, cannot start it either. Standfast has /bin/sh run it, which may not know the words of bash.";
         OtherInKeepalived = "SF0711" "script-user-differs":

@@ -29,6 +29,10 @@ const WRITING: Duration = Duration::from_secs(10);
 /// How long no check starts after an interruption.
 const INTERRUPTION: Duration = Duration::from_secs(2);
 
+/// So long after the end of a process a script that asks for it looks again. `systemctl restart` has started the
+/// next one by then: on all nodes at once, a failure would leave the addresses to nobody for an election.
+const RESTART: Duration = Duration::from_millis(500);
+
 /// A script, its results and its next start.
 #[derive(Debug)]
 pub(crate) struct ScriptTracker {
@@ -108,10 +112,10 @@ impl ScriptTracker {
         (!self.running).then_some(self.next_start)
     }
 
-    /// The last result cannot be true any more: the next run starts at once.
-    fn look_now(&mut self, now: Instant) {
+    /// The last result is not true any more: the next run starts soon.
+    fn look_soon(&mut self, now: Instant) {
         if self.last == Some(true) && !self.running {
-            self.next_start = self.next_start.min(now);
+            self.next_start = self.next_start.min(now + RESTART);
         }
     }
 
@@ -330,11 +334,11 @@ impl ScriptTrackers {
         }
     }
 
-    /// A process ended that this script asks for: it looks again at once.
-    pub(crate) fn look_now(&mut self, script: &str, now: Instant) {
+    /// A process ended that this script asks for: it looks again soon.
+    pub(crate) fn look_soon(&mut self, script: &str, now: Instant) {
         let slot = self.slots.iter_mut().find(|slot| slot.tracker.config.name == script);
         if let Some(slot) = slot {
-            slot.tracker.look_now(now);
+            slot.tracker.look_soon(now);
         }
     }
 
@@ -500,6 +504,19 @@ mod tests {
         tracker.started(t0 + SECOND * 9);
         tracker.ended(t0 + SECOND * 9);
         assert_eq!(tracker.next_start(), Some(t0 + SECOND * 10), "nor after a long pause");
+    }
+
+    #[test]
+    fn a_process_that_has_ended_has_time_for_a_restart_but_no_look_is_put_off() {
+        let t0 = Instant::now();
+        for (ended, look) in [(SECOND / 10, SECOND * 6 / 10), (SECOND * 9 / 10, SECOND)] {
+            let mut tracker = ScriptTracker::new(config(1, 1, false), t0, 0, 1);
+            tracker.started(t0);
+            tracker.ended(t0);
+            feed(&mut tracker, "+");
+            tracker.look_soon(t0 + ended);
+            assert_eq!(tracker.next_start(), Some(t0 + look));
+        }
     }
 
     #[test]
