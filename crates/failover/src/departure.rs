@@ -70,7 +70,9 @@ impl Role {
         let is_needed = self.anycast.is_draining();
         if self.departure.waits && !is_needed && !self.departure.routers.iter().any(needed) {
             self.departure.waits = false;
-            self.frame.handed_over();
+            let routers = &self.departure.routers;
+            let stays = |router: &RouterId| self.engine.state(*router) == Some(State::Master);
+            self.frame.handed_over(!routers.is_empty() && routers.iter().all(stays));
         }
     }
 

@@ -45,7 +45,9 @@ pub(crate) enum Command {
     Reload(WorkerConfig),
     Stop(Duration),
     /// For a proxy that waits.
-    HandedOver,
+    HandedOver {
+        in_vain: bool,
+    },
     /// Another process is about to take our place.
     InterruptChecks,
 }
@@ -203,8 +205,8 @@ impl Engine {
                 }
                 Ok(Command::Reload(_)) => {}
                 Ok(Command::Stop(within)) => self.begin_stop(within),
-                Ok(Command::HandedOver) => {
-                    self.trackers.handed_over(&mut self.outbox, Instant::now());
+                Ok(Command::HandedOver { in_vain }) => {
+                    self.trackers.handed_over(in_vain, &mut self.outbox, Instant::now());
                 }
                 Ok(Command::InterruptChecks) => {
                     self.scripts.interrupt(&mut self.jobs, Instant::now());

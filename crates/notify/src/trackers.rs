@@ -63,8 +63,8 @@ impl Trackers {
     }
 
     /// The VRRP role has handed over, for a proxy that waits.
-    pub(crate) fn handed_over(&mut self, outbox: &mut Outbox, now: Instant) {
-        self.proxies.handed_over(outbox, now);
+    pub(crate) fn handed_over(&mut self, in_vain: bool, outbox: &mut Outbox, now: Instant) {
+        self.proxies.handed_over(in_vain, outbox, now);
     }
 
     /// A notify script runs, which may restart a proxy until then; `None`: there is none.

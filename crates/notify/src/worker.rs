@@ -90,9 +90,9 @@ impl Worker {
     }
 
     /// Everything was handed over that depends on the proxy which is going to stop
-    /// ([`Report::ProxyLeaves`]): it may.
-    pub fn handed_over(&self) {
-        self.send(Command::HandedOver);
+    /// ([`Report::ProxyLeaves`]): it may. `in_vain`: nobody took anything.
+    pub fn handed_over(&self, in_vain: bool) {
+        self.send(Command::HandedOver { in_vain });
     }
 
     /// Ends the runs of checks with all their processes, because this process is about to be replaced. If it is

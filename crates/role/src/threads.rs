@@ -115,10 +115,10 @@ impl Frame {
         std::mem::take(&mut self.proxy_reports)
     }
 
-    /// Everything was handed over for a proxy that waits.
-    pub fn handed_over(&self) {
+    /// Everything was handed over for a proxy that waits. `in_vain`: nobody took anything.
+    pub fn handed_over(&self, in_vain: bool) {
         if let Some(worker) = &self.worker {
-            worker.handed_over();
+            worker.handed_over(in_vain);
         }
     }
 

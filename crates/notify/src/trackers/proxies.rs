@@ -129,8 +129,8 @@ impl Proxies {
     }
 
     /// The VRRP role has handed over: the proxy that waits may stop.
-    pub(super) fn handed_over(&mut self, outbox: &mut Outbox, now: Instant) {
-        self.trackers.handed_over();
+    pub(super) fn handed_over(&mut self, in_vain: bool, outbox: &mut Outbox, now: Instant) {
+        self.trackers.handed_over(in_vain, now);
         self.settle(outbox, now);
     }
 

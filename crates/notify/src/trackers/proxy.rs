@@ -11,6 +11,7 @@
 //!
 //! A part that is lost while a notify script runs has the grace to come back, and nothing is handed over. Many
 //! such scripts restart the proxy: each transition would cause the next one, and no node would stay MASTER.
+//! It has the grace too after a handover in which nobody took over: a FAULT would add an election to a restart.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -91,7 +92,7 @@ pub(crate) struct ProxyTrackers {
     handing_over: bool,
     /// Until when a loss may be the work of a notify script that runs.
     script_until: Option<Instant>,
-    /// Until when such a loss is not reported.
+    /// Until when such a loss is not reported, or one for which nobody took over.
     excused_until: Option<Instant>,
 }
 
@@ -160,11 +161,14 @@ impl ProxyTrackers {
         self.peers.remove(&peer);
     }
 
-    /// The VRRP role has handed over what it could.
-    pub(crate) fn handed_over(&mut self) {
+    /// The VRRP role has handed over what it could. `in_vain`: nobody took anything.
+    pub(crate) fn handed_over(&mut self, in_vain: bool, now: Instant) {
         for Proxy { state, .. } in self.peers.values_mut() {
             if matches!(state, State::Leaving { asked: true, .. }) {
                 *state = State::Released { told: false };
+                if in_vain {
+                    self.excused_until.get_or_insert(now + self.grace);
+                }
             }
         }
     }
@@ -425,9 +429,32 @@ mod tests {
         trackers.told(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         assert_eq!(decide(&mut trackers, now), [""; 0], "once, and it serves meanwhile");
-        trackers.handed_over();
+        trackers.handed_over(false, now);
         let all = ["-haproxy", "-backend app", "handed over", "release 1"];
         assert_eq!(decide(&mut trackers, now), all);
+    }
+
+    #[test]
+    fn a_restart_for_which_nobody_took_over_is_no_failure() {
+        let now = Instant::now();
+        let restarting = || {
+            let mut trackers = serving(now);
+            trackers.told(1, both(), true);
+            assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
+            trackers.handed_over(true, now);
+            assert_eq!(decide(&mut trackers, now), ["release 1"]);
+            trackers.closed(1);
+            assert_eq!(decide(&mut trackers, now), [""; 0]);
+            trackers
+        };
+        let mut trackers = restarting();
+        trackers.connected(2, now);
+        trackers.told(2, both(), false);
+        assert_eq!(decide(&mut trackers, now), ["handed over"]);
+        // It does not come back.
+        let mut trackers = restarting();
+        assert_eq!(trackers.deadline(), Some(now + GRACE));
+        assert_eq!(decide(&mut trackers, now + GRACE), ["-haproxy", "-backend app", "handed over"]);
     }
 
     #[test]
@@ -464,7 +491,7 @@ mod tests {
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         trackers.script_runs(Some(now + GRACE));
         assert_eq!(decide(&mut trackers, now), [""; 0]);
-        trackers.handed_over();
+        trackers.handed_over(false, now);
         let all = ["-haproxy", "-backend app", "handed over", "release 1"];
         assert_eq!(decide(&mut trackers, now), all);
     }
@@ -477,7 +504,7 @@ mod tests {
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         trackers.closed(1);
         assert_eq!(decide(&mut trackers, now), ["-haproxy", "-backend app", "handed over"]);
-        trackers.handed_over();
+        trackers.handed_over(false, now);
         assert_eq!(decide(&mut trackers, now), [""; 0]);
     }
 
@@ -547,7 +574,7 @@ mod tests {
         assert_eq!(decide(&mut trackers, now), [""; 0]);
         trackers.told(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
-        trackers.handed_over();
+        trackers.handed_over(false, now);
         let all = ["-haproxy", "-backend app", "handed over", "release 1"];
         assert_eq!(decide(&mut trackers, now), all);
     }

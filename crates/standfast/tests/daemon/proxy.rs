@@ -266,6 +266,25 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
     assert!(!play.has_moved(since), "the address moved");
 }
 
+/// The proxies of both nodes are restarted at the same time, as a playbook does it.
+fn a_restart_without_a_successor_moves_nothing(play: &mut Play) {
+    let config = vrrp(1, 150).replace("global_defs {", "global_defs {\n    track_proxy_grace 30");
+    let daemon = play.cluster.program(1, "keepalived").expect("it runs");
+    play.cluster.lab().write(1, &daemon.subject().config, &config).expect("a file");
+    let since = play.now();
+    daemon.reload();
+    assert!(daemon.wait_line("Reload complete", since, LIMIT).is_some());
+
+    let since = play.now();
+    for number in [2, 1] {
+        let ended = play.cluster.program(number, "haproxy").expect("it runs").stop(LIMIT);
+        assert!(ended.is_some(), "the proxy waits for ever");
+    }
+    play.start_proxy();
+    assert!(!play.has_moved(since), "the address was away");
+    play.cluster.restart(2, "haproxy").expect("a proxy");
+}
+
 /// The backend of n1 is down, and its proxy is restarted: the first check takes longer than an election.
 fn a_new_proxy_without_servers_moves_nothing(play: &mut Play) {
     let haproxy = play.cluster.program(1, "haproxy").expect("it runs").subject().clone();
@@ -363,5 +382,6 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(page.contains("<b>servers/web</b> is DOWN"), "{page}");
     play.settled(1, play.now());
 
+    a_restart_without_a_successor_moves_nothing(&mut play);
     a_restart_by_a_script_moves_nothing(&mut play);
 }
