@@ -511,7 +511,7 @@ impl Context<'_> {
         becomes: String,
         help: &'static str,
     ) {
-        let is_default = tracked.weight_at.0.is_none();
+        let is_default = tracked.weight_at.0.is_none() && tracked.weight.value == 1;
         let weight = if is_default { "the default weight 1" } else { "a weight" };
         let mut diagnostic = Language::Conflict
             .warning(format!("`{}` has {weight}, and {why}", tracked.name))

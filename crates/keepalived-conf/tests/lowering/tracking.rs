@@ -83,6 +83,9 @@ fn an_owner_and_a_sync_group_ignore_weights() {
     let lowered = read(&(script.clone() + &router(&format!("priority 255\n{track}"))));
     let tracks = &lowered.model.vrrp[0].tracks;
     assert_eq!((tracks.all().count(), weights(&tracks.files)), (1, vec![0]), "1 is the default");
+    for told in ["`a` has a weight", "`f` has the default weight 1"] {
+        assert!(lowered.diagnostics.iter().any(|it| it.message.starts_with(told)), "{told}");
+    }
     let group = |more: &str| {
         let second = router("").replace("instance V", "instance W").replace("_id 5", "_id 6");
         let text = format!(
