@@ -30,6 +30,9 @@ const BEAT: Duration = Duration::from_secs(1);
 /// So many beats later one that has not answered hangs. Beats are counted instead of time: if we were
 /// held up ourselves, it has had no chance to answer.
 const PATIENCE: u8 = 4;
+/// The longest grace after a handover in which nobody took over: about an election. Another node may be ready a
+/// moment later, which a MASTER does not hear, and this proxy may never come back.
+const LONGEST_IN_VAIN: Duration = Duration::from_secs(4);
 
 /// What has to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,7 +170,7 @@ impl ProxyTrackers {
             if matches!(state, State::Leaving { asked: true, .. }) {
                 *state = State::Released { told: false };
                 if in_vain {
-                    self.excused_until.get_or_insert(now + self.grace);
+                    self.excused_until.get_or_insert(now + self.grace.min(LONGEST_IN_VAIN));
                 }
             }
         }
@@ -455,6 +458,20 @@ mod tests {
         let mut trackers = restarting();
         assert_eq!(trackers.deadline(), Some(now + GRACE));
         assert_eq!(decide(&mut trackers, now + GRACE), ["-haproxy", "-backend app", "handed over"]);
+    }
+
+    #[test]
+    fn a_long_grace_does_not_keep_the_address_at_a_proxy_that_was_stopped() {
+        let now = Instant::now();
+        let mut trackers = serving(now);
+        trackers.configure(&both(), GRACE * 30);
+        trackers.told(1, both(), true);
+        assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
+        trackers.handed_over(true, now);
+        assert_eq!(decide(&mut trackers, now), ["release 1"]);
+        trackers.closed(1);
+        let all = ["-haproxy", "-backend app", "handed over"];
+        assert_eq!(decide(&mut trackers, now + LONGEST_IN_VAIN), all);
     }
 
     #[test]
