@@ -73,6 +73,8 @@ pub(crate) struct ConnectSpec {
     pub listener: Option<Listener>,
     /// An expression asks how its TLS session began.
     pub watched: bool,
+    /// The number of the configuration that has asked for it.
+    pub generation: u64,
 }
 
 /// Where a connection leads.
@@ -145,6 +147,8 @@ impl PartialEq for ConnectSpec {
             watched,
             // A server of FastCGI is another `owner` after each reload.
             listener: _,
+            // The others tell whether it is still good for a later one.
+            generation: _,
         } = self;
         // `memcmp` with AVX-512 is very slow for empty vectors, whose pointers lead to no page.
         let no_header = header.is_empty() && other.header.is_empty();
@@ -206,6 +210,7 @@ impl ConnectSpec {
             protocol: Protocol::Plain,
             listener: None,
             watched: txn.world.config.needs.contains(Needs::KEYS),
+            generation: txn.world.generation,
         };
         let own = server.and_then(|server| server.config.source.as_ref());
         if let Some(source) = own.or(back.config.source.as_ref()) {
