@@ -478,7 +478,8 @@ type StickKey = (Arc<balance::stick::Table>, balance::stick::Key);
 pub(crate) fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc<str>> {
     let address = || server.address();
     let address = table.settings().by_address.then(address).flatten()?;
-    Some(format!("{}:{}", address.ip(), address.port()).into())
+    let sign = if address.port() == 0 && server.port_or_offset() >= 0 { "+" } else { "" };
+    Some(format!("{}:{sign}{}", address.ip(), server.port_or_offset()).into())
 }
 
 fn stick_key(

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use balance::health::Event;
 use haproxy_cfg::States;
-use haproxy_cfg::model::server::{Host, Server};
+use haproxy_cfg::model::server::{Host, Port, Server};
 
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::transaction::time;
@@ -172,6 +172,9 @@ fn put_back(server: &ServerState, fields: &[&str]) {
     let saved =
         saved.filter(|ip| !ip.is_unspecified() || server.config.address.host != Host::AsAsked);
     let port = fields.get(18).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
+    // For a line with `:+1` a file has the offset there.
+    let has_offset = matches!(server.config.address.port, Port::Offset(offset) if offset != 0);
+    let port = port.filter(|_| !has_offset || fields.get(CONFIGURED).is_some());
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
     // The C library finds any of a name's addresses first; the states belong to the one that `resolvers` chose.
     let is_followed = server.config.resolvers.is_some() && has_same_name(&server.config, fields);

@@ -18,7 +18,7 @@ use balance::health::Health;
 use balance::select::{Pool, Ticket};
 use balance::stick::Table;
 use haproxy_cfg::model::proxy::Mode;
-use haproxy_cfg::model::server::{Cookie, HashKey, Host, Server};
+use haproxy_cfg::model::server::{Cookie, HashKey, Host, Port, Server};
 use haproxy_cfg::model::{Config, Proxy};
 use sample::{xxh32, xxh64};
 
@@ -391,7 +391,7 @@ impl ServerState {
         let seed = match self.config.hash_key {
             HashKey::Id => return None,
             HashKey::Address => 0,
-            HashKey::AddressAndPort => avalanche(self.port().into()),
+            HashKey::AddressAndPort => avalanche(self.port_or_offset().cast_unsigned()),
         };
         Some(match self.address()?.ip() {
             IpAddr::V4(ip) => avalanche(seed.wrapping_add(u32::from_le_bytes(ip.octets()))),
@@ -427,6 +427,14 @@ impl ServerState {
         self.address().map_or_else(|| self.last_port.load(Ordering::Relaxed), |at| at.port())
     }
 
+    /// The same for what tells servers apart. Where it is the client's, this is the offset of the line (`:+1`).
+    pub(crate) fn port_or_offset(&self) -> i32 {
+        match (self.port(), self.config.address.port) {
+            (0, Port::Offset(offset)) => offset,
+            (port, _) => port.into(),
+        }
+    }
+
     /// The value of the cookie by which clients come back to it. With `dynamic` all proxies that share a
     /// key make the same one of its address.
     pub fn cookie(&self, settings: &Cookie) -> Option<Cow<'_, str>> {
@@ -446,7 +454,7 @@ impl ServerState {
             IpAddr::V4(ip) => scratch.extend(ip.octets()),
             IpAddr::V6(ip) => scratch.extend(ip.octets()),
         }
-        scratch.extend(u32::from(at.port()).to_be_bytes());
+        scratch.extend(self.port_or_offset().to_be_bytes());
         Some(xxh64(scratch, 0))
     }
 }

@@ -232,7 +232,7 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
     for proxy in proxies {
         for (place, server) in proxy.servers.iter().enumerate() {
             let seat = PoolView::of_server(proxy, place);
-            state_line(&mut out, proxy, server, seat.user_weight, now);
+            state_line(&mut out, proxy, server, place_of(server), seat.user_weight, now);
         }
     }
     Ok(out)
@@ -244,8 +244,10 @@ pub(crate) fn states(world: &World) -> String {
     for proxy in &world.proxies {
         for (place, server) in proxy.servers.iter().enumerate() {
             let seat = PoolView::of_server(proxy, place);
+            // An offset would look like a port that was ordered.
+            let at = (place_of(server).0, server.port().into());
             // Without the time, which changes always.
-            state_line(&mut out, proxy, server, seat.user_weight, Time::default());
+            state_line(&mut out, proxy, server, at, seat.user_weight, Time::default());
             out.pop();
             let own = lock(&server.health).own_bits();
             let port = first_port(&server.config);
@@ -256,19 +258,26 @@ pub(crate) fn states(world: &World) -> String {
     out
 }
 
-/// The address of a server, or a dash, and its port.
-fn place(server: &ServerState) -> (String, u16) {
-    (server.own_address().map_or_else(|| "-".to_owned(), |at| at.ip().to_string()), server.port())
+/// The address of a server, or a dash, and its port or offset. HAProxy writes a negative one without its sign too.
+fn place_of(server: &ServerState) -> (String, u32) {
+    let ip = server.own_address().map_or_else(|| "-".to_owned(), |at| at.ip().to_string());
+    (ip, server.port_or_offset().cast_unsigned())
 }
 
-fn state_line(out: &mut String, proxy: &ProxyState, server: &ServerState, weight: u32, now: Time) {
+fn state_line(
+    out: &mut String,
+    proxy: &ProxyState,
+    server: &ServerState,
+    (ip, port): (String, u32),
+    weight: u32,
+    now: Time,
+) {
     let config = &server.config;
     let health = lock(&server.health).clone();
     let (status, result) = lock(&server.checks.check).as_ref().map_or((1, 0), numbers);
     let (check, agent) = health.check_bits();
     // A server that the file has taken out of service is paused, with checks or without.
     let check = check | if health.is_maintained() && health.admin() & 4 != 0 { 8 } else { 0 };
-    let (ip, port) = place(server);
     // `_http._tcp.example.com` stands for the servers of an SRV record.
     let target = lock(&server.target).clone();
     let target = target.filter(|host| !host.is_empty() && server.address().is_some());
@@ -333,7 +342,7 @@ pub(super) fn connections(call: &mut Call<'_>) -> Answer {
     for proxy in proxies {
         for server in &proxy.servers {
             let config = &server.config;
-            let (ip, port) = place(server);
+            let (ip, port) = place_of(server);
             let idle = server.idle.count();
             let _ = writeln!(
                 out,

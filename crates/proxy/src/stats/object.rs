@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use balance::health::State;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::Mode;
-use haproxy_cfg::model::server::{Host, Port, Server};
+use haproxy_cfg::model::server::{Host, Server};
 
 use super::column::{B, F, L, S};
 use super::value::{Value, count, number, of, some, text};
@@ -162,14 +162,11 @@ pub(crate) fn frontend_limit(world: &World, proxy: &ProxyState) -> u32 {
 
 /// Where a server is, as statistics show it.
 pub(crate) fn address(server: &ServerState) -> String {
-    let now = server.address();
-    match (&server.config.address.host, now) {
+    let port = server.port_or_offset();
+    match (&server.config.address.host, server.own_address().map(|at| at.ip())) {
         (Host::Unix(_) | Host::Abstract(_), _) => "unix".to_owned(),
-        (_, Some(address)) => address.to_string(),
-        (Host::AsAsked, None) => match server.config.address.port {
-            Port::Fixed(port) => format!("0.0.0.0:{port}"),
-            Port::Offset(_) => "0.0.0.0:0".to_owned(),
-        },
+        (_, Some(ip)) if ip.is_ipv6() => format!("[{ip}]:{port}"),
+        (_, Some(ip)) => format!("{ip}:{port}"),
         (_, None) => String::new(),
     }
 }
