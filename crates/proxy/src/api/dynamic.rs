@@ -133,14 +133,16 @@ fn read_line(
     let track = at.and_then(|at| words.get(at + 1));
     let skipped = |place: &usize| at.is_some_and(|at| (at..at + 2).contains(place));
     let plain = words.iter().enumerate().filter(|(place, _)| !skipped(place)).map(|(_, word)| word);
-    let quoted: Vec<_> = plain.map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
+    let quote = |word: &str| format!("'{}'", word.replace('\'', "'\\''"));
+    let quoted: Vec<_> = plain.map(|word| quote(word)).collect();
     let bases = pem_files::bases(global);
     // Only whether the line needs a port is judged by these rules.
     let rules = match backend.checks.name_all_ports() {
         true => "    option tcp-check\n    tcp-check connect port 1\n",
         false => "",
     };
-    let text = format!("{bases}backend b\n{rules}    server '{name}' {}\n", quoted.join(" "));
+    let (section, name) = (quote(&backend.name), quote(name));
+    let text = format!("{bases}backend {section}\n{rules}    server {name} {}\n", quoted.join(" "));
     let path = PathBuf::from("runtime API");
     let here = library.with(&path, text);
     let options = Options { trusts_servers: global.trusts_servers, ..Options::default() };
