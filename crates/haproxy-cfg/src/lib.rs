@@ -125,6 +125,8 @@ pub struct Options {
     pub only_ipv4: bool,
     /// For a line that is added to a configuration: the version of that. `None`: the text says it.
     pub written_for: Option<WrittenFor>,
+    /// For a `server` line that is added to a backend: the checks of that need no port from it.
+    pub checks_name_ports: bool,
 }
 
 /// A keyword that is known and has no effect here.

@@ -258,12 +258,10 @@ fn state(
         })
         .collect();
     let dealt = dealt_names(before);
-    let probes = |it: &Proxy| it.options.keep_alive_server.then_some(it.options.probes_server);
-    let same_probes = old.is_some_and(|old| probes(&old.config) == probes(proxy));
     let servers: Vec<_> = (proxy.servers.iter().zip(&known))
         .map(|(it, known)| {
             let old = known.map(|(_, old)| old);
-            server_state(it, old, lasts(it), is_reload, &dealt, resolvers, same_probes)
+            server_state(it, old, lasts(it), is_reload, &dealt, resolvers)
         })
         .collect();
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
@@ -464,7 +462,6 @@ fn server_state(
     is_reload: bool,
     dealt: &HashSet<&str>,
     same_resolvers: &[&String],
-    same_probes: bool,
 ) -> Arc<ServerState> {
     if let Some(same) = old.filter(|old| Arc::ptr_eq(&old.config, server)) {
         return Arc::clone(same);
@@ -511,7 +508,7 @@ fn server_state(
         health,
         counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
         idle: old
-            .filter(|old| same_probes && keeps_connections(&old.config, server))
+            .filter(|_| keeps_connections(server))
             .map_or_else(Arc::default, |old| Arc::clone(&old.idle)),
         tls: server.tls.as_ref().filter(|tls| tls.traffic).map(|tls| {
             // Certificates are read anew only where settings changed, and sessions can go on.
@@ -527,13 +524,12 @@ fn server_state(
 /// Whether connections from before a change may serve on. The path of a unix socket may lead to another program by now,
 /// while the old one still answers. And one of HTTP/2 outlives requests that time out: if it is dead, it gets ever more.
 /// One of FastCGI logs by the old file, and occupies a process of the application even if no request can use it.
-fn keeps_connections(before: &Server, server: &Server) -> bool {
+fn keeps_connections(server: &Server) -> bool {
     let may_speak_http2 = server.protocol.as_deref() == Some("h2")
         || server.tls.iter().flat_map(|tls| &tls.alpn).any(|name| name == b"h2");
     !matches!(server.address.host, Host::Unix(_))
         && !may_speak_http2
         && server.protocol.as_deref() != Some("fcgi")
-        && before.user_timeout == server.user_timeout
 }
 
 /// Whether its line leads where the server is already: its port stays, which SRV records or an operator may have set. The

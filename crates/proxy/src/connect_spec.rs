@@ -6,9 +6,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use haproxy_cfg::model::bind::Verify;
-use haproxy_cfg::model::proxy::Dispatch;
+use haproxy_cfg::model::proxy::{Dispatch, TcpProbes};
 use haproxy_cfg::model::server::{
     Address, Host, Port, ProxyProtocol, Server, UseSource, WebSocket,
 };
@@ -49,6 +50,10 @@ pub(crate) struct ConnectSpec {
     pub from: Option<SocketAddr>,
     /// `tune.rcvbuf.server` and `tune.sndbuf.server`
     pub buffers: (Option<u32>, Option<u32>),
+    /// `tcp-ut`
+    pub user_timeout: Option<Duration>,
+    /// `option srvtcpka`
+    pub probes: Option<TcpProbes>,
     /// Its port may also be any one up to this.
     pub last_port: Option<u16>,
     /// `usesrc`: that address is not ours.
@@ -134,6 +139,8 @@ impl PartialEq for ConnectSpec {
             via,
             from,
             buffers,
+            user_timeout,
+            probes,
             last_port,
             transparent,
             interface,
@@ -158,6 +165,8 @@ impl PartialEq for ConnectSpec {
             && *via == other.via
             && *from == other.from
             && *buffers == other.buffers
+            && *user_timeout == other.user_timeout
+            && *probes == other.probes
             && *last_port == other.last_port
             && *transparent == other.transparent
             && *interface == other.interface
@@ -192,6 +201,7 @@ impl ConnectSpec {
             None => To::Ip(place(txn, server, address)?),
         };
         let tune = &txn.world.config.global.tune;
+        let options = &back.config.options;
         let mut spec = Self {
             owner: server.map_or_else(|| Arc::as_ptr(&back.back).addr(), owner),
             to,
@@ -199,6 +209,8 @@ impl ConnectSpec {
             from: None,
             last_port: None,
             buffers: (tune.server_receive, tune.server_send),
+            user_timeout: server.and_then(|server| server.config.user_timeout),
+            probes: options.keep_alive_server.then_some(options.probes_server),
             transparent: false,
             interface: None,
             namespace: server.and_then(|server| namespace(txn, server)),

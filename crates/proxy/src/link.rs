@@ -534,14 +534,12 @@ fn tcp_socket(
             }
         })?;
     }
-    if let Some(server) = server
-        && server.config.user_timeout.is_some()
-    {
-        raw.set_tcp_user_timeout(server.config.user_timeout)?;
+    if spec.user_timeout.is_some() {
+        raw.set_tcp_user_timeout(spec.user_timeout)?;
     }
-    if back.config.options.keep_alive_server {
+    if let Some(probes) = &spec.probes {
         // As in HAProxy, a value that the system refuses keeps nobody from the server.
-        let _ = stream::probe(&raw, &back.config.options.probes_server);
+        let _ = stream::probe(&raw, probes);
     }
     // With `tfo` nothing leaves before the first write, and only the first read tells whether anybody is there.
     let retry = &back.config.retry_on;

@@ -17,7 +17,7 @@ use crate::saved;
 
 /// Checks of servers without a port need one from somewhere else.
 pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
-    if proxy.checks.name_all_ports() {
+    if proxy.checks.name_all_ports() || context.options.checks_name_ports {
         return;
     }
     for server in &proxy.servers {

@@ -136,16 +136,15 @@ fn read_line(
     let quote = |word: &str| format!("'{}'", word.replace('\'', "'\\''"));
     let quoted: Vec<_> = plain.map(|word| quote(word)).collect();
     let bases = pem_files::bases(global);
-    // Only whether the line needs a port is judged by these rules.
-    let rules = match backend.checks.name_all_ports() {
-        true => "    option tcp-check\n    tcp-check connect port 1\n",
-        false => "",
-    };
     let (section, name) = (quote(&backend.name), quote(name));
-    let text = format!("{bases}backend {section}\n{rules}    server {name} {}\n", quoted.join(" "));
+    let text = format!("{bases}backend {section}\n    server {name} {}\n", quoted.join(" "));
     let path = PathBuf::from("runtime API");
     let here = library.with(&path, text);
-    let options = Options { trusts_servers: global.trusts_servers, ..Options::default() };
+    let options = Options {
+        trusts_servers: global.trusts_servers,
+        checks_name_ports: backend.checks.name_all_ports(),
+        ..Options::default()
+    };
     let loaded = haproxy_cfg::load(&[path], &options, &here);
     let found = loaded.config.as_ref().and_then(|config| config.proxies.first()?.servers.first());
     let mut server = (**found.ok_or_else(|| {

@@ -159,6 +159,7 @@ pub(super) fn load(options: &Options, world: &dyn Environment, size: usize) -> h
         own_ports: options.own_ports,
         only_ipv4: options.only_ipv4,
         written_for: None,
+        checks_name_ports: false,
     };
     haproxy_cfg::load(&options.files, &reading, world)
 }
