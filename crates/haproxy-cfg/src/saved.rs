@@ -10,6 +10,7 @@ use crate::Environment;
 use crate::model::Config;
 use crate::model::check::ServerCheck;
 use crate::model::proxy::ServerState;
+use crate::model::server::Server;
 
 /// Addresses in all files that were asked for.
 #[derive(Debug, Default)]
@@ -156,10 +157,14 @@ pub(crate) fn restore_checks(config: &mut Config) {
 pub fn restore_tls(config: &mut Config, states: Option<&str>) {
     const COLUMN: usize = 20;
     let states = states.map_or_else(|| States::of(config), States::parse);
+    // As in HAProxy, a line that has lost every word for TLS stays in clear text.
+    let is_ready = |it: &Server| {
+        let is_off = it.tls.as_ref().is_some_and(|tls| !tls.traffic);
+        is_off && (it.had_tls || it.check.tls == Some(true))
+    };
     let mut switched = Vec::new();
     for (at, proxy) in config.proxies.iter().enumerate() {
-        let servers = proxy.servers.iter().enumerate();
-        for (place, server) in servers.filter(|(_, it)| it.had_tls && it.no_tls) {
+        for (place, server) in proxy.servers.iter().enumerate().filter(|(_, it)| is_ready(it)) {
             let line = states.line(&proxy.name, &server.name);
             if line.and_then(|line| line.get(COLUMN)) == Some(&"1") {
                 switched.push((at, place));
