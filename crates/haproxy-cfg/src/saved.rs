@@ -44,7 +44,7 @@ fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
     let text = String::from_utf8_lossy(&text);
     let mut addresses = HashMap::new();
     for line in whole_lines(&text) {
-        let fields: Vec<_> = line.split_ascii_whitespace().collect();
+        let fields = columns(line);
         let (Some(backend), Some(server)) = (fields.get(1), fields.get(3)) else { continue };
         let Some(ip) = fields.get(4).and_then(|ip| ip.parse().ok()) else { continue };
         // The name, and that of a service that led to it.
@@ -58,6 +58,11 @@ fn read(environment: &dyn Environment, file: &Path) -> HashMap<String, IpAddr> {
 /// Without a last one that a full disk has cut off: its port may have lost digits.
 fn whole_lines(text: &str) -> impl Iterator<Item = &str> {
     text.split_inclusive('\n').filter(|line| line.ends_with('\n'))
+}
+
+/// Those of a line, without a comment: its words would pass for the columns that only masters add.
+fn columns(line: &str) -> Vec<&str> {
+    line.split_ascii_whitespace().take_while(|word| !word.starts_with('#')).collect()
 }
 
 /// The lines of a state file by backend and server, cut into columns.
@@ -98,8 +103,7 @@ impl<'a> States<'a> {
         if lines.next().map(str::trim) != Some(Self::VERSION) {
             return;
         }
-        for line in lines.filter(|line| !line.starts_with('#')) {
-            let columns: Vec<_> = line.split_ascii_whitespace().collect();
+        for columns in lines.map(columns) {
             if let [_, backend, _, server, ..] = columns[..]
                 && only.is_none_or(|only| only == backend)
             {
