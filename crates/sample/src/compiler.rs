@@ -591,8 +591,8 @@ impl<'a> Compiler<'a> {
             read => read?,
         };
         // As in HAProxy these end a line. Scripts append to lines of Windows, and a crash leaves zeros.
-        let lines =
-            text.lines().filter_map(|line| line.split(['\r', '\0']).next()).map(str::trim_start);
+        let lines = text.lines().filter_map(|line| line.split(['\r', '\0']).next());
+        let lines = lines.map(|line| line.trim_start_matches([' ', '\t']));
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         let kind = if is_map { "map" } else { "acl" };
         let about = format!("pattern loaded from file '{path}' used by {kind}");
