@@ -68,7 +68,7 @@ impl World {
         maxconn: Option<u32>,
     ) -> Self {
         let has_other_limit = maxconn.is_some();
-        let maxconn = maxconn.unwrap_or_else(|| process.maxconn.load(Ordering::Relaxed));
+        let maxconn = maxconn.unwrap_or_else(|| process.hard_maxconn.load(Ordering::Relaxed));
         let fullconns = fullconns(&config, maxconn);
         let stuck_to = stuck_to(&config);
         let states = is_reload.then(|| States::of(&config));

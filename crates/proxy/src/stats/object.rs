@@ -154,7 +154,7 @@ pub(super) fn objects_of<'a>(
 /// How many sessions a frontend may have.
 pub(crate) fn frontend_limit(world: &World, proxy: &ProxyState) -> u32 {
     match proxy.maxconn.load(Relaxed) {
-        0 => proxy.config.maxconn.unwrap_or_else(|| world.process.maxconn.load(Relaxed)),
+        0 => proxy.config.maxconn.unwrap_or_else(|| world.process.hard_maxconn.load(Relaxed)),
         NOBODY => 0,
         limit => limit,
     }
