@@ -20,7 +20,7 @@ use crate::value::{
     AMOUNT, COUNT, Choice as _, DELAY, FILE, FOLDER, LIMIT, NAME, NUMBER, ON, ON_OFF, SECONDS,
     SIZE, SWITCH, TIME, TIMEOUT, UNSIGNED, Value, push, put, range, set, text, words,
 };
-use crate::{address, bind, log, tls};
+use crate::{address, bind, header_case, log, tls};
 
 /// The size of a window of HTTP/2.
 const WINDOW: Value = range(0, i32::MAX as u64);
@@ -168,21 +168,11 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("zero-warning", ON, |it| &mut it.zero_warning),
     field("h1-accept-payload-with-any-method", ON, |it| &mut it.any_payload),
     key("h1-case-adjust", "<from> <to>", ANY, |_, it, args| {
-        let (from, to) = (args.text("<from> and <to>")?, args.text("<from> and <to>")?);
-        it.header_case.push((from.to_lowercase(), to));
-        Ok(())
+        let (from, to) = (args.need("<from> and <to>")?, args.need("<from> and <to>")?);
+        push(&mut it.header_case, header_case::pair(&from.text, &to.text, to))
     }),
     key("h1-case-adjust-file", "<file>", ANY, |context, it, args| {
-        let word = args.need("a file")?;
-        let text = context.file(word, &word.text)?;
-        for line in String::from_utf8_lossy(&text).lines() {
-            let mut words = line.split_whitespace();
-            if let (Some(from), Some(to)) = (words.next(), words.next())
-                && !from.starts_with('#')
-            {
-                it.header_case.push((from.to_lowercase(), to.to_owned()));
-            }
-        }
+        it.header_case.extend(header_case::file(context, args.need("a file")?)?);
         Ok(())
     }),
     key("set-var", "<name> <expression>", ANY, |context, it, args| {

@@ -44,6 +44,7 @@ pub mod diagnostics;
 mod environment;
 mod fcgi;
 mod global;
+mod header_case;
 mod keyword;
 mod lexer;
 mod log;

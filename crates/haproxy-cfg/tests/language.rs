@@ -43,6 +43,19 @@ fn a_window_may_follow_the_algorithm_of_quic() {
 }
 
 #[test]
+fn adjusting_the_case_renames_no_field() {
+    for (to, is_good) in [("Content-Length", true), ("Content-Length:", false)] {
+        let pair = format!("content-length {to}");
+        for line in [&format!("h1-case-adjust {pair}"), "h1-case-adjust-file names"] {
+            let files = Memory::new().with("a.cfg", format!("global\n {line}\n"));
+            let files = files.with("names", format!("# a b\n{pair}\n"));
+            let loaded = load(&["a.cfg".into()], &Options::default(), &files);
+            assert_eq!(loaded.config.is_some(), is_good, "{line}: {to}");
+        }
+    }
+}
+
+#[test]
 fn setcap_ends_at_a_blank() {
     let config = read("global\n setcap cap_net_raw, cap_sys_admin").config.unwrap();
     assert_eq!(config.global.capabilities.len(), 1);
