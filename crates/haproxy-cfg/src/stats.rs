@@ -1,6 +1,6 @@
 //! `stats …` and `compression …` of proxies.
 
-use crate::arguments::Fault;
+use crate::arguments::{Args, Fault};
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::joined;
 use crate::keyword::place::ALL;
@@ -39,7 +39,20 @@ fn compression(draft: &mut Draft) -> &mut Compression {
     draft.proxy.compression.get_or_insert_with(Compression::default)
 }
 
-fn algorithms(draft: &mut Draft, args: &mut crate::arguments::Args<'_>) -> Result<(), Fault> {
+/// Without any, all types would be compressed.
+fn types(draft: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
+    let types = args.list();
+    if types.is_empty() {
+        return Err(args.missing("a type"));
+    }
+    compression(draft).types.extend(types.iter().map(|word| word.text.clone()));
+    Ok(())
+}
+
+fn algorithms(draft: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
+    if !args.goes_on() {
+        return Err(args.missing("an algorithm"));
+    }
     while args.goes_on() {
         let algorithm = args.choice(&[
             ("identity", Algorithm::Identity),
@@ -128,14 +141,8 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     ),
     key("compression algo", "<algorithm>…", ALL, |_, draft, args| algorithms(draft, args)),
     key("compression algo-res", "<algorithm>…", ALL, |_, draft, args| algorithms(draft, args)),
-    key("compression type", "<type>…", ALL, |_, draft, args| {
-        compression(draft).types.extend(args.list().iter().map(|word| word.text.clone()));
-        Ok(())
-    }),
-    key("compression type-res", "<type>…", ALL, |_, draft, args| {
-        compression(draft).types.extend(args.list().iter().map(|word| word.text.clone()));
-        Ok(())
-    }),
+    key("compression type", "<type>…", ALL, |_, draft, args| types(draft, args)),
+    key("compression type-res", "<type>…", ALL, |_, draft, args| types(draft, args)),
     field_in("compression minsize-res", ALL, SIZE, |it| &mut compression(it).least),
     key("compression offload", "", ALL, |context, draft, args| {
         if context.section == "defaults" {

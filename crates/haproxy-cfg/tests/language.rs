@@ -56,6 +56,13 @@ fn adjusting_the_case_renames_no_field() {
 }
 
 #[test]
+fn the_lists_of_compression_are_not_empty() {
+    for rest in ["type", "type \"$UNSET\"", "algo", "algo \"$UNSET\""] {
+        assert!(read(&format!("backend a\n compression {rest}")).config.is_none(), "{rest}");
+    }
+}
+
+#[test]
 fn setcap_ends_at_a_blank() {
     let config = read("global\n setcap cap_net_raw, cap_sys_admin").config.unwrap();
     assert_eq!(config.global.capabilities.len(), 1);
