@@ -268,6 +268,7 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
 
 /// The proxies of both nodes are restarted at the same time, as a playbook does it.
 fn a_restart_without_a_successor_moves_nothing(play: &mut Play) {
+    // As much time as can be had for the start: 4 s of this count.
     let config = vrrp(1, 150).replace("global_defs {", "global_defs {\n    track_proxy_grace 30");
     let daemon = play.cluster.program(1, "keepalived").expect("it runs");
     play.cluster.lab().write(1, &daemon.subject().config, &config).expect("a file");
