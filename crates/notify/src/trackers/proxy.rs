@@ -437,41 +437,37 @@ mod tests {
         assert_eq!(decide(&mut trackers, now), all);
     }
 
-    #[test]
-    fn a_restart_for_which_nobody_took_over_is_no_failure() {
-        let now = Instant::now();
-        let restarting = || {
-            let mut trackers = serving(now);
-            trackers.told(1, both(), true);
-            assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
-            trackers.handed_over(true, now);
-            assert_eq!(decide(&mut trackers, now), ["release 1"]);
-            trackers.closed(1);
-            assert_eq!(decide(&mut trackers, now), [""; 0]);
-            trackers
-        };
-        let mut trackers = restarting();
-        trackers.connected(2, now);
-        trackers.told(2, both(), false);
-        assert_eq!(decide(&mut trackers, now), ["handed over"]);
-        // It does not come back.
-        let mut trackers = restarting();
-        assert_eq!(trackers.deadline(), Some(now + GRACE));
-        assert_eq!(decide(&mut trackers, now + GRACE), ["-haproxy", "-backend app", "handed over"]);
-    }
-
-    #[test]
-    fn a_long_grace_does_not_keep_the_address_at_a_proxy_that_was_stopped() {
-        let now = Instant::now();
+    /// The proxy has stopped, and nobody took over.
+    fn left_in_vain(grace: Duration, now: Instant) -> ProxyTrackers {
         let mut trackers = serving(now);
-        trackers.configure(&both(), GRACE * 30);
+        trackers.configure(&both(), grace);
         trackers.told(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
         trackers.handed_over(true, now);
         assert_eq!(decide(&mut trackers, now), ["release 1"]);
         trackers.closed(1);
-        let all = ["-haproxy", "-backend app", "handed over"];
-        assert_eq!(decide(&mut trackers, now + LONGEST_IN_VAIN), all);
+        assert_eq!(decide(&mut trackers, now), [""; 0]);
+        trackers
+    }
+
+    #[test]
+    fn a_restart_for_which_nobody_took_over_is_no_failure() {
+        let now = Instant::now();
+        let mut trackers = left_in_vain(GRACE, now);
+        trackers.connected(2, now);
+        trackers.told(2, both(), false);
+        assert_eq!(decide(&mut trackers, now), ["handed over"]);
+    }
+
+    #[test]
+    fn a_stop_for_which_nobody_took_over_counts_after_the_grace_or_an_election() {
+        let now = Instant::now();
+        for (grace, wait) in [(GRACE, GRACE), (GRACE * 30, LONGEST_IN_VAIN)] {
+            let mut trackers = left_in_vain(grace, now);
+            assert_eq!(trackers.deadline(), Some(now + wait));
+            let all = ["-haproxy", "-backend app", "handed over"];
+            assert_eq!(decide(&mut trackers, now + wait), all);
+        }
     }
 
     #[test]
