@@ -59,6 +59,18 @@ impl Receiver {
         batch.receive(self.0.as_fd())
     }
 
+    /// Lets packets leave from an address that no interface has.
+    ///
+    /// # Errors
+    /// IPv4 needs `CAP_NET_RAW` or `CAP_NET_ADMIN` for that.
+    pub fn allow_any_source(&self, family: Family) -> io::Result<()> {
+        let (level, option) = match family {
+            Family::V4 => (libc::IPPROTO_IP, libc::IP_TRANSPARENT),
+            Family::V6 => (libc::IPPROTO_IPV6, libc::IPV6_FREEBIND),
+        };
+        ffi::set_option(self.0.as_fd(), level, option, 1)
+    }
+
     /// As [`Sender::send`], but from this port.
     pub fn send(&self, packets: &[Packet<'_>]) -> Vec<SendFailure> {
         send(self.0.as_fd(), packets)

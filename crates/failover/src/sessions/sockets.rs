@@ -73,7 +73,7 @@ impl Sockets {
             if self.receivers.contains_key(&token) {
                 continue;
             }
-            match open(token, family, hops.port(), events) {
+            match open(token, family, hops, events) {
                 Ok(receiver) => {
                     self.receivers.insert(token, receiver);
                     self.refused.remove(&token);
@@ -176,8 +176,14 @@ impl Sockets {
     }
 }
 
-fn open(token: u64, family: Family, port: u16, events: &EventLoop) -> io::Result<Receiver> {
-    let receiver = Receiver::open(family, port)?;
+fn open(token: u64, family: Family, hops: Hops, events: &EventLoop) -> io::Result<Receiver> {
+    let receiver = Receiver::open(family, hops.port())?;
+    // A MASTER whose source address is away for a moment goes on with its adverts, and must not seem dead.
+    if hops == Hops::Private
+        && let Err(error) = receiver.allow_any_source(family)
+    {
+        log::debug!("BFD packets need their source address: {error}");
+    }
     events.register(&receiver, Token(token), Interest::Readable)?;
     Ok(receiver)
 }

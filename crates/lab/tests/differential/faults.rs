@@ -43,6 +43,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("address_deleted_by_somebody", address_deleted),
     Scenario::new("address_deleted_while_backup_is_away", address_deleted_alone),
     Scenario::new("own_address_removed_and_back", own_address).alone(),
+    Scenario::new("unicast_source_is_away_for_a_moment", source_away).standfast_only(),
     Scenario::new("direct_cable_dies_with_the_master", direct_cable).links(2).alone(),
     Scenario::new("interface_set_down_and_up", interface_down),
     Scenario::new("client_sees_planned_stop", planned_stop),
@@ -113,6 +114,22 @@ fn filter_closes(stage: &mut Stage, node: usize, hooks: &[&str], passes: &str) {
     nft(stage, "delete table inet closed\n");
     stage.pass(1, 1, high.interval());
     stage.quiet(2, VIP, closed);
+}
+
+/// A network manager takes the master's own address and sets it again. Nobody takes over: the master would not hear
+/// of it, and the clients would stay with the backup.
+fn source_away(stage: &mut Stage) {
+    let high = Conf::v2().unicast(1, &[1, 2]).priority(150);
+    let started = stage.start(1, &high);
+    stage.gets(1, VIP, started, high.down());
+    stage.start(2, &Conf::v2().unicast(2, &[1, 2]));
+    await_watch(stage);
+    let removed = stage.lab.now();
+    stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
+    std::thread::sleep(s(1.0));
+    stage.lab.node(1).command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
+    stage.pass(1, 1, high.interval());
+    stage.quiet(2, VIP, removed);
 }
 
 /// As udev does with each new interface, where `sysctl.d` says so.
