@@ -23,7 +23,7 @@ const MAX_PER_TURN: usize = 32;
 /// Time between SIGTERM and SIGKILL for a run that timed out.
 const KILL_AFTER: Duration = Duration::from_secs(2);
 
-/// So long a script's file may be open for writing before that counts as a failure.
+/// So long a script's file may be open for writing, or be replaced, before that counts as a failure.
 const WRITING: Duration = Duration::from_secs(10);
 
 /// How long no check starts after an interruption.
@@ -50,7 +50,7 @@ pub(crate) struct ScriptTracker {
     /// Position of the second run within the interval, 0 < share ≤ 1.
     share: f64,
     running: bool,
-    /// Since when it cannot be started because its file is being written.
+    /// Since when it cannot be started because its file is being written or replaced.
     written_since: Option<Instant>,
 }
 
@@ -178,11 +178,10 @@ impl ScriptTracker {
 
     /// The program could not be started. A lack of processes or memory is the machine's, and says nothing of
     /// what the script checks: on all nodes at once it would take the addresses away. Nor does the moment in which
-    /// `cp` or `scp` writes a new version.
+    /// `cp` or `scp` writes a new version, or in which a script that has just succeeded is missing or not yet executable.
     fn not_started(&mut self, error: NotStarted, now: Instant) -> Option<TrackerReport> {
-        if error.is_shortage
-            || error.is_being_written && now < *self.written_since.get_or_insert(now) + WRITING
-        {
+        let may_pass = error.is_being_written || self.last == Some(true);
+        if error.is_shortage || may_pass && now < *self.written_since.get_or_insert(now) + WRITING {
             return None;
         }
         let (outcome, took) = (Outcome::NotStarted(error.reason), Some(Duration::ZERO));
@@ -462,7 +461,10 @@ mod tests {
         };
         let now = Instant::now();
         assert_eq!(tracker.not_started(error(true), now), None);
-        assert_eq!(tracker.not_started(error(false), now).unwrap().state, TrackerState::Down);
+        assert_eq!(tracker.not_started(error(false), now), None, "it may be being replaced");
+        let later = now + WRITING;
+        assert_eq!(tracker.not_started(error(true), later), None);
+        assert_eq!(tracker.not_started(error(false), later).unwrap().state, TrackerState::Down);
     }
 
     #[test]

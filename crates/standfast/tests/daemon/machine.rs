@@ -1,6 +1,8 @@
 //! What a configuration needs to know of the machine (scripts, users, keys) may be missing for a
 //! moment, or take its time: nothing is lost by that.
 
+use std::path::Path;
+
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
@@ -10,6 +12,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, wait_gone};
 pub(crate) const TESTS: &[Test] = &[
     ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
     ("a_script_that_is_being_written_has_not_failed", written_script),
+    ("a_script_that_is_being_replaced_has_not_failed", replaced_script),
     ("a_password_that_a_script_prints_is_not_told", printed_password),
     ("a_key_that_is_away_at_a_reload_stays", key),
     ("a_key_that_is_away_at_the_start_is_waited_for", late_key),
@@ -56,6 +59,20 @@ fn script(stage: &mut Stage) {
 }
 
 fn written_script(stage: &mut Stage) {
+    let open = |path: &Path| std::fs::OpenOptions::new().append(true).open(path).ok();
+    bears(stage, |path| wait_until(LIMIT, || open(path)).expect("it can be written"));
+}
+
+fn replaced_script(stage: &mut Stage) {
+    bears(stage, |path| {
+        // As `install` leaves it until it has been written.
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+        std::fs::set_permissions(path, mode).expect("it is there");
+    });
+}
+
+/// The address stays for three runs while this is done to a check.
+fn bears<T>(stage: &mut Stage, change: impl FnOnce(&Path) -> T) {
     stage.write("/run/check.sh", "#!/bin/sh\n");
     stage.write("/run/count.sh", "#!/bin/sh\necho >> /run/runs\n");
     let scripts = ["check", "count"].map(|name| {
@@ -64,8 +81,7 @@ fn written_script(stage: &mut Stage) {
     let tracks = "track_script {\n check\n count\n }\n priority";
     stage.start(&(scripts.concat() + &CONFIG.replace("priority", tracks)));
     let path = stage.lab.node(1).outside("/run/check.sh");
-    let open = || std::fs::OpenOptions::new().append(true).open(&path).ok();
-    let _writer = wait_until(LIMIT, open).expect("it can be written");
+    let _held = change(&path);
     let runs = || stage.lab.read(1, "/run/runs").len();
     let before = runs();
     assert!(wait_until(LIMIT, || (runs() >= before + 3).then_some(())).is_some());
