@@ -175,7 +175,10 @@ fn bfd(text: &mut Text, sessions: &[Session]) {
         for session in sessions {
             let name = session.name.as_deref().unwrap_or_default();
             let neighbor = session.neighbor.to_string();
-            family.add(&[("bfd", name), ("neighbor", &neighbor)], value(session));
+            // A neighbour may have the same link-local address on each VLAN.
+            let interface = session.interface.as_deref().unwrap_or_default();
+            let labels = [("bfd", name), ("neighbor", &neighbor), ("interface", interface)];
+            family.add(&labels, value(session));
         }
     };
     each(text.gauge("bfd_up", "1 if a BFD session is up"), &|it| {
@@ -345,9 +348,11 @@ mod tests {
     }
 
     #[test]
-    fn blocks_of_one_name_have_series_of_their_own() {
+    fn blocks_of_one_name_and_neighbours_of_one_address_have_series_of_their_own() {
         let mut status = everything();
         status.balancing.as_mut().unwrap().virtual_servers.extend_from_within(..);
+        let sessions = &mut status.failover.as_mut().unwrap().sessions;
+        sessions.push(Session { interface: Some("eth1".into()), ..sessions[0].clone() });
         let text = text(&status);
         assert_eq!(text.lines().collect::<BTreeSet<_>>().len(), text.lines().count(), "{text}");
     }
