@@ -2,8 +2,11 @@
 //! cause in their first lines? The plays are scenarios of `standfast lab --scenario`.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use libtest_mimic::{Arguments, Trial};
+use standfast_lab::cluster::Cluster;
+use standfast_lab::journal::wait_until;
 use standfast_lab::scenario::{ALL, Scenario};
 use standfast_lab::subject::Subject;
 use standfast_lab::teller::Teller;
@@ -33,5 +36,20 @@ fn play(scenario: &Scenario, subject: &Subject) -> Result<(), String> {
     let mut told = Vec::new();
     let played = scenario.play(&mut cluster, &mut Teller(&mut told));
     let told = String::from_utf8_lossy(&told);
-    played.map_err(|error| format!("{told}\n{error}"))
+    played.map_err(|error| format!("{told}\n{error}"))?;
+    if scenario.name == "descriptors" { answers_again(&cluster) } else { Ok(()) }
+}
+
+/// People take their time between two questions. The clients that wait must not get the descriptor that is kept for them.
+fn answers_again(cluster: &Cluster) -> Result<(), String> {
+    for _ in 0..2 {
+        // The proxy tries to accept ten times a second.
+        std::thread::sleep(Duration::from_millis(400));
+        let ask = || cluster.lab().node(1).told(&["/run/lab/standfast", "explain", "web"]).ok();
+        wait_until(Duration::from_secs(15), || {
+            ask().filter(|it| it.contains("no file descriptors"))
+        })
+        .ok_or_else(|| format!("a later question: {:?}", ask()))?;
+    }
+    Ok(())
 }

@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::UnixListener as StdListener;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -23,6 +23,7 @@ use status::proxy::{
     Traffic,
 };
 use status::requests::Batch;
+use sys::readiness::is_readable;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
@@ -100,8 +101,9 @@ pub(crate) fn start(listener: StdListener, proxy: Arc<dyn Running>) -> io::Resul
             // People ask when the process is out of descriptors: one is kept for them.
             let spare = Rc::new(RefCell::new(sys::null::open().ok()));
             loop {
-                let Ok((client, _)) = listener.accept().await else {
-                    if spare.take().is_none() {
+                let Ok((mut client, _)) = listener.accept().await else {
+                    // That fails also when nobody calls, and the proxy's clients take any descriptor that stays free.
+                    if !is_readable(&listener) || spare.take().is_none() {
                         tokio::time::sleep(Duration::from_millis(100)).await;
                     }
                     continue;
@@ -109,9 +111,13 @@ pub(crate) fn start(listener: StdListener, proxy: Arc<dyn Running>) -> io::Resul
                 let (proxy, spare) = (Arc::clone(&proxy), Rc::clone(&spare));
                 tokio::task::spawn_local(async move {
                     // A client that has gone needs no answer.
-                    let _ = talk(client, &*proxy).await;
-                    if spare.borrow().is_none() {
-                        spare.replace(sys::null::open().ok());
+                    let _ = talk(&mut client, &*proxy).await;
+                    if spare.borrow().is_none()
+                        && let Ok(client) = client.into_std()
+                    {
+                        // Its own descriptor is kept, and so is never free.
+                        let _ = client.shutdown(Shutdown::Both);
+                        spare.replace(Some(client.into()));
                     }
                 });
             }
@@ -177,10 +183,10 @@ impl Drop for Watching<'_> {
     }
 }
 
-async fn talk(client: UnixStream, proxy: &dyn Running) -> io::Result<()> {
+async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
     let process = Arc::clone(&proxy.world().process);
     let mut news = process.watchers.news.subscribe();
-    let (reading, mut writing) = client.into_split();
+    let (reading, mut writing) = client.split();
     let mut lines = BufReader::new(reading).lines();
     let mut watching: Option<Watching<'_>> = None;
     let mut tail: Option<Reader<'_>> = None;

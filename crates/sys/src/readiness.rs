@@ -36,14 +36,19 @@ impl Readiness {
         loop {
             let mut guard = self.0.readable().await?;
             // tokio reports each arrival once; a caller that does not read everything would hang.
-            let mut now = [PollFd::new(self.0.get_ref().as_fd(), PollFlags::POLLIN)];
-            if !matches!(poll(&mut now, PollTimeout::ZERO), Ok(0)) {
+            if is_readable(self.0.get_ref()) {
                 guard.retain_ready();
                 return Ok(());
             }
             guard.clear_ready();
         }
     }
+}
+
+/// Whether there is data, a client to accept, an end of file or an error. Does not wait.
+pub fn is_readable(descriptor: impl AsFd) -> bool {
+    let mut now = [PollFd::new(descriptor.as_fd(), PollFlags::POLLIN)];
+    !matches!(poll(&mut now, PollTimeout::ZERO), Ok(0))
 }
 
 /// An epoll set of many descriptors, each reported once when it becomes writable.
