@@ -87,11 +87,7 @@ fn bind_of(
 ) -> Result<crate::model::bind::Bind, Fault> {
     let words: Vec<Word> =
         std::iter::once(address).chain(defaults).chain(options).cloned().collect();
-    let bind = bind::line(context, &mut Args::new("bind", place, &words, Prefix::None))?;
-    if bind.accept_proxy {
-        context.not_acted_on("accept-proxy of peers", place);
-    }
-    Ok(bind)
+    bind::line(context, &mut Args::new("bind", place, &words, Prefix::None))
 }
 
 fn peer(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
@@ -108,9 +104,6 @@ fn peer(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     let mut line = Args::new(&args.keyword, place, words, args.prefix);
     let server = read(&it.defaults, context, &mut line)?;
     args.warnings.append(&mut line.warnings);
-    if server.send_proxy.is_some() {
-        context.not_acted_on("send-proxy of peers", place);
-    }
     it.peers.peers.push(server);
     Ok(())
 }

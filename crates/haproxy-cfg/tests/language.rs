@@ -550,13 +550,6 @@ fn a_log_format_may_ask_for_what_is_not_known_here() {
 }
 
 #[test]
-fn peers_are_told_that_they_have_no_proxy_headers() {
-    let loaded = read("peers p\n bind 127.0.0.1:1 accept-proxy\n server b 127.0.0.1:2 send-proxy");
-    let words: Vec<_> = loaded.not_acted_on.iter().map(|it| it.word.as_str()).collect();
-    assert_eq!(words, ["accept-proxy of peers", "send-proxy of peers"]);
-}
-
-#[test]
 fn an_or_needs_no_acl_before_it() {
     listen("http-request deny if or FALSE || || FALSE or");
     assert_eq!(read("backend a\n http-request deny if or or").verdict(), Verdict::Wrong);

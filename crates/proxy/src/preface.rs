@@ -1,11 +1,14 @@
 //! What stands before the first byte of a client whom another proxy passed on: NetScaler's header, then a PROXY
 //! header.
 
+use std::io;
 use std::net::SocketAddr;
+
+use tokio::io::AsyncReadExt as _;
 
 use crate::buffer::Buffer;
 use crate::clock::Millis;
-use crate::stream::Stream;
+use crate::stream::{Socket, Stream};
 use crate::timer::Timer;
 use crate::transaction::Transaction;
 use crate::{netscaler, proxy_protocol};
@@ -60,6 +63,26 @@ impl Preface {
             }
         }
         Ok(())
+    }
+}
+
+/// Passes over a PROXY header, for who does not care whom it names. `false`: there is none, and all stays to be read.
+///
+/// # Errors
+/// The connection has ended before that was known.
+pub(crate) async fn skip_proxy_header(socket: &mut Socket) -> io::Result<bool> {
+    let mut input = Vec::new();
+    loop {
+        if socket.read_buf(&mut input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let length = match proxy_protocol::read(&input) {
+            Ok(None) => continue,
+            Ok(Some(header)) => header.length,
+            Err(_) => 0,
+        };
+        socket.unread(&input[length..]);
+        return Ok(length > 0);
     }
 }
 

@@ -8,7 +8,6 @@ use std::time::{Duration, SystemTime};
 use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
 use haproxy_cfg::model::log::Target;
 use haproxy_cfg::model::section::LogForward;
-use tokio::io::AsyncReadExt as _;
 use tokio::net::UdpSocket;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -18,7 +17,7 @@ use super::{Logger, level};
 use crate::api::Running;
 use crate::buffer::Buffer;
 use crate::listen::Listener;
-use crate::proxy_protocol;
+use crate::preface::skip_proxy_header;
 use crate::state::{Access, Process};
 use crate::stream::{Socket, Stream};
 use crate::tls::{self, Acceptor};
@@ -179,22 +178,9 @@ async fn stream(
 }
 
 /// What comes before the lines: a PROXY header, then the handshake of TLS.
-async fn greet(
-    mut socket: Socket,
-    mut proxied: bool,
-    tls: Option<&Acceptor>,
-) -> io::Result<Stream> {
-    let mut input = Vec::new();
-    while proxied {
-        if socket.read_buf(&mut input).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        if let Some(header) =
-            proxy_protocol::read(&input).map_err(|_| io::ErrorKind::InvalidData)?
-        {
-            socket.unread(&input[header.length..]);
-            proxied = false;
-        }
+async fn greet(mut socket: Socket, proxied: bool, tls: Option<&Acceptor>) -> io::Result<Stream> {
+    if proxied && !skip_proxy_header(&mut socket).await? {
+        return Err(io::ErrorKind::InvalidData.into());
     }
     match tls {
         Some(acceptor) => Ok(tls::accept(acceptor, socket).await?.0),

@@ -11,7 +11,7 @@ use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::server::{ClientTls, Host, Port, Server, Source};
 use socket2::SockRef;
 
-use crate::connect_spec::To;
+use crate::connect_spec::{To, header_without_client};
 use crate::listen::{Listener, Listeners};
 use crate::tls;
 
@@ -41,6 +41,8 @@ pub(super) struct Peer {
 #[derive(PartialEq)]
 pub(super) struct Way {
     pub(super) source: Option<Source>,
+    /// What `send-proxy` puts first; else empty.
+    pub(super) header: Vec<u8>,
     pub(super) tls: Option<Box<ClientTls>>,
 }
 
@@ -99,10 +101,11 @@ impl Plan {
             let tls = tls.map(|tls| tls::connecting(tls)).transpose();
             let tls = tls.map_err(|error| format!("peer {}: {error}", server.name))?;
             let called = place != local && !server.disabled;
+            let header = server.send_proxy.as_ref().map(header_without_client).unwrap_or_default();
             peers.push(Peer {
                 name: Arc::clone(&server.name),
                 address: address(server).filter(|_| called),
-                way: Way { source: server.source.clone(), tls: server.tls.clone() },
+                way: Way { source: server.source.clone(), header, tls: server.tls.clone() },
                 tls,
             });
         }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ::peers::{Greeting, Learning, Position, Shared, Status};
 use sys::readiness::Readiness;
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::error::Elapsed;
@@ -19,6 +20,7 @@ use super::board::{self, Board};
 use super::link::{self, Ended, Role};
 use super::plan::{BoundSocket, Plan, same_table};
 use crate::connect_spec::To;
+use crate::preface::skip_proxy_header;
 use crate::state::lock;
 use crate::stream::{Socket, Stream};
 use crate::tls;
@@ -193,8 +195,10 @@ impl Section {
     async fn greet(
         &self,
         bound: &BoundSocket,
-        socket: Socket,
+        mut socket: Socket,
     ) -> io::Result<(usize, Greeting, Stream, Vec<u8>)> {
+        // Whatever `accept-proxy` says: HAProxy 2.6 sends none despite `send-proxy`, and nothing goes by a peer's address.
+        skip_proxy_header(&mut socket).await?;
         let mut stream = match &bound.tls {
             Some(acceptor) => tls::accept(acceptor, socket).await?.0,
             None => Stream::Plain(socket),
@@ -277,7 +281,8 @@ impl Section {
     /// Connects and says who we are.
     async fn reach(&self, place: usize, address: &To, name: &str) -> io::Result<(Stream, Vec<u8>)> {
         let peer = &self.plan.peers[place];
-        let socket = link::connect(address, peer.way.source.as_ref()).await?;
+        let mut socket = link::connect(address, peer.way.source.as_ref()).await?;
+        socket.write_all(&peer.way.header).await?;
         let mut stream = match &peer.tls {
             Some(config) => {
                 let name = peer.way.tls.as_ref().and_then(|tls| tls.sni.as_ref()?.constant());
