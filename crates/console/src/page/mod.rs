@@ -130,7 +130,13 @@ impl View<'_> {
                     (&it.problem.subject, &it.problem.what) == (&problem.subject, &problem.what)
                 };
                 match all.iter_mut().find(same) {
-                    Some(told) => told.by.push(&node.name),
+                    Some(told) => {
+                        // Only the node that has clients knows that they are turned away.
+                        if problem.weight < told.problem.weight {
+                            told.problem = problem;
+                        }
+                        told.by.push(&node.name);
+                    }
                     None => all.push(Told { problem, by: vec![&node.name] }),
                 }
             }

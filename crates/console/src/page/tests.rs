@@ -17,18 +17,19 @@ fn page(status: &Status, asked: Asked, may_change: bool) -> String {
 fn page_after(status: &Status, past: &[Entry], asked: Asked, may_change: bool) -> String {
     let here = nodes::here(status, past, NOW);
     let nodes = Nodes { nodes: vec![here], problems: Vec::new() };
+    page_of(status, &nodes, past, asked, may_change)
+}
+
+fn page_of(
+    status: &Status,
+    nodes: &Nodes,
+    past: &[Entry],
+    asked: Asked,
+    may_change: bool,
+) -> String {
     let local_time = |time: Timestamp| sys::logging::local_time(time.secs());
-    View {
-        status,
-        nodes: &nodes,
-        past,
-        samples: &[],
-        asked,
-        may_change,
-        local_time: &local_time,
-        now: NOW,
-    }
-    .document()
+    View { status, nodes, past, samples: &[], asked, may_change, local_time: &local_time, now: NOW }
+        .document()
 }
 
 fn instances(names: impl IntoIterator<Item = String>, state: State) -> Status {
@@ -93,6 +94,19 @@ fn the_state_is_text_and_nothing_runs_within_the_page() {
     assert!(!page.contains("<img") && page.contains("&lt;img"));
     // The policy allows neither.
     assert!(!page.contains("style=") && page.matches("<script").count() == 1);
+}
+
+#[test]
+fn what_several_nodes_tell_weighs_as_on_the_worst() {
+    let node = |weight| status::overview::Node {
+        problems: vec![Problem { weight, ..Problem::default() }],
+        ..Default::default()
+    };
+    for weights in [[Weight::Intended, Weight::Outage], [Weight::Outage, Weight::Intended]] {
+        let nodes = Nodes { nodes: weights.map(node).into(), problems: Vec::new() };
+        let page = page_of(&Status::default(), &nodes, &[], Asked::default(), false);
+        assert!(page.contains("1 outage"), "{page}");
+    }
 }
 
 #[test]
