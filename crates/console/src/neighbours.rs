@@ -39,6 +39,8 @@ const AWAY: Duration = Duration::from_secs(4);
 const ANSWER: Duration = Duration::from_secs(2);
 /// How long a client waits for it. Then it gets what was known before.
 const PATIENCE: Duration = Duration::from_millis(300);
+/// Unless that is older than this: the console may live for weeks in which nobody asks for the nodes.
+const OLD: Duration = Duration::from_secs(10);
 /// The longest answer: 500 virtual routers with their past.
 const LONGEST: u64 = 4 << 20;
 /// The longest answer with events.
@@ -177,13 +179,16 @@ impl Neighbours {
 
     /// Asks those that are due, and waits a moment.
     async fn ask(self: &Rc<Self>, addresses: impl Iterator<Item = SocketAddr>, way: &Way) {
-        let mut pending = Vec::new();
+        let (mut pending, mut patience) = (Vec::new(), PATIENCE);
         for address in addresses.take(MOST) {
             let mut known = self.0.borrow_mut();
             let known = known.entry(address).or_default();
             let pause = if known.error.is_some() { AWAY } else { FRESH };
             if known.is_pending || known.asked.is_some_and(|asked| asked.elapsed() < pause) {
                 continue;
+            }
+            if known.error.is_none() && known.asked.is_none_or(|asked| asked.elapsed() > OLD) {
+                patience = ANSWER + PATIENCE;
             }
             known.asked = Some(Instant::now());
             known.is_pending = true;
@@ -208,7 +213,7 @@ impl Neighbours {
                 let _ = task.await;
             }
         };
-        let _ = timeout(PATIENCE, all).await;
+        let _ = timeout(patience, all).await;
     }
 }
 
@@ -346,6 +351,23 @@ mod tests {
         };
         assert_eq!(asked(vec![]), ["127.0.0.66"]);
         assert_eq!(asked(vec![[127, 0, 0, 2].into()]), ["127.0.0.2"]);
+    }
+
+    #[test]
+    fn an_old_answer_does_not_stand_for_a_node_that_has_died_since() {
+        let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = dead.local_addr().unwrap();
+        let known = Known {
+            asked: Instant::now().checked_sub(OLD * 2),
+            node: Some(Node { routers: vec![Router::default()], ..Node::default() }),
+            ..Known::default()
+        };
+        let neighbours = Rc::new(Neighbours(RefCell::new([(address, known)].into())));
+        let way = Way { port: Some(address.port()), nodes: vec![address.ip()], ..Way::default() };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let nodes = tokio::task::LocalSet::new()
+            .block_on(&runtime, neighbours.nodes(&Status::default(), &way));
+        assert!(nodes[0].silent.is_some() && nodes[0].routers.is_empty(), "{nodes:?}");
     }
 
     #[test]
