@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use status::Timestamp;
 use status::daemon::Status;
-use status::overview::{Node, Nodes};
+use status::overview::{Kind, Node, Nodes};
 
 use crate::neighbours::{Neighbours, is_proven, proof};
 use crate::page::html::put;
@@ -31,8 +31,8 @@ const HTML: &str = "text/html; charset=utf-8";
 pub(crate) struct Overview {
     pub(crate) neighbours: Rc<Neighbours>,
     samples: RefCell<VecDeque<Sample>>,
-    /// The last look found that a proxy has gone.
-    misses_proxy: Cell<bool>,
+    /// The last look found that a proxy has gone, and how.
+    misses_proxy: Cell<Option<Kind>>,
 }
 
 impl Overview {
@@ -60,14 +60,15 @@ pub(crate) async fn node(console: &Console, request: &Request) -> Result<Answer,
 /// This node, with the problems that its status does not show.
 async fn here(console: &Console, status: &Status) -> Node {
     let mut past = console.recent.entries(&console.link).await;
-    if !console.overview.misses_proxy.get() && problems::of_lost_proxy(status, &past).is_some() {
+    let missed = problems::of_lost_proxy(status, &past);
+    if missed.is_some_and(|it| it.kind != console.overview.misses_proxy.get()) {
         // It may have been stopped since the journal was read.
         console.recent.forget();
         past = console.recent.entries(&console.link).await;
     }
     let mut here = nodes::here(status, &past, now());
     let lost = problems::of_lost_proxy(status, &past);
-    console.overview.misses_proxy.set(lost.is_some());
+    console.overview.misses_proxy.set(lost.as_ref().and_then(|it| it.kind));
     here.problems.extend(lost);
     if status.proxies.iter().any(|proxy| !proxy.silent) {
         here.problems.extend(problems::of_certificates(&console.link.certificates().await, now()));

@@ -60,7 +60,8 @@ pub fn of_certificates(served: &[ServedCertificate], now: Timestamp) -> Vec<Prob
     served.iter().filter_map(expired).collect()
 }
 
-/// A proxy that ran since the machine booted, and cannot be reached though it was not stopped. `past`: what the journals say.
+/// A proxy that ran since the machine booted, and cannot be reached though it was not stopped, or was stopped on a
+/// MASTER. `past`: what the journals say.
 pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> {
     let events = || past.iter().rev().filter_map(|entry| Some((entry, entry.event()?)));
     let (present, _) = events().find(|(_, event)| event.time >= status.daemon.started)?;
@@ -71,11 +72,23 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
         STOPPED => kinds.next() != Some(DIED),
         last => last == STOPPING,
     };
-    (status.proxies.is_empty() && !was_stopped).then(|| Problem {
+    let command = "systemctl status standfast-proxy haproxy".to_owned();
+    if was_stopped || !status.proxies.is_empty() {
+        // On a BACKUP a notify script may have stopped it.
+        let mut instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
+        let is_master = instances.any(|it| it.state == State::Master);
+        return (is_master && status.proxies.iter().all(|it| it.stopping)).then(|| Problem {
+            kind: Some(Kind::StoppedProxy),
+            why: "clients are refused, unless another program has taken its place".to_owned(),
+            command,
+            ..problem(Weight::Degraded, PROXY, "the proxy was stopped, and this node is MASTER")
+        });
+    }
+    Some(Problem {
         kind: Some(Kind::LostProxy),
         why: "it has ended without an order to stop, or its socket in /run/standfast was deleted"
             .to_owned(),
-        command: "systemctl status standfast-proxy haproxy".to_owned(),
+        command,
         ..problem(Weight::Outage, PROXY, "the proxy cannot be reached")
     })
 }

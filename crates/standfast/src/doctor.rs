@@ -65,6 +65,8 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
         // The daemon knows a proxy by its socket alone.
         Some(Kind::LostProxy) if runs_original_proxy() => None,
         Some(Kind::LostProxy) => machine::unreachable_proxy(&facts).or_else(|| of_daemon(it)),
+        // The examination knows whether one should run.
+        Some(Kind::StoppedProxy) => None,
         // A node that stands still goes on answering for its addresses.
         Some(Kind::SilentNode) if is_duplicate => {
             Some(Complaint { severity: Severity::Error, ..of_daemon(it)? })

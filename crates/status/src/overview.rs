@@ -133,6 +133,8 @@ pub enum Kind {
     SilentNode,
     /// A proxy cannot be reached, and was not stopped.
     LostProxy,
+    /// A proxy was stopped, and this node is MASTER.
+    StoppedProxy,
     /// One of a later version.
     #[serde(other)]
     Unknown,

@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_proxy_under_a_link_with_a_name_of_its_own", linked),
     ("a_proxy_that_hangs_where_no_daemon_runs", hanging),
     ("a_master_without_its_proxy", missing),
+    ("a_master_whose_proxy_was_stopped", stopped),
     ("a_healthy_machine", healthy),
 ];
 
@@ -172,6 +173,20 @@ fn missing(stage: &mut Stage) {
     let plan = text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stdout);
     assert!(plan.contains("HAProxy itself runs") && !plan.contains("nothing is"), "{plan}");
     assert!(!status().contains("! haproxy"), "{}", status());
+}
+
+fn stopped(stage: &mut Stage) {
+    stage.start(CONFIG);
+    stage.write("/run/h.cfg", "listen web\n bind :80\n");
+    let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
+    wait_until(LIMIT, || stage.try_ask(&["explain", "web"])).expect("it answers");
+    let top = || text(&stage.run("standfast", &["top"]).stdout);
+    assert!(!top().contains("was stopped"), "{}", top());
+    send(proxy.0.id().try_into().expect("a pid"), Signal::SIGTERM);
+    let is_told = || top().contains("was stopped, and this node is MASTER").then_some(());
+    assert!(wait_until(LIMIT, is_told).is_some(), "{}", top());
+    // No service is enabled that should run it.
+    assert!(errors(stage).is_empty());
 }
 
 fn healthy(stage: &mut Stage) {
