@@ -317,6 +317,15 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
         });
         return;
     }
+    if proxy.stalled {
+        found.push(Problem {
+            why: "its clients get no answer: it waits for a disk or in a script, or is overloaded"
+                .to_owned(),
+            remedy: "a reload starts another worker".to_owned(),
+            command: format!("ps -L -o tid,stat,pcpu,wchan,comm -p {}", proxy.pid),
+            ..problem(Weight::Outage, PROXY, "a thread of the proxy stands still")
+        });
+    }
     if let Some(last) = proxy.exhausted.filter(|last| *last < NOW) {
         found.push(Problem {
             why: format!(

@@ -9,7 +9,7 @@ use std::os::unix::net::UnixListener as StdListener;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use balance::select::Usable;
 use findings::render::{shown, whole};
@@ -50,6 +50,8 @@ pub struct Watchers {
     holding: AtomicUsize,
     /// The turns of each thread that serves clients: one a second.
     turns: Mutex<Vec<u32>>,
+    /// When each had its last one, for those who ask only once.
+    last_turns: Mutex<Vec<Instant>>,
 }
 
 impl Default for Watchers {
@@ -58,6 +60,7 @@ impl Default for Watchers {
             news: watch::Sender::new(false),
             holding: AtomicUsize::new(0),
             turns: Mutex::default(),
+            last_turns: Mutex::default(),
         }
     }
 }
@@ -75,6 +78,14 @@ impl Watchers {
             turns.resize(place + 1, 0);
         }
         turns[place] = turns[place].wrapping_add(1);
+        let (now, mut last_turns) = (Instant::now(), lock(&self.last_turns));
+        last_turns.resize(turns.len(), now);
+        last_turns[place] = now;
+    }
+
+    /// Whether a thread stands still.
+    fn is_stalled(&self) -> bool {
+        lock(&self.last_turns).iter().any(|last| last.elapsed().as_secs() > STANDSTILL.into())
     }
 
     /// Tells them that the process is going to stop. `false`: nobody watches.
@@ -294,6 +305,7 @@ fn status(world: &World) -> ProxyStatus {
         pid: std::process::id(),
         uptime: crate::clock::start().elapsed().as_secs(),
         stopping: process.stopping.load(Relaxed),
+        stalled: process.watchers.is_stalled(),
         connections: process.connections.load(Relaxed),
         maxconn: Some(process.places()).filter(|most| (1..u32::MAX).contains(most)),
         exhausted: lock(&process.exhausted)

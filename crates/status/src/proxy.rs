@@ -184,6 +184,9 @@ pub struct ProxyStatus {
     /// It does not answer; nothing else is known of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
+    /// A thread that serves clients has stood still for five seconds or more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stalled: bool,
     /// Connections of clients now.
     pub connections: u32,
     /// The most that it accepts, with those that a reload has left behind; `None`: without limit.

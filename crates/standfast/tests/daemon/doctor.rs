@@ -16,6 +16,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_proxy_without_its_socket", unreachable),
     ("a_proxy_under_a_link_with_a_name_of_its_own", linked),
     ("a_proxy_that_hangs_where_no_daemon_runs", hanging),
+    #[cfg(feature = "lua")]
+    ("a_proxy_with_a_thread_that_stands_still", stalled),
     ("a_master_without_its_proxy", missing),
     ("a_master_whose_proxy_was_stopped", stopped),
     ("a_healthy_machine", healthy),
@@ -153,6 +155,18 @@ fn hanging(stage: &mut Stage) {
             "{said}"
         );
     }
+}
+
+#[cfg(feature = "lua")]
+fn stalled(stage: &mut Stage) {
+    stage.lab.node(1).command("mkfifo /run/disk").expect("a file that keeps its reader waiting");
+    let task = "core.register_task(function() core.sleep(2) io.open('/run/disk') end)";
+    stage.write("/run/h.lua", task);
+    stage.write("/run/h.cfg", "global\n nbthread 1\n lua-load /run/h.lua\nlisten web\n bind :80\n");
+    let _proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
+    let doctor = || text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
+    let is_told = || doctor().contains("a thread of the proxy stands still").then_some(());
+    assert!(wait_until(LIMIT * 2, is_told).is_some(), "{}", doctor());
 }
 
 fn missing(stage: &mut Stage) {
