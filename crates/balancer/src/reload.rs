@@ -126,7 +126,7 @@ impl Balancer {
                 refused.push(format!("{} has no address", real.name));
                 continue;
             };
-            let order = match core_order(order, real) {
+            let order = match core_order(order, real, server.trim() == ALL) {
                 Ok(Some(order)) => order,
                 Ok(None) => {
                     done.push(format!("{} of {} has it already", real.name, service.name));
@@ -276,21 +276,25 @@ fn means_every_name(text: &str, service: &VirtualServer) -> bool {
     text.trim() == ALL || by_name && named.all(|real| real.answers_to(text))
 }
 
-/// Converts an override; `None`: nothing to do.
+/// Converts an override; `None`: nothing to do. `is_for_all`: the order does not name this server.
 fn core_order(
     order: ServerOrder,
     real: &status::balancing::RealServer,
+    is_for_all: bool,
 ) -> Result<Option<Order>, String> {
     use status::balancing::Order as Known;
     Ok(Some(match order {
-        ServerOrder::Weight { weight: Some(weight) } => Order::Weight(weight),
-        ServerOrder::Weight { weight: None } => match real.order {
-            Some(Known::Weight { .. }) => Order::Enable,
-            None => return Ok(None),
-            Some(Known::Drain { .. }) => {
+        ServerOrder::Weight { weight: Some(weight) } if !is_for_all => Order::Weight(weight),
+        ServerOrder::Weight { weight } => match (real.order, weight) {
+            (Some(Known::Drain { .. }), _) => {
                 return Err(format!("{} is drained: enable it", real.name));
             }
-            Some(Known::Disable) => return Err(format!("{} is disabled: enable it", real.name)),
+            (Some(Known::Disable), _) => {
+                return Err(format!("{} is disabled: enable it", real.name));
+            }
+            (_, Some(weight)) => Order::Weight(weight),
+            (Some(Known::Weight { .. }), None) => Order::Enable,
+            (None, None) => return Ok(None),
         },
         ServerOrder::Drain { deadline_ms } => {
             Order::Drain { deadline: deadline_ms.map(Duration::from_millis) }

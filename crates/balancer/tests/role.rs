@@ -422,6 +422,19 @@ fn a_server_is_drained_until_its_connections_have_ended() {
 }
 
 #[test]
+fn a_weight_for_all_brings_no_disabled_server_back() {
+    let (a, b) = two();
+    let stage = Scene::new(&plain()).start();
+    stage.server(ServerOrder::Disable, "all", "203.0.113.2");
+    let order = ServerOrder::Weight { weight: Some(7) };
+    let reply = stage.server(order, "all", "all");
+    assert!(matches!(&reply, Reply::Error(text) if text.contains("is disabled")), "{reply:?}");
+    stage.await_table(VIP, &[(b, 7)]);
+    assert!(matches!(stage.server(order, "all", "203.0.113.2"), Reply::Done(_)));
+    stage.await_table(VIP, &[(a, 7), (b, 7)]);
+}
+
+#[test]
 fn orders_for_servers_that_do_not_exist_say_what_there_is() {
     let stage = Scene::new(&plain()).start();
     let Reply::Error(text) = stage.server(ServerOrder::Disable, "198.51.100.7:80", "all") else {
