@@ -170,6 +170,8 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                 None => return,
                 Some(Order::Serve(arrived)) => accept::serve(arrived),
                 Some(Order::Listen(world, sockets, workers)) => {
+                    // Only a thread that has had a turn is missed, and its first client may stop it.
+                    world.process.watchers.turn();
                     work.listen(&world, sockets, &workers);
                     spoe::end_former(&world);
                     script::forget_former(&world);

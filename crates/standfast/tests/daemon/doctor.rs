@@ -160,13 +160,19 @@ fn hanging(stage: &mut Stage) {
 #[cfg(feature = "lua")]
 fn stalled(stage: &mut Stage) {
     stage.lab.node(1).command("mkfifo /run/disk").expect("a file that keeps its reader waiting");
-    let task = "core.register_task(function() core.sleep(2) io.open('/run/disk') end)";
-    stage.write("/run/h.lua", task);
-    stage.write("/run/h.cfg", "global\n nbthread 1\n lua-load /run/h.lua\nlisten web\n bind :80\n");
+    let action = "core.register_action('read', {'tcp-req'}, function() io.open('/run/disk') end)";
+    stage.write("/run/h.lua", action);
+    stage.write(
+        "/run/h.cfg",
+        "global\n nbthread 1\n lua-load /run/h.lua\nlisten web\n bind :80\n tcp-request content lua.read\n",
+    );
     let _proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
+    // Its first client stops it, as soon as it listens.
+    let connect = || stage.lab.node(1).run(|| std::net::TcpStream::connect(("127.0.0.1", 80)));
+    let _client = wait_until(LIMIT, || connect().ok()).expect("it listens");
     let doctor = || text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
     let is_told = || doctor().contains("a thread of the proxy stands still").then_some(());
-    assert!(wait_until(LIMIT * 2, is_told).is_some(), "{}", doctor());
+    assert!(wait_until(LIMIT, is_told).is_some(), "{}", doctor());
 }
 
 fn missing(stage: &mut Stage) {
