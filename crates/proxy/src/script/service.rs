@@ -289,12 +289,25 @@ impl Applet {
     }
 
     /// Takes more of the request. `false`: that was all.
+    ///
+    /// # Errors
+    /// The script would take a part of a body for the whole: it ends here.
     async fn more(&mut self) -> io::Result<bool> {
-        if self.body.is_done() || self.ready.len() >= LARGEST {
+        if self.body.is_done() {
             return Ok(false);
         }
-        if self.side.input.is_empty() && self.side.input.fill(&mut self.side.stream).await? == 0 {
-            return Ok(false);
+        let is_full = self.ready.len() >= LARGEST;
+        let Side { stream, input, .. } = &mut self.side;
+        if is_full || input.is_empty() && input.fill(stream).await? == 0 {
+            if self.body.may_close() {
+                return Ok(false);
+            }
+            if is_full {
+                let (name, most) = (&self.name, LARGEST >> 20);
+                let why = format!("cannot receive more than {most} MiB at once");
+                complain(&self.txn.world, &format!("Lua applet http '<lua.{name}>': {why}."));
+            }
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let bytes = self.side.input.bytes();
         let piece = self.body.advance(bytes).map_err(io::Error::other)?;
