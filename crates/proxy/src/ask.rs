@@ -293,10 +293,13 @@ impl Session {
                     Err(end) => end,
                 }
             } else {
+                // As HAProxy does: a client whose connection just closes sends its request again. But a server may
+                // carry it out whose sessions are shut down, or that has shown that it has got it.
+                let is_taken = is_lost
+                    || interim > 0
+                    || matches!(&link.side.stream, Stream::Http2(it) if it.has_failed());
                 drop((link, slot));
-                // As HAProxy does: a client whose connection just closes sends its request again. But a server
-                // whose sessions are shut down may still carry it out.
-                let silent = closed && !self.txn.first && (idempotent || !is_lost);
+                let silent = closed && !self.txn.first && (idempotent || !is_taken);
                 let end = self.failed(failed, silent, up.is_whole());
                 up.sieve.as_ref().and_then(|it| it.answer(&mut self.txn)).unwrap_or(end)
             };

@@ -178,6 +178,11 @@ impl Stream {
             && matches!(&lock(&self.shared).connection, Codec::Http2(it) if it.is_turned_away(self.id))
     }
 
+    /// Its server [has failed at it](http::h2::Connection::has_failed).
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(&lock(&self.shared).connection, Codec::Http2(it) if it.has_failed(self.id))
+    }
+
     /// Until the other side has broken the stream off.
     pub(crate) fn poll_broken(&self, context: &Context<'_>) -> Poll<()> {
         let mut shared = lock(&self.shared);

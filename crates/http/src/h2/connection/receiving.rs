@@ -122,7 +122,12 @@ impl<W: Default> Connection<W> {
                 let stream = self.find(head.stream).filter(|it| !it.left);
                 let Some(stream) = stream else { return self.annoy(1) };
                 let is_hasty = now < stream.due;
-                stream.reset.get_or_insert(Reason::Cancel);
+                let has_failed = number(payload) == Some(Reason::Internal as u32);
+                stream.reset.get_or_insert(if has_failed {
+                    Reason::Internal
+                } else {
+                    Reason::Cancel
+                });
                 stream.left = true;
                 if let Ok(at) = self.fresh.binary_search(&head.stream) {
                     // Nobody has any work with it, and the next frame may want its place.

@@ -85,6 +85,11 @@ impl<W: Default> Connection<W> {
         self.place(id).is_ok_and(|place| self.streams[place].reset == Some(Reason::RefusedStream))
     }
 
+    /// It has ended with `INTERNAL_ERROR`, as when a server's handler fails in the middle of its work.
+    pub fn has_failed(&self, id: u32) -> bool {
+        self.place(id).is_ok_and(|place| self.streams[place].reset == Some(Reason::Internal))
+    }
+
     /// The other side has answered, but with something that cannot be taken.
     pub fn is_broken(&self, id: u32) -> bool {
         self.place(id).is_ok_and(|place| self.streams[place].broken)
