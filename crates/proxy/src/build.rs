@@ -429,7 +429,7 @@ fn new_counters() -> Arc<Counters> {
 /// Whether a line means the server that had its name until now. Programs that write files use `s1` for one machine after
 /// the other: what checks and operators have said of the last one is not true of the next. And a server of `add server`
 /// has not begun as a file says.
-fn goes_on(old: &ServerState, server: &Server) -> bool {
+pub(crate) fn goes_on(old: &ServerState, server: &Server) -> bool {
     let is_same = server.renamed
         || old.config.address == server.address
         || has_same_name(&old.config, server)

@@ -7,33 +7,44 @@ use std::sync::Arc;
 use balance::select::Algorithm;
 use haproxy_cfg::model::{Config, Proxy};
 
+use crate::build::goes_on;
 use crate::choose::address_in;
 use crate::state::World;
 
 /// What entries call these servers, by the name of the table.
 pub(crate) type Demoted<'a> = HashMap<&'a str, HashSet<Arc<str>>>;
 
-/// Those that were preferred `before`, and are only in reserve by `config`.
+/// Those whose entries would lead to a server that is only in reserve by `config`, unless that machine was so `before`.
 pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
     let mut demoted = Demoted::new();
     for proxy in config.proxies.iter().filter(|proxy| !proxy.stick_rules.is_empty()) {
         let old = before.backends.get(&proxy.name).and_then(|at| before.proxies.get(*at));
         let Some(old) = old else { continue };
         let (were, are) = (preferred(&old.config), preferred(proxy));
-        let stay: HashSet<&str> = proxy.servers.iter().map(|it| &*it.name).collect();
-        let numbered: HashMap<_, _> = proxy.servers.iter().map(|it| (it.id, &*it.name)).collect();
-        for server in &old.servers {
-            let name = &*server.config.name;
-            // The clients of a server that is removed go to the one that has its number.
-            let heir = stay.get(name).or_else(|| numbered.get(&server.config.id));
-            if !were.contains(name) || heir.is_none_or(|heir| are.contains(heir)) {
-                continue;
-            }
-            for rule in &proxy.stick_rules {
-                let used = rule.table.as_deref().unwrap_or(&proxy.name);
-                let Some(table) = before.tables.get(used) else { continue };
-                let key = address_in(table, server).unwrap_or_else(|| name.into());
-                demoted.entry(used).or_default().insert(key);
+        let named: HashMap<_, _> = proxy.servers.iter().map(|it| (&*it.name, it)).collect();
+        let numbered: HashMap<_, _> = proxy.servers.iter().map(|it| (it.id, it)).collect();
+        let tables = proxy.stick_rules.iter().filter_map(|rule| {
+            let used = rule.table.as_deref().unwrap_or(&proxy.name);
+            Some((used, before.tables.get(used)?))
+        });
+        for (used, table) in tables {
+            for server in &old.servers {
+                let name = &*server.config.name;
+                let address = address_in(table, server);
+                let namesake = named.get(name).copied();
+                let found = match address {
+                    Some(_) => {
+                        namesake.into_iter().chain(&proxy.servers).find(|it| goes_on(server, it))
+                    }
+                    None => namesake,
+                };
+                // The clients of a server that is removed go to the one that has its number.
+                let heir = found.or_else(|| numbered.get(&server.config.id).copied());
+                let Some(heir) = heir.filter(|it| !are.contains(&*it.name)) else { continue };
+                // Two lines may have swapped their addresses: `standby` means the former primary then.
+                if were.contains(name) || !goes_on(server, heir) {
+                    demoted.entry(used).or_default().insert(address.unwrap_or_else(|| name.into()));
+                }
             }
         }
     }
