@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::Ordering;
 
 use balance::Time;
-use balance::health::{Event, Order};
+use balance::health::{Event, Health, Order};
 use balance::stick::{Data, Settings};
 use haproxy_cfg::States;
 use haproxy_cfg::model::action::{Action, Rule};
@@ -170,10 +170,15 @@ fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
         drop(pool);
         proxy.serve_queue();
     }
-    let is_set_aside = lock(&server.health).is_set_aside();
-    if is_set_aside {
-        tell(world, proxy, server, Event::Order(Order::Ready), None);
-    }
+    let order_if = |is_due: fn(&Health) -> bool, order| {
+        let is_due = is_due(&lock(&server.health));
+        if is_due {
+            tell(world, proxy, server, Event::Order(order), None);
+        }
+    };
+    order_if(Health::is_set_aside, Order::Ready);
+    order_if(Health::is_stranded, Order::Up);
+    order_if(Health::is_unchecked, Order::Check(true));
 }
 
 /// A server that has come into service `since` then has all of its weight and `maxconn`.

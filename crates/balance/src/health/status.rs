@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Counter, Health, Settings, State, View, admin};
+use super::{Counter, Health, Initial, Settings, State, View, admin};
 use crate::Time;
 use crate::select::Usable;
 
@@ -103,6 +103,20 @@ impl Health {
     pub fn is_set_aside(&self) -> bool {
         let is_ordered = self.admin & (admin::MAINTAINED | admin::DRAINED) != 0;
         is_ordered && !self.by_agent && !self.settings.disabled
+    }
+
+    /// An operator has switched its checks off.
+    pub fn is_unchecked(&self) -> bool {
+        self.settings.check && !self.check.enabled
+    }
+
+    /// It gets no new clients, and no check, agent or tracked server will change that: as after `set server … health down`.
+    pub fn is_stranded(&self) -> bool {
+        let begins_up = matches!(self.settings.initial, Initial::FullyUp | Initial::Up);
+        let is_alone = !self.check.enabled && self.settings.track.is_none() && self.agent.allows();
+        let is_out =
+            matches!(self.state, State::Stopped | State::Stopping) && !self.is_maintained();
+        is_out && is_alone && begins_up
     }
 
     /// Whether it works (`srv_op_state`).
