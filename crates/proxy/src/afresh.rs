@@ -84,10 +84,9 @@ impl<'a> Before<'a> {
     }
 }
 
-/// Names what orders still keep from clients after a reload: a script may count on that to bring it back.
+/// Names what orders still keep from clients after a reload, or in service: a script may count on that to undo them.
 pub(crate) fn warn_of_orders(world: &World) {
-    const NAMED: usize = 10;
-    let mut kept = Vec::new();
+    let (mut kept, mut unchecked, mut enabled) = (Vec::new(), Vec::new(), Vec::new());
     for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
         let name = &proxy.config.name;
         if proxy.maxconn.load(Ordering::Relaxed) == NOBODY {
@@ -95,21 +94,48 @@ pub(crate) fn warn_of_orders(world: &World) {
         } else if proxy.paused.load(Ordering::Relaxed) {
             kept.push(format!("frontend {name}"));
         }
-        let wanted = proxy.servers.iter().filter(|it| !it.config.disabled);
-        let aside = wanted.filter(|it| lock(&it.health).is_set_aside());
-        kept.extend(aside.map(|it| format!("server {name}/{}", it.config.name)));
+        for server in &proxy.servers {
+            let (config, health) = (&server.config, lock(&server.health).clone());
+            let named = || format!("server {name}/{}", config.name);
+            if health.is_set_aside() || health.is_stranded() {
+                kept.push(named());
+            } else if config.weight > 0 && is_emptied(proxy, server) {
+                kept.push(format!("{} (weight 0)", named()));
+            } else if config.disabled && !health.is_maintained() {
+                enabled.push(named());
+            }
+            if health.is_unchecked() {
+                unchecked.push(named());
+            }
+        }
     }
-    if kept.is_empty() {
+    warn_of("out of service", kept);
+    warn_of("not checked", unchecked);
+    warn_of("enabled despite `disabled`", enabled);
+}
+
+fn warn_of(state: &str, mut all: Vec<String>) {
+    const NAMED: usize = 10;
+    if all.is_empty() {
         return;
     }
-    if kept.len() > NAMED {
-        let more = kept.drain(NAMED..).len();
-        kept.push(format!("{more} more"));
+    if all.len() > NAMED {
+        let more = all.drain(NAMED..).len();
+        all.push(format!("{more} more"));
     }
     log::warn!(
-        "a reload does not end orders; out of service until the runtime API says otherwise: {}",
-        kept.join(", ")
+        "a reload does not end orders; {state} until the runtime API says otherwise: {}",
+        all.join(", ")
     );
+}
+
+/// Whether its weight is 0, and neither an agent nor SRV records will give it another one.
+fn is_emptied(proxy: &ProxyState, server: &ServerState) -> bool {
+    let config = &server.config;
+    let has_records = matches!(&config.address.host, Host::Name(name, _) if is_service(name));
+    let pool = lock(&proxy.pool);
+    let member = proxy.place(&pool, server).and_then(|at| pool.member(at));
+    config.check.agent.is_none() && !has_records && member.is_some_and(|it| it.weight == 0)
 }
 
 /// A `use_backend` or `default_backend` line.
@@ -159,13 +185,10 @@ fn has_raised(before: &ProxyState, server: &ServerState) -> bool {
 /// The file counts on a server that an operator may have set aside: it says so, has taken away the last one that served,
 /// or sends clients where none does.
 fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
-    let config = &server.config;
-    let has_records = matches!(&config.address.host, Host::Name(name, _) if is_service(name));
-    if config.check.agent.is_none() && !has_records {
+    if is_emptied(proxy, server) {
         let mut pool = lock(&proxy.pool);
-        let place = proxy.place(&pool, server);
-        if let Some(at) = place.filter(|at| pool.member(*at).is_some_and(|it| it.weight == 0)) {
-            pool.set_weight(at, config.weight);
+        if let Some(at) = proxy.place(&pool, server) {
+            pool.set_weight(at, server.config.weight);
         }
         drop(pool);
         proxy.serve_queue();
