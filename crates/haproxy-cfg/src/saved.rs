@@ -160,6 +160,8 @@ pub(crate) fn restore_checks(config: &mut Config) {
 /// has got `ssl` since would stay in clear text. `states`: what counts in the place of the state files.
 pub fn restore_tls(config: &mut Config, states: Option<&str>) {
     const COLUMN: usize = 20;
+    /// Only masters have this one. 0: the file of that time had `ssl`.
+    const ORDERED: usize = 28;
     let states = states.map_or_else(|| States::of(config), States::parse);
     // As in HAProxy, a line that has lost every word for TLS stays in clear text.
     let is_ready = |it: &Server| {
@@ -169,8 +171,8 @@ pub fn restore_tls(config: &mut Config, states: Option<&str>) {
     let mut switched = Vec::new();
     for (at, proxy) in config.proxies.iter().enumerate() {
         for (place, server) in proxy.servers.iter().enumerate().filter(|(_, it)| is_ready(it)) {
-            let line = states.line(&proxy.name, &server.name);
-            if line.and_then(|line| line.get(COLUMN)) == Some(&"1") {
+            let line = states.line(&proxy.name, &server.name).unwrap_or_default();
+            if line.get(COLUMN) == Some(&"1") && line.get(ORDERED) != Some(&"0") {
                 switched.push((at, place));
             }
         }

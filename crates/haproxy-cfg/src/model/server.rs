@@ -84,6 +84,8 @@ pub struct Server {
     pub had_tls: bool,
     /// `no-ssl` was written, which the state of servers shows until an operator says something else.
     pub no_tls: bool,
+    /// An operator has said whether traffic has TLS, not the file.
+    pub is_tls_ordered: bool,
     /// `send-proxy…`
     pub send_proxy: Option<ProxyProtocol>,
     /// `source` of this server; the backend's counts without one.
@@ -127,7 +129,7 @@ impl Server {
 
     /// `set server … ssl on` and `off`
     pub fn switch_tls(&mut self, on: bool) {
-        self.no_tls = false;
+        (self.no_tls, self.is_tls_ordered) = (false, true);
         self.tls.iter_mut().for_each(|tls| tls.traffic = on);
     }
 }
