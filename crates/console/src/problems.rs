@@ -410,8 +410,15 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
         }
         _ => (Weight::Degraded, few_down(all, &names), ""),
     };
+    // `DOWN 1/2`: its last check has passed.
+    let why = match last.state.strip_prefix("DOWN ").and_then(|it| it.split_once('/')) {
+        Some((passed, rise)) => {
+            format!("{} is coming back: {passed} of {rise} checks have passed", last.name)
+        }
+        None => last.check.clone(),
+    };
     found.push(Problem {
-        why: last.check.clone(),
+        why,
         remedy: remedy.to_owned(),
         command: by_hand(backend, last),
         since: Some(last.since(now)),
@@ -518,6 +525,15 @@ mod tests {
         let found = of_certificates(&served, Timestamp::from_micros(100_000_000));
         let subjects: Vec<_> = found.iter().map(|it| it.subject.as_str()).collect();
         assert_eq!(subjects, ["-1.pem", "100.pem"]);
+    }
+
+    #[test]
+    fn a_check_that_has_passed_is_no_reason_to_be_down() {
+        let server = Server { name: "a".into(), state: "DOWN 1/2".into(), ..Server::default() };
+        let web = Backend { servers: vec![server], ..Backend::default() };
+        let mut found = Vec::new();
+        backend(&web, Timestamp::default(), &mut found);
+        assert_eq!(found[0].why, "a is coming back: 1 of 2 checks have passed");
     }
 
     #[test]
