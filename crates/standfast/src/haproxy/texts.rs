@@ -61,10 +61,12 @@ pub(super) fn version(long: bool) -> String {
             "Build options :\n  \
                TARGET  = linux-{libc}\n  \
                CPU     = {}\n  \
-               CC      = rustc\n\n\
+               CC      = rustc\n  \
+               OPTIONS = USE_LUA=1 USE_SYSTEMD=1 USE_PROMEX=1\n\n\
              Feature list :{features}\n\n\
              Default settings :\n  bufsize = 16384, maxrewrite = 1024, maxpollevents = 200\n\n\
              Built with multi-threading support (MAX_THREADS=256, default={}).\n\
+             Built with Lua version : Lua 5.3.6\n\
              Built with the Prometheus exporter as a service\n\
              Compression algorithms supported : identity(\"identity\"), deflate(\"deflate\"), \
              raw-deflate(\"deflate\"), gzip(\"gzip\")\n\
