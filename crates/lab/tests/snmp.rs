@@ -42,6 +42,8 @@ fn main() -> ExitCode {
     let signalled = move || all_signalled(&ours).map_err(|it| it.to_string().into());
     let ours = standfast.clone();
     let added = move || new_routers(&ours).map_err(|it| it.to_string().into());
+    let ours = standfast.clone();
+    let slow = move || slow_reload(&ours).map_err(|it| it.to_string().into());
     let away = move || agent_comes_and_goes(&standfast).map_err(|it| it.to_string().into());
     let trials = vec![
         Trial::test("managers_see_and_hear_the_same", same),
@@ -51,6 +53,7 @@ fn main() -> ExitCode {
         Trial::test("a_role_that_hangs_is_no_master", hangs),
         Trial::test("a_signal_to_all_processes_is_told", signalled),
         Trial::test("the_first_state_of_a_new_router_is_told", added),
+        Trial::test("a_role_that_is_slow_in_a_reload_keeps_its_state", slow),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }
@@ -399,6 +402,29 @@ fn hanging(standfast: &Subject) -> Outcome {
     shows("INTEGER: 4")?;
     kill(failover, Signal::SIGCONT)?;
     Ok(shows("INTEGER: 2")?)
+}
+
+/// The first answer by the new file has the state from before.
+fn slow_reload(standfast: &Subject) -> Outcome {
+    let cluster = master(standfast)?;
+    let answer_with = |what: &str| {
+        // `routerId` and the state of the group.
+        let line = "env MIBS= snmpget -v2c -cpublic -t30 -r0 -Ov 127.0.0.1 \
+                    .1.3.6.1.4.1.9586.100.5.1.2.0 .1.3.6.1.4.1.9586.100.5.2.1.1.3.1";
+        let words: Vec<_> = line.split(' ').collect();
+        let ask = || cluster.lab().node(1).told(&words).ok().filter(|it| it.contains(what));
+        wait_until(LIMIT, ask).ok_or_else(|| cluster.late(&format!("an answer has {what}")))
+    };
+    answer_with("INTEGER: 2")?;
+    let failover = role(&cluster, "failover")?;
+    cluster.lab().node(1).write("/run/keepalived.conf", &config(100).replace("lb1", "lb2"))?;
+    kill(failover, Signal::SIGSTOP)?;
+    cluster.program(1, "keepalived")?.reload();
+    logs(&cluster, "Reloading ...", Duration::ZERO)?;
+    let answer = answer_with("lb2")?;
+    kill(failover, Signal::SIGCONT)?;
+    assert!(answer.contains("INTEGER: 2"), "{answer}");
+    Ok(())
 }
 
 /// As `killall keepalived` does it, or a service manager.

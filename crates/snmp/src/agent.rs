@@ -56,7 +56,7 @@ struct Agent {
     connection: Option<Connection>,
     /// What was known when somebody asked last.
     known: Option<(Instant, Mib)>,
-    /// A weight was written since. What is known stays, for the balancer may be slow to tell more.
+    /// A weight was written since, or there was a reload. What is known stays, for roles may be slow to tell more.
     is_stale: bool,
     failover: Source<Reply>,
     balancer: Source<Reply>,
@@ -270,7 +270,12 @@ impl Agent {
 
     async fn reload(&mut self, model: Rc<Model>) {
         let before = std::mem::replace(&mut self.model, model);
-        self.known = None;
+        // The roles are busy now: what they said last still counts while they are slow.
+        self.known = self
+            .known
+            .take()
+            .map(|(at, mib)| (at, Mib::new(World { model: Rc::clone(&self.model), ..mib.world })));
+        self.is_stale = true;
         let (old, new) = (&before.global.snmp, &self.model.global.snmp);
         if master::address(old) != master::address(new) || subtrees(old) != subtrees(new) {
             self.session.close();
