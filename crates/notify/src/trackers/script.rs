@@ -24,7 +24,7 @@ const MAX_PER_TURN: usize = 32;
 const KILL_AFTER: Duration = Duration::from_secs(2);
 
 /// So long a script's file may be open for writing, or be replaced, before that counts as a failure.
-const WRITING: Duration = Duration::from_secs(10);
+const REPLACEMENT: Duration = Duration::from_secs(10);
 
 /// How long no check starts after an interruption.
 const INTERRUPTION: Duration = Duration::from_secs(2);
@@ -50,8 +50,8 @@ pub(crate) struct ScriptTracker {
     /// Position of the second run within the interval, 0 < share ≤ 1.
     share: f64,
     running: bool,
-    /// Since when it cannot be started because its file is being written or replaced.
-    written_since: Option<Instant>,
+    /// Since when it cannot be started, while that may be a replacement of its file.
+    unstartable_since: Option<Instant>,
 }
 
 impl ScriptTracker {
@@ -81,7 +81,7 @@ impl ScriptTracker {
             next_start: now,
             share,
             running: false,
-            written_since: None,
+            unstartable_since: None,
         }
     }
 
@@ -157,7 +157,7 @@ impl ScriptTracker {
     /// Processes a result: at the end of the run, or after a timeout.
     pub(crate) fn result(&mut self, run: Run) -> Option<TrackerReport> {
         if !matches!(run.outcome, Outcome::NotStarted(_)) {
-            self.written_since = None;
+            self.unstartable_since = None;
         }
         let success = run.outcome.is_success();
         self.in_a_row =
@@ -181,7 +181,9 @@ impl ScriptTracker {
     /// `cp` or `scp` writes a new version, or in which a script that has just succeeded is missing or not yet executable.
     fn not_started(&mut self, error: NotStarted, now: Instant) -> Option<TrackerReport> {
         let may_pass = error.is_being_written || self.last == Some(true);
-        if error.is_shortage || may_pass && now < *self.written_since.get_or_insert(now) + WRITING {
+        if error.is_shortage
+            || may_pass && now < *self.unstartable_since.get_or_insert(now) + REPLACEMENT
+        {
             return None;
         }
         let (outcome, took) = (Outcome::NotStarted(error.reason), Some(Duration::ZERO));
@@ -462,7 +464,7 @@ mod tests {
         let now = Instant::now();
         assert_eq!(tracker.not_started(error(true), now), None);
         assert_eq!(tracker.not_started(error(false), now), None, "it may be being replaced");
-        let later = now + WRITING;
+        let later = now + REPLACEMENT;
         assert_eq!(tracker.not_started(error(true), later), None);
         assert_eq!(tracker.not_started(error(false), later).unwrap().state, TrackerState::Down);
     }
@@ -472,11 +474,14 @@ mod tests {
         let now = Instant::now();
         let mut tracker = ScriptTracker::new(config(1, 1, false), now, 0, 1);
         let busy = NotStarted { reason: String::new(), is_shortage: false, is_being_written: true };
-        for at in [now, now + WRITING] {
+        for at in [now, now + REPLACEMENT] {
             feed(&mut tracker, "+");
             assert_eq!(tracker.not_started(busy.clone(), at), None);
         }
-        assert_eq!(tracker.not_started(busy, now + 2 * WRITING).unwrap().state, TrackerState::Down);
+        assert_eq!(
+            tracker.not_started(busy, now + 2 * REPLACEMENT).unwrap().state,
+            TrackerState::Down
+        );
     }
 
     #[test]
