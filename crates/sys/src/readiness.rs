@@ -36,7 +36,7 @@ impl Readiness {
         loop {
             let mut guard = self.0.readable().await?;
             // tokio reports each arrival once; a caller that does not read everything would hang.
-            if is_readable(self.0.get_ref()) {
+            if poll_once(self.0.get_ref()) != Ok(0) {
                 guard.retain_ready();
                 return Ok(());
             }
@@ -47,8 +47,12 @@ impl Readiness {
 
 /// Whether there is data, a client to accept, an end of file or an error. Does not wait.
 pub fn is_readable(descriptor: impl AsFd) -> bool {
-    let mut now = [PollFd::new(descriptor.as_fd(), PollFlags::POLLIN)];
-    !matches!(poll(&mut now, PollTimeout::ZERO), Ok(0))
+    poll_once(descriptor) == Ok(1)
+}
+
+/// How many of one descriptor are readable. A signal makes it fail, although it does not wait.
+fn poll_once(descriptor: impl AsFd) -> nix::Result<i32> {
+    poll(&mut [PollFd::new(descriptor.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO)
 }
 
 /// An epoll set of many descriptors, each reported once when it becomes writable.

@@ -9,9 +9,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::fcntl::OFlag;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::Mode;
 use nix::unistd::{getegid, geteuid};
+use sys::readiness::is_readable;
 
 use super::sharing;
 use crate::event::FifoEvent;
@@ -207,10 +207,8 @@ impl Fifo {
 
     /// Whether the pipe contains unread lines.
     pub(crate) fn has_unread(&self) -> bool {
-        let Some(pipe) = &self.pipe else { return false };
         // Our descriptor is also open for reading: it is readable if the pipe is not empty.
-        let mut fds = [PollFd::new(pipe.file.as_fd(), PollFlags::POLLIN)];
-        matches!(poll(&mut fds, PollTimeout::ZERO), Ok(1..))
+        self.pipe.as_ref().is_some_and(|pipe| is_readable(&pipe.file))
     }
 
     /// Closes our end, so that readers see the end of file.

@@ -24,13 +24,13 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 
 use self::stat::Stat;
 use crate::ffi::check;
+use crate::readiness::is_readable;
 use crate::signals::Signal;
 
 /// Variables that are removed for scripts, because they affect shells or the dynamic loader.
@@ -410,11 +410,7 @@ impl Child {
 
     /// Whether it has ended, reaped or not.
     pub fn has_ended(&self) -> bool {
-        if self.status.is_some() {
-            return true;
-        }
-        let mut fds = [PollFd::new(self.as_fd(), PollFlags::POLLIN)];
-        matches!(poll(&mut fds, PollTimeout::ZERO), Ok(1..))
+        self.status.is_some() || is_readable(self)
     }
 
     /// Whether it has begun to end, and so does nothing any more. No event tells that, and the end itself does not
