@@ -211,6 +211,7 @@ impl Engine {
         router.master = Some((advert.from, advert.priority));
         router.master_interval = advert.interval;
         self.step_down(id, cause);
+        self.plan_reminder(id);
     }
 
     /// Whether we became MASTER although the previous one had not resigned. It may have been MASTER
@@ -272,7 +273,10 @@ impl Engine {
         // Who was not told yet must send steadily, as a MASTER does: a BACKUP may ask twice whether we are there.
         let (gone, steady) = (router.down_time(), advert.interval * 3 / 2);
         let before = router.rival.take().filter(|rival| {
-            now.since(rival.last) <= if rival.told.is_some() { gone } else { steady.min(gone) }
+            let silent = now.since(rival.last);
+            // And one that has just yielded may remind us of that.
+            let is_reminder = advert.priority == 1 && rival.priority > 1;
+            silent <= gone && (rival.told.is_some() || (silent <= steady && !is_reminder))
         });
         let (first, told) = before.map_or((now, None), |rival| (rival.first, rival.told));
         let tell = first < now && told.is_none_or(|told| now.since(told) >= RIVAL_AGAIN);

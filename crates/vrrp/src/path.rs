@@ -30,6 +30,8 @@ const QUESTIONS: u32 = 3;
 const ANSWER: Duration = Duration::from_millis(15);
 /// What the skew after a loss is a part of, by the priority.
 const SKEW: Duration = Duration::from_millis(32);
+/// Questions follow each other sooner than this.
+const ALONE: Duration = ANSWER.saturating_mul(QUESTIONS).saturating_add(SKEW);
 /// How long a backup lets another one go first that may be better.
 const COURTESY: Duration = Duration::from_millis(10);
 /// Where adverts are missed this soon, somebody has chosen so, and nothing else is watched.
@@ -43,7 +45,7 @@ const AFTER_TAKEOVER: [Duration; 2] =
     [Duration::from_secs(3 * 3600), Duration::from_secs(7 * 86_400)];
 /// How often a master that does not answer is told of a false takeover, each time after twice as long: for a quarter
 /// of an hour with the usual interval.
-const REMINDERS: u32 = 8;
+const REMINDERS: u32 = 9;
 
 /// How the path to a router's master is watched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -354,8 +356,7 @@ impl Engine {
         // Questions that come behind the master's answer would keep two backups asking after each other.
         let is_answered = router.watch.answered.is_some_and(|until| self.now.mono < until);
         // A reminder has the lowest priority and comes alone. It is for a master that may be deaf, and would not answer us.
-        let is_alone =
-            before.is_none_or(|before| self.now.mono.since(before) > ANSWER * QUESTIONS + SKEW);
+        let is_alone = before.is_none_or(|before| self.now.mono.since(before) > ALONE);
         let is_reminder = advert.priority == 1 && is_alone;
         if alarm.is_none() && !resigned && !is_answered && !is_reminder {
             self.begin_to_ask(id, true);
@@ -394,6 +395,9 @@ impl Engine {
     /// would never announce its addresses again, and clients would stay with us. So it gets further adverts later.
     pub(crate) fn judge_takeover(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
+        // Firewalls of two nodes open soon after each other. But a single reminder waits, to have a better chance, and
+        // so does one that a third node would take for a question.
+        let is_soon = self.repeats_reminders(id, advert.priority) && advert.interval / 4 > ALONE;
         let router = &mut self.routers[id];
         let is_back = |lost: LostMaster| lost.address == advert.from && now < lost.missed_at;
         if !router.lost_by_bfd.is_some_and(is_back) {
@@ -401,7 +405,8 @@ impl Engine {
         }
         // In strict mode it announces nothing, and our advert would only draw a virtual MAC to us.
         let announces = router.config.garp.lower_prio_repeat > 0;
-        let reminder = Reminder { master: advert.from, at: now + router.down_time(), sent: 0 };
+        let at = if is_soon { now } else { now + router.down_time() };
+        let reminder = Reminder { master: advert.from, at, sent: 0 };
         router.watch.reminder = announces.then_some(reminder);
         for member in self.unit_led_by(id) {
             let router = &mut self.routers[member];
@@ -425,14 +430,21 @@ impl Engine {
         }
     }
 
-    /// [`Timer::Reminder`]
-    pub(crate) fn remind(&mut self, id: RouterId) {
+    /// Whether a master of this priority is reminded more than once.
+    fn repeats_reminders(&self, id: RouterId, theirs: u8) -> bool {
         // Then the master's own adverts bring the clients back, and each of ours takes them away for a while.
         let does_harm =
             self.unit(id).iter().all(|&it| self.routers[it].config.adverts_draw_clients);
+        // An owner may ignore adverts: its silence does not mean that it was deaf.
+        !does_harm && theirs != 255
+    }
+
+    /// [`Timer::Reminder`]
+    pub(crate) fn remind(&mut self, id: RouterId) {
+        let theirs = self.routers[id].master.map_or(0, |(_, priority)| priority);
+        let repeats = self.repeats_reminders(id, theirs);
         let router = &mut self.routers[id];
-        let has_master = router.master.is_some_and(|(_, priority)| priority > 1);
-        let is_following = router.state == State::Backup && has_master && router.pending.is_none();
+        let is_following = router.state == State::Backup && theirs > 1 && router.pending.is_none();
         let Some(Reminder { master, sent, .. }) = router.watch.reminder.take_if(|_| is_following)
         else {
             return;
@@ -441,12 +453,13 @@ impl Engine {
         if router.master.is_some_and(|(address, _)| address != master) {
             return;
         }
-        let sent = sent + 1;
-        let at = self.now.mono + router.down_time() * (1 << sent);
-        // An owner may ignore adverts: its silence does not mean that it was deaf.
-        let is_owner = router.master.is_some_and(|(_, priority)| priority == 255);
-        let repeats = sent < REMINDERS && !does_harm && !is_owner;
-        router.watch.reminder = repeats.then_some(Reminder { master, at, sent });
+        let wait = match sent {
+            // From when we yielded.
+            0 => router.down_time().saturating_sub(router.master_interval / 2),
+            _ => router.down_time() * (1 << sent),
+        };
+        let next = Reminder { master, at: self.now.mono + wait, sent: sent + 1 };
+        router.watch.reminder = (repeats && next.sent < REMINDERS).then_some(next);
         // The lowest priority: the master's may have fallen since its advert.
         self.send_advert_as_backup(id, 1);
     }

@@ -9,6 +9,7 @@ mod faults;
 mod groups;
 mod handover;
 mod path;
+mod reminders;
 
 use std::time::Duration;
 
