@@ -1,9 +1,16 @@
 //! A proxy that was told to stop waits until what depends on it (`track_proxy`) is on another node.
 
+use std::time::Duration;
+
 use notify::event::Report;
+use status::proxy::RELEASE_WITHIN;
 use vrrp::{Input, RouterId, State};
 
 use crate::role::Role;
+
+/// With long intervals a handover outlasts the proxy's patience. It is let go just before, as if nobody had taken over:
+/// one that goes by itself has failed, and a restart would cost an election.
+const LONGEST_WAIT: Duration = RELEASE_WITHIN.saturating_sub(Duration::from_millis(250));
 
 /// The virtual routers that are handed over because of a proxy.
 #[derive(Debug, Default)]
@@ -54,6 +61,7 @@ impl Role {
         }
         self.withdraw_served(&depends);
         self.departure.waits = true;
+        self.timers.departure = Some(now.mono + LONGEST_WAIT);
     }
 
     /// Lets the proxy stop once nobody needs it any more.
@@ -65,7 +73,8 @@ impl Role {
         }
         let lingering = &self.timers.lingering;
         let needed = |router: &RouterId| {
-            self.engine.is_yielding(*router) || lingering.iter().any(|(_, it)| it == router)
+            (self.timers.departure.is_some() && self.engine.is_yielding(*router))
+                || lingering.iter().any(|(_, it)| it == router)
         };
         let is_needed = self.anycast.is_draining();
         if self.departure.waits && !is_needed && !self.departure.routers.iter().any(needed) {

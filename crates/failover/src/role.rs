@@ -112,6 +112,8 @@ pub(crate) struct Timers {
     pub(crate) trim: Option<Time>,
     /// Deadline for a successor during a planned stop.
     pub(crate) stop: Option<Time>,
+    /// Until when a proxy that was told to stop is kept waiting for a successor.
+    pub(crate) departure: Option<Time>,
     /// Until when a MASTER keeps a source address that is gone.
     pub(crate) source: Option<Time>,
     /// When each `rp_filter` is looked at: somebody has switched on that of `all`, or may have done so unnoticed.
@@ -127,7 +129,8 @@ pub(crate) struct Timers {
 impl Timers {
     fn poll_timeout(&self) -> Option<Time> {
         let lingering = self.lingering.iter().map(|(at, _)| *at);
-        let timers = [self.begin, self.trim, self.stop, self.source, self.path_filter];
+        let timers =
+            [self.begin, self.trim, self.stop, self.departure, self.source, self.path_filter];
         let later = self.new_mac.values().copied().chain(self.lost.values().map(|(at, _)| *at));
         timers.into_iter().flatten().chain(lingering).chain(later).min()
     }
@@ -346,6 +349,7 @@ impl Role {
         if self.timers.begin.take_if(due).is_some() {
             self.start_engine();
         }
+        self.timers.departure.take_if(due);
         if self.timers.source.take_if(due).is_some() {
             self.feed_sources_but_keep(false);
         }

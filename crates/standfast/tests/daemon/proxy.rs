@@ -267,9 +267,10 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
 }
 
 /// The proxies of both nodes are restarted at the same time, as a playbook does it.
-fn a_restart_without_a_successor_moves_nothing(play: &mut Play) {
+fn a_restart_without_a_successor_moves_nothing(play: &mut Play, interval: &str) {
     // As much time as can be had for the start: 4 s of this count.
     let config = vrrp(1, 150).replace("global_defs {", "global_defs {\n    track_proxy_grace 30");
+    let config = config.replace("advert_int 0.2", &format!("advert_int {interval}"));
     let daemon = play.cluster.program(1, "keepalived").expect("it runs");
     play.cluster.lab().write(1, &daemon.subject().config, &config).expect("a file");
     let since = play.now();
@@ -383,6 +384,9 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(page.contains("<b>servers/web</b> is DOWN"), "{page}");
     play.settled(1, play.now());
 
-    a_restart_without_a_successor_moves_nothing(&mut play);
+    // With the second, the handover takes longer than the proxy waits.
+    for interval in ["0.2", "3"] {
+        a_restart_without_a_successor_moves_nothing(&mut play, interval);
+    }
     a_restart_by_a_script_moves_nothing(&mut play);
 }
