@@ -110,7 +110,11 @@ impl Authorities {
             let renewer = Rc::new(Renewer::new(running, keeper));
             let mut tended: BTreeMap<PathBuf, (Arc<ManagedCertificate>, AbortHandle)> =
                 BTreeMap::new();
-            while let Some(world) = received.recv().await {
+            while let Some(mut world) = received.recv().await {
+                // One that came while a file was written has the certificate before.
+                while let Ok(newer) = received.try_recv() {
+                    world = newer;
+                }
                 world.process.stapling.changed.notify_one();
                 let certificates = world.process.acme.arrange(&world);
                 tended.retain(|_, (own, task)| {

@@ -30,6 +30,8 @@ pub(super) struct Worker {
     pub(super) is_loading: bool,
     /// How long we have waited for that. `None`: without a limit.
     pub(super) awaited: Option<Wait>,
+    /// It has not yet heard that its file is written.
+    pub(super) is_unanswered: bool,
 }
 
 impl Worker {
@@ -63,12 +65,28 @@ impl Worker {
         let child = command.spawn().map_err(io::Error::other)?;
         log::info!("New worker ({}) forked", child.id());
         let awaited = Some(Wait::begin(now));
-        Ok(Self { child, channel: ours, files, since: now, is_loading: true, awaited })
+        Ok(Self {
+            child,
+            channel: ours,
+            files,
+            since: now,
+            is_loading: true,
+            awaited,
+            is_unanswered: false,
+        })
     }
 
     /// The wait for an answer that it owes, if that has a limit.
     pub(super) fn silence(&self) -> Option<Wait> {
         self.awaited.filter(|_| self.is_loading)
+    }
+
+    /// Says that its file is written, but not during a reload: that has read the file before, and would put the old
+    /// certificate in the place of the new one.
+    pub(super) fn confirm_file(&mut self) {
+        if !self.is_loading && std::mem::take(&mut self.is_unanswered) {
+            super::keeper::confirm(&self.files);
+        }
     }
 
     /// Of its process and channels.

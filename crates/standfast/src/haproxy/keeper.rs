@@ -73,8 +73,9 @@ impl Vault {
         self.0.append(&mut Self::new(config).0);
     }
 
-    /// Does what is asked, and adds it to `all`. `false`: nobody asks any more.
-    pub(super) fn serve(&self, channel: &Channel, all: &mut Vec<Heard>) -> bool {
+    /// Does what is asked, and adds it to `all`. `false`: nobody asks any more. `defers`: the caller will [`confirm`] a
+    /// file that is written.
+    pub(super) fn serve(&self, channel: &Channel, defers: bool, all: &mut Vec<Heard>) -> bool {
         // Whoever is told much looks at other things in between.
         for _ in 0..MOST {
             let bytes = match channel.receive() {
@@ -108,12 +109,22 @@ impl Vault {
                     Err(error) => Err(error.to_string()),
                 },
             };
-            let answer: Result<Vec<u8>, _> = postcard::to_stdvec(&done);
-            // Who does not hear it asks again.
-            let _ = answer.map(|answer| channel.send(&answer, &[]));
+            if !defers || done.is_err() {
+                answer(channel, &done);
+            }
         }
         true
     }
+}
+
+/// Says that the file is written.
+pub(super) fn confirm(channel: &Channel) {
+    answer(channel, &Ok(()));
+}
+
+fn answer(channel: &Channel, done: &Result<(), String>) {
+    // Who does not hear it asks again.
+    let _ = postcard::to_stdvec(done).map(|answer| channel.send(&answer, &[]));
 }
 
 /// Sends an event for the journal; waits while the channel is full.
@@ -227,7 +238,7 @@ pub(crate) fn run() -> u8 {
         let mut history = journal.map(|options| History::start(&options, false));
         loop {
             let mut heard = Vec::new();
-            let goes_on = vault.serve(&channel, &mut heard);
+            let goes_on = vault.serve(&channel, false, &mut heard);
             for it in heard {
                 match (it, &mut history) {
                     (Heard::Event(event), Some(history)) => history.hear(&event),
@@ -276,7 +287,7 @@ mod tests {
             loop {
                 events.wait(None, &mut Vec::new()).unwrap();
                 let mut done = Vec::new();
-                let goes_on = vault.serve(&theirs, &mut done);
+                let goes_on = vault.serve(&theirs, false, &mut done);
                 written += done.len();
                 if !goes_on {
                     return written;

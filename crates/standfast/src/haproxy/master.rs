@@ -230,6 +230,7 @@ impl Master {
             if ready.contains(&FILES) {
                 self.keep_files();
             }
+            self.worker.iter_mut().for_each(Worker::confirm_file);
             // Only once: a process that waits for a dead disk takes long to die.
             if let Some((_, kill_at)) = &mut self.ending
                 && kill_at.take_if(|at| *at <= woken.now).is_some()
@@ -408,9 +409,9 @@ impl Master {
 
     /// Writes what an authority has made for the worker. Whoever takes its place finds that too.
     pub(super) fn keep_files(&mut self) {
-        let Some(worker) = &self.worker else { return };
+        let Some(worker) = &mut self.worker else { return };
         let mut heard = Vec::new();
-        if !self.vault.serve(&worker.files, &mut heard) {
+        if !self.vault.serve(&worker.files, worker.is_loading, &mut heard) {
             let _ = self.events.deregister(&worker.files);
         }
         for it in heard {
@@ -420,6 +421,7 @@ impl Master {
                 // The master tells them itself.
                 Heard::Predecessor(_) => {}
                 Heard::Written { file, text } => {
+                    worker.is_unanswered = worker.is_loading;
                     let before = self.before.as_mut().map(|(generation, _)| generation);
                     for generation in before.into_iter().chain([&mut self.generation]) {
                         generation.record.rewrite(&file, text.as_bytes());

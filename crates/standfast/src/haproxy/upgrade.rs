@@ -118,7 +118,15 @@ impl Predecessor {
             let (channel, files) = (inherited(channel)?, inherited(files)?);
             let is_loading = self.silent.contains(&pid);
             let awaited = is_loading.then(|| Wait::begin(now));
-            io::Result::Ok(Worker { child, channel, files, since: 0, is_loading, awaited })
+            io::Result::Ok(Worker {
+                child,
+                channel,
+                files,
+                since: 0,
+                is_loading,
+                awaited,
+                is_unanswered: false,
+            })
         };
         let complain = |error: &io::Error| log::error!("a worker before: {error}");
         self.workers.iter().filter_map(|it| worker(it).inspect_err(complain).ok()).collect()
