@@ -206,6 +206,8 @@ pub struct Order {
     nonces: u32,
     /// How often we have asked whether the same thing is ready.
     looks: u32,
+    /// The certificate has been asked for, and not been refused: it may exist.
+    is_requested: bool,
     wait: Option<Duration>,
     new_nonce: String,
     new_account: String,
@@ -229,6 +231,7 @@ impl Order {
             wants_nonce: false,
             nonces: 0,
             looks: 0,
+            is_requested: false,
             wait: None,
             new_nonce: String::new(),
             new_account: String::new(),
@@ -241,6 +244,13 @@ impl Order {
             proofs: Vec::new(),
             challenges: Vec::new(),
         }
+    }
+
+    /// After a failure: the order for the next attempt, if its certificate may have been made. Authorities make few for
+    /// the same names, whether they are fetched or not.
+    pub fn resumed(self) -> Option<Self> {
+        let again = Self { step: Step::Ready, nonce: None, nonces: 0, looks: 0, ..self };
+        again.is_requested.then_some(again)
     }
 
     /// What it does at the moment, for people.
@@ -286,6 +296,7 @@ impl Order {
         let account = self.account.as_deref();
         let sealed = self.plan.account.seal((&url, &nonce), account, payload.as_ref());
         let body = sealed.map_err(|error| self.broken(&error))?;
+        self.is_requested |= self.step == Step::Finalize;
         Ok(Action::Ask(Request { url, method: "POST", body }))
     }
 
@@ -369,6 +380,10 @@ impl Order {
             self.nonces += 1;
             return Ok(());
         }
+        // It does not take the request, or does not know the order any more.
+        if matches!(answer.status, 400..500) && answer.status != 429 && self.step != Step::Chain {
+            self.is_requested = false;
+        }
         let why = match explained(said) {
             Some(why) => why,
             None => format!("the authority answered with status {}", answer.status),
@@ -448,6 +463,7 @@ impl Order {
                     "pending" if before => self.again(answer, Step::Ready)?,
                     "processing" | "ready" => self.again(answer, Step::Made)?,
                     other => {
+                        self.is_requested &= other != "invalid";
                         let why = explained(&said["error"]);
                         let why = why.unwrap_or_else(|| format!("the order is '{other}'"));
                         return Err(Failure::refused(doing, why));
@@ -461,6 +477,7 @@ impl Order {
                 }
                 pem.push('\n');
                 pem += &self.plan.key.to_pem().map_err(|error| self.broken(&error))?;
+                self.is_requested = false;
                 Step::Done(pem)
             }
             step @ (Step::Prove | Step::Done(_)) => step,

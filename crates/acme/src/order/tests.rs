@@ -185,6 +185,39 @@ fn the_authoritys_reason_for_a_name_that_is_not_proven_is_told() {
 }
 
 #[test]
+fn a_certificate_that_may_have_been_made_is_not_ordered_again() {
+    let made = answer(200, &json!({ "status": "valid", "certificate": "https://ca/crt" }));
+    let making = ("finalize", answer(200, &json!({ "status": "processing" })));
+    let status = |status| answer(status, &json!(null));
+    // The first look at the order comes before the request for the certificate.
+    let ready = ("order/1", answer(200, &json!({ "status": "ready" })));
+    let at_last_look = |answer| vec![ready.clone(), making.clone(), ("order/1", answer)];
+    for (odd, is_resumed) in [
+        (vec![("crt", status(503))], true),
+        (vec![("crt", status(404))], true),
+        (vec![("finalize", status(504))], true),
+        (at_last_look(status(429)), true),
+        (at_last_look(status(404)), false),
+        (at_last_look(answer(200, &json!({ "status": "invalid" }))), false),
+        (vec![("finalize", status(400))], false),
+        (vec![("order/1", status(503))], false),
+    ] {
+        let mut authority = Authority { odd: odd.clone(), ..Authority::default() };
+        let plan = plan(&["a.example"]);
+        let key = plan.key.to_pem().unwrap();
+        let mut order = Order::new(plan);
+        run(&mut order, &mut authority).unwrap_err();
+        let resumed = order.resumed();
+        assert_eq!(resumed.is_some(), is_resumed, "{odd:?}");
+        let Some(mut order) = resumed else { continue };
+        let mut authority =
+            Authority { odd: vec![("order/1", made.clone())], ..Authority::default() };
+        assert!(run(&mut order, &mut authority).unwrap().0.ends_with(&key));
+        assert_eq!(authority.asked, ["nonce", "order/1", "crt"]);
+    }
+}
+
+#[test]
 fn a_record_for_a_wildcard_stands_in_the_domain_itself() {
     let challenge = Challenge {
         subject: Subject::Host("*.example.com".into()),

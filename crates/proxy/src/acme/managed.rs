@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use acme::{Challenge, ChallengeKind, Schedule, Subject};
+use acme::{Challenge, ChallengeKind, Order, Schedule, Subject};
 use haproxy_cfg::model::acme::{Authority, Managed};
 use haproxy_cfg::model::{Config, Name};
 use sample::x509;
@@ -53,6 +53,8 @@ pub(super) struct State {
     pub(super) doing: Option<String>,
     /// Somebody wants it, whatever `acme.scheduler` says.
     pub(super) ordered: bool,
+    /// An order whose certificate could not be fetched, and since when.
+    pub(super) unfetched: Option<(Order, i64)>,
     /// What could not be written to the disk.
     pub(super) unsaved: Option<String>,
     /// A reload has brought an older certificate back into service, which the disk still has.
@@ -103,6 +105,7 @@ impl State {
             dates,
             doing: None,
             ordered: false,
+            unfetched: None,
             unsaved: None,
             is_displaced: false,
             records: Vec::new(),

@@ -30,6 +30,8 @@ const MOST: usize = 4;
 const LONGEST: i64 = 3600;
 /// When a file is tried again that could not be written.
 const AGAIN: i64 = 600;
+/// For so many seconds a certificate that may have been made is asked for, before another one is ordered.
+const FETCHING: u64 = 24 * 3600;
 /// How often we look for a new address while an order may lack one.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long somebody may take to put records into a domain: the authority forgets the order then.
@@ -124,6 +126,9 @@ impl Renewer {
 
     /// One attempt, from the first question to the new certificate in service.
     async fn renew(&self, certificate: &Arc<ManagedCertificate>) {
+        let unfetched = lock(&certificate.state).unfetched.take();
+        let (mut order, since) =
+            unfetched.filter(|(_, since)| now().abs_diff(*since) < FETCHING).unzip();
         let names = {
             let mut state = lock(&certificate.state);
             state.ordered = false;
@@ -131,8 +136,9 @@ impl Renewer {
             let names: Vec<_> = state.managed.subjects.iter().map(ToString::to_string).collect();
             format!("{} of '{}'", names.join(", "), state.managed.authority)
         };
-        self.say(certificate, level::NOTICE, &format!("orders a certificate for {names}"));
-        let made = self.order(certificate).await;
+        let does = if order.is_some() { "asks again for the" } else { "orders a" };
+        self.say(certificate, level::NOTICE, &format!("{does} certificate for {names}"));
+        let made = self.order(certificate, &mut order).await;
         let made = made.and_then(|pem| {
             let fits = tls::check_pair(pem.as_bytes());
             fits.map(|()| pem).map_err(|why| Failure::refused("checks the new certificate", why))
@@ -141,6 +147,7 @@ impl Renewer {
             let mut state = lock(&certificate.state);
             state.doing = None;
             state.records.clear();
+            state.unfetched = order.and_then(Order::resumed).zip(since.or(Some(now())));
         }
         match made {
             Ok(pem) => self.install(certificate, pem),
@@ -238,7 +245,12 @@ impl Renewer {
         Ok(key)
     }
 
-    async fn order(&self, certificate: &Arc<ManagedCertificate>) -> Result<String, Failure> {
+    /// Goes on with the order, or begins one and leaves it there.
+    async fn order(
+        &self,
+        certificate: &Arc<ManagedCertificate>,
+        order: &mut Option<Order>,
+    ) -> Result<String, Failure> {
         let world = self.running.world();
         let (managed, before) = {
             let state = lock(&certificate.state);
@@ -251,7 +263,7 @@ impl Renewer {
         let old = if authority.reuses_key { Key::from_pem(&before).ok() } else { None };
         let key = old.map_or_else(|| Key::generate(authority.key), Ok);
         let client = Client::new(&world.config, Arc::clone(authority)).map_err(failed)?;
-        let mut order = Order::new(Plan {
+        let plan = Plan {
             directory: authority.directory.clone(),
             contact: authority.contact.clone(),
             external: authority.external.clone(),
@@ -260,7 +272,8 @@ impl Renewer {
             subjects: managed.subjects.clone(),
             account: self.account(authority)?,
             key: Arc::new(key.map_err(|error| failed(error.to_string()))?),
-        });
+        };
+        let order = order.get_or_insert_with(|| Order::new(plan));
         let mut _open = None;
         loop {
             let doing = order.doing();
