@@ -342,13 +342,18 @@ impl Health {
 
     fn obey(&mut self, order: Order, cause: &Cause, now: Time, changes: &mut Vec<Change>) {
         let free = self.admin & !(admin::MAINTAINED | admin::DRAINED);
-        if matches!(order, Order::Ready | Order::Drain | Order::Maintain) {
+        let before = self.admin;
+        let only = |flag: u8, on: bool| if on { before | flag } else { before & !flag };
+        let mut set = |admin: u8| {
             self.by_agent = *cause == Cause::Agent;
-        }
+            self.set_admin(admin, cause, now, changes);
+        };
         match order {
-            Order::Ready => self.set_admin(free, cause, now, changes),
-            Order::Drain => self.set_admin(free | admin::DRAINED, cause, now, changes),
-            Order::Maintain => self.set_admin(free | admin::MAINTAINED, cause, now, changes),
+            Order::Ready => set(free),
+            Order::Drain => set(free | admin::DRAINED),
+            Order::Maintain => set(free | admin::MAINTAINED),
+            Order::Maintained(on) => set(only(admin::MAINTAINED, on)),
+            Order::Drained(on) => set(only(admin::DRAINED, on)),
             Order::Up | Order::Stopping | Order::Down if self.settings.track.is_some() => {}
             Order::Up => {
                 self.check.settle(true);

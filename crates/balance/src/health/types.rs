@@ -151,6 +151,10 @@ pub enum Order {
     Drain,
     /// `state maint`
     Maintain,
+    /// `action=disable`, `action=enable` of the statistics page: a drain stays as it is.
+    Maintained(bool),
+    /// `action=stop`, `action=start`: maintenance stays as it is.
+    Drained(bool),
     /// `set server … health up`
     Up,
     /// `health stopping`

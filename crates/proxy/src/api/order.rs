@@ -33,14 +33,14 @@ impl Order {
 
     /// The order of a form.
     pub(crate) fn from_form(action: &str) -> Option<Self> {
-        // As old pages and scripts say it.
-        let action = match action {
-            "enable" | "start" => "ready",
-            "disable" => "maint",
-            "stop" => "drain",
-            action => action,
-        };
-        Self::FORM.iter().find(|(word, ..)| *word == action).map(|(_, order, _)| *order)
+        match action {
+            // As old pages and scripts say it.
+            "disable" | "enable" => {
+                Some(Self::Health(HealthOrder::Maintained(action == "disable")))
+            }
+            "stop" | "start" => Some(Self::Health(HealthOrder::Drained(action == "stop"))),
+            _ => Self::FORM.iter().find(|(word, ..)| *word == action).map(|(_, order, _)| *order),
+        }
     }
 }
 
