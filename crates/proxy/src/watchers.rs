@@ -48,10 +48,8 @@ pub struct Watchers {
     news: watch::Sender<bool>,
     /// Clients that watch and have not released the proxy.
     holding: AtomicUsize,
-    /// The turns of each thread that serves clients: one a second.
-    turns: Mutex<Vec<u32>>,
-    /// When each had its last one, for those who ask only once.
-    last_turns: Mutex<Vec<Instant>>,
+    /// When each thread that serves clients had its last turn: it has one a second.
+    turns: Mutex<Vec<Instant>>,
 }
 
 impl Default for Watchers {
@@ -60,7 +58,6 @@ impl Default for Watchers {
             news: watch::Sender::new(false),
             holding: AtomicUsize::new(0),
             turns: Mutex::default(),
-            last_turns: Mutex::default(),
         }
     }
 }
@@ -74,18 +71,17 @@ impl Watchers {
     /// This thread has a turn, as it has every second.
     pub(crate) fn turn(&self) {
         let (place, mut turns) = (here() as usize, lock(&self.turns));
+        let now = Instant::now();
         if turns.len() <= place {
-            turns.resize(place + 1, 0);
+            turns.resize(place + 1, now);
         }
-        turns[place] = turns[place].wrapping_add(1);
-        let (now, mut last_turns) = (Instant::now(), lock(&self.last_turns));
-        last_turns.resize(turns.len(), now);
-        last_turns[place] = now;
+        turns[place] = now;
     }
 
-    /// Whether a thread stands still.
+    /// Whether a thread stands still, for those who ask only once. It also says so in the first moment after a
+    /// pause of the whole process, so no address may depend on it: [`Seen`] is for that.
     fn is_stalled(&self) -> bool {
-        lock(&self.last_turns).iter().any(|last| last.elapsed().as_secs() > STANDSTILL.into())
+        lock(&self.turns).iter().any(|last| last.elapsed().as_secs() > STANDSTILL.into())
     }
 
     /// Tells them that the process is going to stop. `false`: nobody watches.
@@ -150,18 +146,18 @@ struct Watching<'a> {
     told: Option<ProxyReply>,
 }
 
-/// What a client that asks once a second has seen of each thread: its turns, and how often they were the
+/// What a client that asks once a second has seen of each thread: its last turn, and how often that was the
 /// same.
 #[derive(Debug, Default)]
-struct Seen(Vec<(u32, u8)>);
+struct Seen(Vec<(Option<Instant>, u8)>);
 
 impl Seen {
     /// Whether a thread stands still.
-    fn is_stalled(&mut self, turns: &[u32]) -> bool {
-        self.0.resize(turns.len(), (0, 0));
+    fn is_stalled(&mut self, turns: &[Instant]) -> bool {
+        self.0.resize(turns.len(), (None, 0));
         for ((before, same), now) in self.0.iter_mut().zip(turns) {
-            *same = if before == now { same.saturating_add(1) } else { 0 };
-            *before = *now;
+            *same = if *before == Some(*now) { same.saturating_add(1) } else { 0 };
+            *before = Some(*now);
         }
         self.0.iter().any(|(_, same)| *same >= STANDSTILL)
     }
@@ -501,10 +497,12 @@ mod tests {
 
     #[test]
     fn a_thread_without_turns_stands_still_until_it_has_one() {
-        let mut seen = Seen::default();
-        assert!((0..9).all(|turn| !seen.is_stalled(&[turn, turn / 2])));
-        let stands = [(); 5].map(|()| seen.is_stalled(&[10, 7]));
+        let (mut seen, start) = (Seen::default(), Instant::now());
+        let mut is_stalled =
+            |turns: [u64; 2]| seen.is_stalled(&turns.map(|it| start + Duration::from_secs(it)));
+        assert!((0..9).all(|turn| !is_stalled([turn, turn / 2])));
+        let stands = [(); 5].map(|()| is_stalled([10, 7]));
         assert_eq!(stands, [false, false, false, false, true]);
-        assert!(seen.is_stalled(&[11, 7]) && !seen.is_stalled(&[11, 8]));
+        assert!(is_stalled([11, 7]) && !is_stalled([11, 8]));
     }
 }
