@@ -283,14 +283,15 @@ fn core_order(
     is_for_all: bool,
 ) -> Result<Option<Order>, String> {
     use status::balancing::Order as Known;
+    let advice = if is_for_all { " and stays so" } else { ": enable it" };
     Ok(Some(match order {
         ServerOrder::Weight { weight: Some(weight) } if !is_for_all => Order::Weight(weight),
         ServerOrder::Weight { weight } => match (real.order, weight) {
             (Some(Known::Drain { .. }), _) => {
-                return Err(format!("{} is drained: enable it", real.name));
+                return Err(format!("{} is drained{advice}", real.name));
             }
             (Some(Known::Disable), _) => {
-                return Err(format!("{} is disabled: enable it", real.name));
+                return Err(format!("{} is disabled{advice}", real.name));
             }
             (_, Some(weight)) => Order::Weight(weight),
             (Some(Known::Weight { .. }), None) => Order::Enable,

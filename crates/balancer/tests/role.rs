@@ -428,7 +428,10 @@ fn a_weight_for_all_brings_no_disabled_server_back() {
     stage.server(ServerOrder::Disable, "all", "203.0.113.2");
     let order = ServerOrder::Weight { weight: Some(7) };
     let reply = stage.server(order, "all", "all");
-    assert!(matches!(&reply, Reply::Error(text) if text.contains("is disabled")), "{reply:?}");
+    assert!(
+        matches!(&reply, Reply::Error(text) if text.ends_with("is disabled and stays so")),
+        "{reply:?}"
+    );
     stage.await_table(VIP, &[(b, 7)]);
     assert!(matches!(stage.server(order, "all", "203.0.113.2"), Reply::Done(_)));
     stage.await_table(VIP, &[(a, 7), (b, 7)]);
