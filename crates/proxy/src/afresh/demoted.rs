@@ -7,7 +7,7 @@ use std::sync::Arc;
 use balance::select::Algorithm;
 use haproxy_cfg::model::{Config, Proxy};
 
-use crate::build::goes_on;
+use crate::build::{first_address, goes_on};
 use crate::choose::address_in;
 use crate::state::World;
 
@@ -23,6 +23,8 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
         let (were, are) = (preferred(&old.config), preferred(proxy));
         let named: HashMap<_, _> = proxy.servers.iter().map(|it| (&*it.name, it)).collect();
         let numbered: HashMap<_, _> = proxy.servers.iter().map(|it| (it.id, it)).collect();
+        let placed: HashMap<_, _> =
+            proxy.servers.iter().rev().filter_map(|it| Some((first_address(it)?, it))).collect();
         let tables = proxy.stick_rules.iter().filter_map(|rule| {
             let used = rule.table.as_deref().unwrap_or(&proxy.name);
             Some((used, before.tables.get(used)?))
@@ -33,9 +35,9 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
                 let address = address_in(table, server);
                 let namesake = named.get(name).copied();
                 let found = match address {
-                    Some(_) => {
-                        namesake.into_iter().chain(&proxy.servers).find(|it| goes_on(server, it))
-                    }
+                    Some(_) => namesake
+                        .filter(|it| goes_on(server, it))
+                        .or_else(|| placed.get(&server.address()?).copied()),
                     None => namesake,
                 };
                 // The clients of a server that is removed go to the one that has its number.
