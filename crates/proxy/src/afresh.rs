@@ -201,6 +201,7 @@ fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
     };
     order_if(Health::is_set_aside, Order::Ready);
     order_if(Health::is_stranded, Order::Up);
+    lock(&server.health).doubt_unchecked();
     order_if(Health::is_unchecked, Order::Check(true));
 }
 

@@ -157,6 +157,13 @@ impl Health {
         self.has_chance = !is_strict && !self.check.allows() && !self.is_maintained();
     }
 
+    /// Checks that were off begin as at the start: the first one that fails takes the server down.
+    pub fn doubt_unchecked(&mut self) {
+        if self.is_unchecked() && self.check.is_up() {
+            self.check.doubt();
+        }
+    }
+
     /// A reload may have corrected the agent, or been meant to end what it once said: `down`, `drain`, `maint`, `0%` and
     /// `maxconn:` last only if its next answer repeats them. Many agents never say `up` or `ready`, and one that has
     /// been stopped repeats nothing.
