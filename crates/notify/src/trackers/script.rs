@@ -180,10 +180,15 @@ impl ScriptTracker {
     /// what the script checks: on all nodes at once it would take the addresses away. Nor does the moment in which
     /// `cp` or `scp` writes a new version, or in which a script that has just succeeded is missing or not yet executable.
     fn not_started(&mut self, error: NotStarted, now: Instant) -> Option<TrackerReport> {
-        let may_pass = error.is_being_written || self.last == Some(true);
-        if error.is_shortage
-            || may_pass && now < *self.unstartable_since.get_or_insert(now) + REPLACEMENT
-        {
+        if error.is_shortage {
+            return None;
+        }
+        // Before its first run it is what an earlier process or definition has found.
+        let may_pass = error.is_being_written || self.last.or(self.up) == Some(true);
+        if may_pass && self.unstartable_since.is_none() {
+            log::warn!("check {} has no result and stays as it is: {error}", self.config.name);
+        }
+        if may_pass && now < *self.unstartable_since.get_or_insert(now) + REPLACEMENT {
             return None;
         }
         let (outcome, took) = (Outcome::NotStarted(error.reason), Some(Duration::ZERO));

@@ -1,7 +1,7 @@
 //! What a configuration needs to know of the machine (scripts, users, keys) may be missing for a
 //! moment, or take its time: nothing is lost by that.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
@@ -13,6 +13,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
     ("a_script_that_is_being_written_has_not_failed", written_script),
     ("a_script_that_is_being_replaced_has_not_failed", replaced_script),
+    ("a_script_that_is_away_at_a_crash_has_not_failed", script_at_a_crash),
     ("a_password_that_a_script_prints_is_not_told", printed_password),
     ("a_key_that_is_away_at_a_reload_stays", key),
     ("a_key_that_is_away_at_the_start_is_waited_for", late_key),
@@ -71,8 +72,24 @@ fn replaced_script(stage: &mut Stage) {
     });
 }
 
+fn script_at_a_crash(stage: &mut Stage) {
+    let path = start_with_checks(stage);
+    let role = stage.wait_role(None);
+    std::fs::remove_file(path).expect("it is there");
+    send(role, Signal::SIGKILL);
+    stage.wait_role(Some(role));
+    stays_for_three_runs(stage);
+    stage.wait_line("check check has no result");
+}
+
 /// The address stays for three runs while this is done to a check.
 fn bears<T>(stage: &mut Stage, change: impl FnOnce(&Path) -> T) {
+    let _held = change(&start_with_checks(stage));
+    stays_for_three_runs(stage);
+}
+
+/// Starts a MASTER with two checks: one whose path is returned, and one that counts its runs.
+fn start_with_checks(stage: &mut Stage) -> PathBuf {
     stage.write("/run/check.sh", "#!/bin/sh\n");
     stage.write("/run/count.sh", "#!/bin/sh\necho >> /run/runs\n");
     let scripts = ["check", "count"].map(|name| {
@@ -80,8 +97,10 @@ fn bears<T>(stage: &mut Stage, change: impl FnOnce(&Path) -> T) {
     });
     let tracks = "track_script {\n check\n count\n }\n priority";
     stage.start(&(scripts.concat() + &CONFIG.replace("priority", tracks)));
-    let path = stage.lab.node(1).outside("/run/check.sh");
-    let _held = change(&path);
+    stage.lab.node(1).outside("/run/check.sh")
+}
+
+fn stays_for_three_runs(stage: &Stage) {
     let runs = || stage.lab.read(1, "/run/runs").len();
     let before = runs();
     assert!(wait_until(LIMIT, || (runs() >= before + 3).then_some(())).is_some());
