@@ -239,6 +239,7 @@ impl ChildReaper {
                     reason: format!("{}: cannot wait for it: {error}", command.program.display()),
                     is_shortage: is_shortage(&error),
                     is_being_written: false,
+                    is_switched_off: false,
                 })
             }
         }

@@ -6,6 +6,7 @@ mod guard;
 mod output;
 
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::{fmt, io};
@@ -120,6 +121,8 @@ pub struct NotStarted {
     pub is_shortage: bool,
     /// Somebody has its file open for writing.
     pub is_being_written: bool,
+    /// Its file is there, and nobody may execute it: `chmod -x`.
+    pub is_switched_off: bool,
 }
 
 impl ScriptCommand {
@@ -175,7 +178,12 @@ impl ScriptCommand {
                         "{}, and {link} leads to no file that is root's alone",
                         explain(self, &error)
                     );
-                    return Err(NotStarted { reason, is_shortage: false, is_being_written: false });
+                    return Err(NotStarted {
+                        reason,
+                        is_shortage: false,
+                        is_being_written: false,
+                        is_switched_off: false,
+                    });
                 }
                 let by_link = Self { program: link.clone(), link: None, ..self.clone() };
                 by_link.start_writing_to(pipe, on_parent_exit)
@@ -184,6 +192,9 @@ impl ScriptCommand {
                 reason: explain(self, &error),
                 is_shortage: is_shortage(&error.source),
                 is_being_written: error.source.kind() == io::ErrorKind::ExecutableFileBusy,
+                is_switched_off: error.source.kind() == io::ErrorKind::PermissionDenied
+                    && std::fs::metadata(&self.program)
+                        .is_ok_and(|it| it.is_file() && it.mode() & 0o111 == 0),
             }),
         })
     }

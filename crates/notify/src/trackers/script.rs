@@ -179,14 +179,19 @@ impl ScriptTracker {
     /// The program could not be started. A lack of processes or memory is the machine's, and says nothing of
     /// what the script checks: on all nodes at once it would take the addresses away. Nor does the moment in which
     /// `cp` or `scp` writes a new version, or in which a script that has just succeeded is missing or not yet executable.
+    /// Nor does `chmod -x`, however long it lasts: in Keepalived that switches a check off.
     fn not_started(&mut self, error: NotStarted, now: Instant) -> Option<TrackerReport> {
         if error.is_shortage {
             return None;
         }
+        let is_off = error.is_switched_off && self.up == Some(true);
         // Before its first run it is what an earlier process or definition has found.
-        let may_pass = error.is_being_written || self.last.or(self.up) == Some(true);
+        let may_pass = is_off || error.is_being_written || self.last.or(self.up) == Some(true);
         if may_pass && self.unstartable_since.is_none() {
             log::warn!("check {} has no result and stays as it is: {error}", self.config.name);
+        }
+        if is_off {
+            self.unstartable_since = Some(now);
         }
         if may_pass && now < *self.unstartable_since.get_or_insert(now) + REPLACEMENT {
             return None;
@@ -465,6 +470,7 @@ mod tests {
             reason: "no".to_owned(),
             is_shortage,
             is_being_written: false,
+            is_switched_off: false,
         };
         let now = Instant::now();
         assert_eq!(tracker.not_started(error(true), now), None);
@@ -478,7 +484,12 @@ mod tests {
     fn a_script_may_be_written_for_a_while_each_time() {
         let now = Instant::now();
         let mut tracker = ScriptTracker::new(config(1, 1, false), now, 0, 1);
-        let busy = NotStarted { reason: String::new(), is_shortage: false, is_being_written: true };
+        let busy = NotStarted {
+            reason: String::new(),
+            is_shortage: false,
+            is_being_written: true,
+            is_switched_off: false,
+        };
         for at in [now, now + REPLACEMENT] {
             feed(&mut tracker, "+");
             assert_eq!(tracker.not_started(busy.clone(), at), None);
@@ -487,6 +498,25 @@ mod tests {
             tracker.not_started(busy, now + 2 * REPLACEMENT).unwrap().state,
             TrackerState::Down
         );
+    }
+
+    #[test]
+    fn a_script_that_is_switched_off_stays_as_it_is() {
+        let now = Instant::now();
+        let off = NotStarted {
+            reason: String::new(),
+            is_shortage: false,
+            is_being_written: false,
+            is_switched_off: true,
+        };
+        for (results, up) in [("+", true), ("+-", true), ("+--", false)] {
+            let mut tracker = ScriptTracker::new(config(1, 2, false), now, 0, 1);
+            feed(&mut tracker, results);
+            for round in 0..4 {
+                tracker.not_started(off.clone(), now + round * REPLACEMENT);
+            }
+            assert_eq!(tracker.up, Some(up), "{results}");
+        }
     }
 
     #[test]
