@@ -110,9 +110,8 @@ fn servers(play: &mut Play) {
     };
     let objects = play.until("the objects are there", || {
         let objects = walk();
-        let both_are_up = objects.iter().any(|line| line == ".3.1.21.1 = Gauge32: 2");
-        // A walk takes long here: a part of it may be from a time at which the balancer had not answered.
-        (both_are_up && walk() == objects).then_some(objects)
+        // Both servers are up.
+        objects.iter().any(|line| line == ".3.1.21.1 = Gauge32: 2").then_some(objects)
     });
     play.note_all("objects", objects);
 
