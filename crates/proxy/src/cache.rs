@@ -18,6 +18,7 @@ mod visit;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::section::Cache as Settings;
 use http::Head;
 use http::h1::Framing;
@@ -90,6 +91,8 @@ pub(crate) struct Object {
     until: Millis,
     /// When it was changed last, in seconds since 1970.
     modified: u64,
+    /// The backend that it came from, if that one asks a service who may have it.
+    guard: Option<Arc<str>>,
     claim: Claim,
 }
 
@@ -154,6 +157,7 @@ impl Cache {
         head.remove(b"age");
         let object = Object {
             modified: policy::modified(&head, now),
+            guard: None,
             head,
             body: Vec::new(),
             framing: Framing::None,
@@ -196,6 +200,14 @@ impl Copying {
             object.framing = framing;
         }
         self.make_room(length);
+    }
+
+    /// Only the rules of this backend will find it.
+    fn guarded_by(mut self, backend: Option<&Proxy>) -> Self {
+        if let Some(object) = &mut self.object {
+            object.guard = backend.map(|it| Arc::clone(&it.name));
+        }
+        self
     }
 
     /// Sees to it that so many more bytes have room, or gives up.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::UNIX_EPOCH;
 
+use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::action::Action;
 use http::h1::{Framing, write_chunk_size};
 use tokio::io::ReadBuf;
 
@@ -54,7 +56,11 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
             None => &txn.front.front.cache,
         };
         count(lookups);
-        found = cache.find(&key, accepts).map(|object| (Arc::clone(cache), object));
+        // What a frontend finds goes to the client past all rules of backends, and so past their `auth-request`.
+        let here = &txn.back.as_ref().unwrap_or(&txn.front).config;
+        let is_here = |guard: &Arc<str>| here.kind.is_backend() && here.name == *guard;
+        let object = cache.find(&key, accepts).filter(|it| it.guard.as_ref().is_none_or(is_here));
+        found = object.map(|object| (Arc::clone(cache), object));
         if found.is_some() {
             count(hits);
         }
@@ -73,10 +79,17 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
         // `set-status 200` does not make a page for everybody of a 304, a 401 or a 503.
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
-            visit.copies.extend(cache.copy(visit.key, visit.accepts, &txn.response, now));
+            let guard = txn.back.as_ref().map(|back| &*back.config).filter(|it| asks_service(it));
+            let copy = cache.copy(visit.key, visit.accepts, &txn.response, now);
+            visit.copies.extend(copy.map(|copy| copy.guarded_by(guard)));
         }
         _ => {}
     }
+}
+
+/// It has `auth-request`. Its condition does not count: it may spare one client and not the next.
+fn asks_service(proxy: &Proxy) -> bool {
+    proxy.request_rules.iter().any(|rule| matches!(rule.action, Action::AskService(_)))
 }
 
 impl Transaction {
