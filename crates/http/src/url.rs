@@ -25,15 +25,18 @@ fn authority(request: &Head) -> Vec<u8> {
 /// Sets the target. `Host` follows it, if both are there.
 pub fn set_uri(request: &mut Head, new: &[u8]) {
     request.set_whole_target(new);
-    let authority = authority(request);
-    let host = request.fields().position(|(name, _)| name == b"host");
-    if let Some(at) = authority.windows(3).position(|window| window == b"://")
-        && let Some(index) = host
-    {
-        let after_user =
-            authority.iter().rposition(|&byte| byte == b'@').map_or(at + 3, |at| at + 1);
-        request.replace(index, &authority[after_user..]);
+    let field = request.fields().position(|(name, _)| name == b"host");
+    if let Some((index, host)) = field.zip(host(request)) {
+        request.replace(index, &host);
     }
+}
+
+/// The host that the target names, with its port.
+pub fn host(request: &Head) -> Option<Vec<u8>> {
+    let mut authority = authority(request);
+    let scheme = authority.windows(3).position(|window| window == b"://")?;
+    let user = authority.iter().rposition(|&byte| byte == b'@');
+    Some(authority.split_off(user.map_or(scheme + 3, |at| at + 1)))
 }
 
 /// A field of this name was set. If that is `Host`, a target that names a host follows it: servers go by the target.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use haproxy_cfg::model::action::AuthRequest;
 use haproxy_cfg::model::proxy::{ConnectionMode, Reuse};
 use http::h1::{self, Framing};
-use http::{Head, Version, list};
+use http::{Head, Version, list, url};
 use sample::Value;
 use sample::variables::{Name, Scope};
 
@@ -247,6 +247,11 @@ fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     head.set_version(Version::Http11);
     head.set_method(service.method.as_bytes());
     head.set_target(&path);
+    // Services refuse a question without it. A server of HTTP/2 would get that of the URL.
+    if !head.has(b"host") {
+        head.add(b"host", &url::host(request).unwrap_or_default());
+    }
+    let host = &head.get(b"host").unwrap_or_default().to_vec();
     head.retain(|name, _| {
         let trusted = service.trusts || !ELSEWHERE.contains(&name);
         trusted && !OWN.contains(&name) && !OF_RESOURCE.contains(&name) && name != b"x-rewrite-url"
@@ -258,7 +263,6 @@ fn question(txn: &Transaction, service: &AuthRequest) -> Head {
         }
     };
     let scheme: &[u8] = if txn.client.tls.is_some() { b"https" } else { b"http" };
-    let host = request.get(b"host").unwrap_or_default();
     let uri = request.path_and_query();
     say(b"x-forwarded-proto", scheme);
     say(b"x-forwarded-host", host);

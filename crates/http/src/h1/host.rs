@@ -1,7 +1,7 @@
 //! A target that names a host must name the same one as `Host`: rules look at one, servers at the
 //! other.
 
-use crate::Head;
+use crate::{Head, Version};
 
 /// Checks a target that does not begin with `/`, or that of `CONNECT`. A port that the scheme has
 /// anyway is taken out, of `Host` too. `host` is where the field `Host` stands.
@@ -19,7 +19,9 @@ pub(super) fn check(
 /// Whether `Host` and the path say what a request is for, however a server reads it. Lenient reading lets others pass.
 pub fn is_unequivocal(request: &Head) -> bool {
     let (target, host) = (request.target(), request.fields().position(|(name, _)| name == b"host"));
-    let agrees = || host.is_some() && same_host(&mut request.clone(), host).is_ok();
+    // Each target of HTTP/2 is a URL, also when a rule has removed `Host`.
+    let is_named = host.is_some() || request.version() == Version::Http2;
+    let agrees = || is_named && same_host(&mut request.clone(), host).is_ok();
     !request.all(b"host").any(is_ambiguous)
         && !target.contains(&b'#')
         && (target.starts_with(b"/") || target == b"*" || agrees())
