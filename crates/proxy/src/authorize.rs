@@ -43,7 +43,7 @@ const OWN: &[&[u8]] = &[
     b"upgrade",
 ];
 
-/// What asks for a part of a resource or for a newer one: the service has another one.
+/// What describes a resource, or asks for a part of it or for a newer one: the service has another one.
 const OF_RESOURCE: &[&[u8]] = &[
     b"content-encoding",
     b"content-type",
@@ -155,7 +155,7 @@ impl Session {
         if allowed || service.goes_on {
             take(&service.taken, &judgement.head, &mut txn.request);
             for (name, value) in judgement.head.fields() {
-                if is_among(&service.given, name) {
+                if is_among(&service.given, name) && !OF_RESOURCE.contains(&name) {
                     txn.given.get_or_insert_default().add(name, value);
                 }
             }
@@ -228,7 +228,8 @@ async fn judge(
         link::let_end(link, limits);
     }
     let mut head = head;
-    head.retain(|name, _| !OWN.contains(&name));
+    let named = head.all(b"connection").collect::<Vec<_>>().join(&b',');
+    head.retain(|name, _| !OWN.contains(&name) && !list::has(&named, name));
     Ok(Judgement { head, body })
 }
 
