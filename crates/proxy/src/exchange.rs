@@ -193,7 +193,9 @@ impl Session {
             self.txn.record.bytes_read = 0;
         }
 
-        let limits = self.silence_limits(back, upgraded);
+        let mut limits = self.silence_limits(back, upgraded);
+        // Who leaves with the head that it has asked for gives nothing up: the script goes on to its end.
+        limits.may_leave &= !(mute && self.txn.request.method() == b"HEAD");
         up.meter = Meter::new(&self.txn, false);
         down.meter = Meter::new(&self.txn, true);
         down.brake = self.txn.brakes[1].take();
