@@ -1,5 +1,7 @@
 //! Connections as the proxy sees them: TCP or unix sockets, plain or with TLS.
 
+mod heard;
+
 use std::future::poll_fn;
 use std::io::{self, IoSlice, Read as _, Write as _};
 use std::mem::MaybeUninit;
@@ -14,6 +16,8 @@ use socket2::TcpKeepalive;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UdpSocket, UnixStream};
 use tokio_rustls::TlsStream;
+
+pub(crate) use heard::Heard;
 
 use crate::cache::Reader;
 use crate::datagrams::{Outlet, Talk};
@@ -116,22 +120,6 @@ impl From<Kind> for Socket {
     }
 }
 
-/// The first bytes of a connection in both directions, for who wants to know how its TLS session began.
-#[derive(Debug, Default)]
-pub(crate) struct Heard {
-    pub(crate) read: Vec<u8>,
-    pub(crate) written: Vec<u8>,
-}
-
-impl Heard {
-    /// More than the first messages of both sides need.
-    const MOST: usize = 32 * 1024;
-
-    fn note(kept: &mut Vec<u8>, bytes: &[u8]) {
-        kept.extend_from_slice(&bytes[..bytes.len().min(Self::MOST - kept.len())]);
-    }
-}
-
 #[derive(Debug)]
 enum Kind {
     /// Not in the event loop yet: many connections end before they have to wait for anything. So many
@@ -201,27 +189,6 @@ impl Socket {
     pub fn unread(&mut self, bytes: &[u8]) {
         let kept = self.kept.get_or_insert_default();
         kept.early.splice(0..0, bytes.iter().copied());
-    }
-
-    /// Keeps the first bytes from now on, until [`Self::heard`] takes them.
-    pub(crate) fn listen_in(&mut self) {
-        self.kept.get_or_insert_default().heard.get_or_insert_default();
-    }
-
-    pub(crate) fn listens_in(&self) -> bool {
-        self.kept.as_ref().is_some_and(|kept| kept.heard.is_some())
-    }
-
-    /// What was read since [`Self::listen_in`].
-    pub(crate) fn heard_so_far(&self) -> Option<&[u8]> {
-        Some(&self.kept.as_ref()?.heard.as_ref()?.read)
-    }
-
-    /// What [`Self::listen_in`] has kept.
-    pub(crate) fn heard(&mut self) -> Option<Heard> {
-        let heard = self.kept.as_mut()?.heard.take();
-        self.kept.take_if(|kept| kept.early.is_empty());
-        heard
     }
 
     /// To set options of the socket, as long as there is one.
@@ -296,7 +263,11 @@ impl AsyncRead for Socket {
         let before = buffer.filled().len();
         let read = this.poll_bytes(context, buffer);
         if let Some(heard) = this.kept.as_mut().and_then(|kept| kept.heard.as_mut()) {
-            Heard::note(&mut heard.read, &buffer.filled()[before..]);
+            let (start, fresh) = (heard.read.len(), &mut buffer.filled_mut()[before..]);
+            Heard::note(&mut heard.read, fresh);
+            if let Some(edit) = heard.edit {
+                edit(&heard.read, start, fresh);
+            }
         }
         read
     }

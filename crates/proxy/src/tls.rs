@@ -8,6 +8,7 @@ pub(crate) mod cipher;
 mod early;
 mod issue;
 mod judge;
+mod odd_name;
 #[cfg(feature = "http3")]
 pub(crate) mod quic;
 pub(crate) mod read;
@@ -40,7 +41,7 @@ use rustls::{
 use sample::{inputs, x509};
 use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncWriteExt as _;
-use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
 
 pub use choice::Acceptor;
 pub(crate) use choice::only;
@@ -179,12 +180,9 @@ pub(crate) fn server_failure(error: &io::Error, named: bool) -> Option<(u8, u32)
     Some((number, failure(error).1))
 }
 
-/// Cause and remedy, if a client's handshake failed here that succeeds with HAProxy: rustls takes only names of hosts.
+/// The cause, if a client's handshake failed here that may succeed with HAProxy.
 pub(crate) fn peculiarity(error: &io::Error) -> Option<&'static str> {
-    use rustls::PeerMisbehaved::ServerNameMustContainOneHostName as NoHost;
-    matches!(error.get_ref()?.downcast_ref()?, Error::PeerMisbehaved(NoHost)).then_some(
-        "SNI is no name of a host: does it have a port? In a proxy in front write `sni req.hdr(host),field(1,:)`",
-    )
+    odd_name::is_refused(error).then_some("SNI is no name of a host")
 }
 
 /// Why a client's handshake failed, in words for whom it calls.
@@ -263,10 +261,11 @@ pub async fn accept(
 ) -> io::Result<(Stream, Box<inputs::Tls>)> {
     let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
     socket.listen_in();
-    let mut start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
+    let (hello, is_hidden) = odd_name::read_hello(&mut socket).await?;
+    let mut start = StartHandshake::from_parts(hello, socket);
     let has_early_data = start.io.heard_so_far().is_some_and(early::is_announced);
-    let written = start.io.heard_so_far().and_then(sample::handshake::ClientHello::name);
-    if secrets.is_none() && acceptor.captured == 0 {
+    let written = odd_name::written(&start.io);
+    if secrets.is_none() && acceptor.captured == 0 && !is_hidden {
         // Nobody asks for the rest.
         start.io.heard();
     }
@@ -277,7 +276,9 @@ pub async fn accept(
         start.into_stream(config).await?.shutdown().await?;
         return Err(io::Error::other(Proven));
     }
-    let choice = acceptor.choose(&hello);
+    // The library tells no address in the place of a name. Of a very long hello we have not heard all.
+    let name = written.or_else(|| hello.server_name().map(str::to_owned));
+    let choice = acceptor.choose(&hello, name.as_deref());
     let mut config = acceptor.config(choice.as_deref());
     let known = |name: &[u8]| config.alpn_protocols.iter().any(|known| known == name);
     if hello.alpn().is_some_and(|mut offered| !offered.any(known))
@@ -292,14 +293,16 @@ pub async fn accept(
     if has_early_data {
         early::pass_over(Arc::make_mut(&mut config));
     }
-    let mut stream = start.into_stream(config).await.map_err(|error| match error.kind() {
-        kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, Left),
-        _ => error,
-    })?;
+    let rest = async { start.into_stream(config).await };
+    let mut stream =
+        odd_name::finish(is_hidden, rest).await.map_err(|error| match error.kind() {
+            kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, Left),
+            _ => error,
+        })?;
     let heard = stream.get_mut().0.heard();
     let session = stream.get_ref().1;
     let mut tls = txn(session);
-    tls.sni = session.server_name().map(|name| watch::spelled(name, written));
+    tls.sni = name;
     if let Some(heard) = heard {
         tls.hello = watch::offer(&heard, acceptor.captured);
         tls.keys = secrets.and_then(|it| watch::keys([&heard.read, &heard.written], &it));

@@ -1,6 +1,8 @@
 //! What the two sides of a TLS session say in the clear before it is secret: the first messages of client
 //! and server. Read from the bytes of the connection, for what the TLS library does not tell.
 
+use std::ops::Range;
+
 /// The first message of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientHello {
@@ -34,20 +36,30 @@ pub struct ServerHello {
 /// This random value says that the client shall begin again (RFC 8446, 4.1.3).
 const AGAIN: [u8; 4] = [0xcf, 0x21, 0xad, 0x74];
 
+/// The kind of the records that carry a handshake.
+const HANDSHAKE: u8 = 22;
+
+/// Each record, of which the last may be cut off: its kind, and where its content stands.
+fn records(stream: &[u8]) -> impl Iterator<Item = (u8, Range<usize>)> {
+    let mut end = 0;
+    std::iter::from_fn(move || {
+        let [kind, 3, _, high, low, ..] = stream[end..] else { return None };
+        let start = end + 5;
+        end = stream.len().min(start + usize::from(u16::from_be_bytes([high, low])));
+        Some((kind, start..end))
+    })
+}
+
 /// The handshake messages at the beginning of a connection, without the frames of records.
 fn messages(stream: &[u8]) -> Vec<u8> {
-    let mut rest = stream;
     let mut all = Vec::new();
-    while let [kind, 3, _, high, low, after @ ..] = rest {
-        let length = usize::from(u16::from_be_bytes([*high, *low]));
-        let end = length.min(after.len());
+    for (kind, content) in records(stream) {
         match kind {
-            22 => all.extend_from_slice(&after[..end]),
+            HANDSHAKE => all.extend_from_slice(&stream[content]),
             // A change of ciphers that means nothing may stand between them.
             20 => {}
             _ => break,
         }
-        rest = &after[end..];
     }
     all
 }
@@ -106,6 +118,33 @@ impl ClientHello {
         let (_, mut content) = each_extension(extensions).find(|it| it.0 == 0)?;
         let (_kind, mut names) = vector(&mut content, 2)?.split_first()?;
         vector(&mut names, 2).map(<[u8]>::to_vec)
+    }
+
+    /// Where the low byte of this kind of extension stands in the hello that `messages` begin with. It may be cut off.
+    pub fn place_of_kind(messages: &[u8], kind: u8) -> Option<usize> {
+        let [1, a, b, c, ..] = *messages else { return None };
+        let end = messages.len().min(4 + u32::from_be_bytes([0, a, b, c]) as usize);
+        let mut rest = messages.get(4 + 34..end)?;
+        // Session, ciphers and compression.
+        for size in [1, 2, 1] {
+            vector(&mut rest, size)?;
+        }
+        rest = rest.get(2..)?;
+        while !rest.starts_with(&[0, kind]) {
+            rest = rest.get(2..)?;
+            vector(&mut rest, 2)?;
+        }
+        Some(end - rest.len() + 1)
+    }
+
+    /// The same in what the client has sent so far, for its first hello and for a second one.
+    pub fn places_of_kind(stream: &[u8], kind: u8) -> Vec<usize> {
+        let parts = records(stream).filter(|(kind, _)| *kind == HANDSHAKE);
+        let places: Vec<usize> = parts.flat_map(|(_, content)| content).collect();
+        let all: Vec<u8> = places.iter().map(|at| stream[*at]).collect();
+        let second = each(&all).next().map(|(_, first)| 4 + first.len());
+        let find = |start: usize| Some(places[start + Self::place_of_kind(&all[start..], kind)?]);
+        std::iter::once(0).chain(second).filter_map(find).collect()
     }
 
     /// Finds it in what the client has sent.
@@ -194,6 +233,19 @@ mod tests {
         assert!(ClientHello::has_extension(&parts, 11) && !ClientHello::has_extension(&parts, 42));
         for end in 0..parts.len() {
             assert_eq!(ClientHello::read(&parts[..end]), None, "{end}");
+        }
+    }
+
+    #[test]
+    fn the_kind_of_an_extension_is_found_as_soon_as_it_has_come() {
+        let parts: Vec<u8> = client().chunks(1).flat_map(record).collect();
+        // With early data between two hellos.
+        let stream = [&parts[..], &[23, 3, 3, 0, 1, 11], &record(&client())].concat();
+        let places = ClientHello::places_of_kind(&stream, 11);
+        assert_eq!(places.iter().map(|at| stream[*at]).collect::<Vec<_>>(), [11, 11]);
+        for end in 0..stream.len() {
+            let come: Vec<_> = places.iter().copied().filter(|at| *at < end).collect();
+            assert_eq!(ClientHello::places_of_kind(&stream[..end], 11), come, "{end}");
         }
     }
 

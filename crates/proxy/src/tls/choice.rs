@@ -229,13 +229,18 @@ impl Acceptor {
         Ok(())
     }
 
-    /// What a client gets. `None`: there is no certificate for it.
-    pub(super) fn choose(&self, hello: &ClientHello<'_>) -> Option<Arc<Choice>> {
-        let name = hello.server_name().unwrap_or_default().to_ascii_lowercase();
+    /// What a client gets that asks for this name. `None`: there is no certificate for it.
+    pub(super) fn choose(
+        &self,
+        hello: &ClientHello<'_>,
+        name: Option<&str>,
+    ) -> Option<Arc<Choice>> {
+        let name = name.unwrap_or_default().to_ascii_lowercase();
         let wildcard = || self.names.get(&format!("*.{}", name.split_once('.')?.1));
         let fits = |choice: &&Arc<Choice>| !choice.excluded.contains(&name);
         let own = [self.names.get(&name), wildcard()];
-        let issuer = self.issuer.as_ref().filter(|_| !name.is_empty());
+        // Certificates are made for names of hosts only.
+        let issuer = self.issuer.as_ref().filter(|_| hello.server_name().is_some());
         if let Some(issuer) = issuer
             && !own.iter().flatten().any(|list| list.iter().any(|choice| fits(&choice)))
         {

@@ -7,9 +7,11 @@ use haproxy_cfg::model::bind::Versions;
 use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
 use rustls::{
     CipherSuite, NamedGroup, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite,
+    Tls13CipherSuite,
 };
 
 use super::PROVIDER;
+use super::odd_name::Transcript;
 
 /// What `ciphers` may call a suite of TLS 1.2, beside its own names and what is true of all. `RSA` is not among it: that
 /// is the exchange of keys. Nor are `SHA256` and `SHA384`, which mean the suites with CBC.
@@ -66,12 +68,22 @@ const MOST_RECORDS: u64 = 1 << 40;
 
 /// All that the library has. It is made once: the library wants suites that last.
 pub(super) fn provider() -> Arc<CryptoProvider> {
+    let own = |common: &CipherSuiteCommon| CipherSuiteCommon {
+        hash_provider: Box::leak(Box::new(Transcript(common.hash_provider))),
+        ..*common
+    };
     let mut provider = probe::tls::provider();
     for suite in &mut Arc::make_mut(&mut provider).cipher_suites {
-        if let SupportedCipherSuite::Tls12(suite) = suite {
-            let confidentiality_limit = suite.common.confidentiality_limit.max(MOST_RECORDS);
-            let common = CipherSuiteCommon { confidentiality_limit, ..suite.common };
-            *suite = Box::leak(Box::new(Tls12CipherSuite { common, ..**suite }));
+        match suite {
+            SupportedCipherSuite::Tls12(suite) => {
+                let confidentiality_limit = suite.common.confidentiality_limit.max(MOST_RECORDS);
+                let common = CipherSuiteCommon { confidentiality_limit, ..own(&suite.common) };
+                *suite = Box::leak(Box::new(Tls12CipherSuite { common, ..**suite }));
+            }
+            SupportedCipherSuite::Tls13(suite) => {
+                let common = own(&suite.common);
+                *suite = Box::leak(Box::new(Tls13CipherSuite { common, ..**suite }));
+            }
         }
     }
     provider

@@ -612,7 +612,7 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        handshake(message, certificate, signed, false)
+        handshake(&super::odd_name::as_sent(message), certificate, signed, false)
     }
 
     fn verify_tls13_signature(

@@ -116,7 +116,7 @@ impl Session {
         let accepted = accepted.ok_or_else(|| broken("no message of TLS".to_owned()))?;
         let hello = accepted.client_hello();
         let acceptor = &self.crypto.acceptor;
-        self.choice = acceptor.choose(&hello);
+        self.choice = acceptor.choose(&hello, hello.server_name());
         let mut config = acceptor.config(self.choice.as_deref());
         if config.alpn_protocols != [b"h3"] {
             Arc::make_mut(&mut config).alpn_protocols = vec![b"h3".to_vec()];
@@ -144,8 +144,11 @@ impl crypto::Session for Session {
     fn handshake_data(&self) -> Option<Box<dyn Any>> {
         let begun = self.begun.as_ref().filter(|_| self.told)?;
         let mut tls: Box<inputs::Tls> = txn(begun);
-        let heard =
-            Heard { read: records(&self.heard.read), written: records(&self.heard.written) };
+        let heard = Heard {
+            read: records(&self.heard.read),
+            written: records(&self.heard.written),
+            edit: None,
+        };
         if let Connection::Server(server) = begun {
             let written = sample::handshake::ClientHello::name(&heard.read);
             tls.sni = server.server_name().map(|name| watch::spelled(name, written));
