@@ -14,6 +14,7 @@ pub(crate) mod quic;
 pub(crate) mod read;
 pub(crate) mod sessions;
 mod turn;
+mod unfinished;
 mod watch;
 
 use std::collections::HashMap;
@@ -252,19 +253,22 @@ impl Left {
 }
 
 /// Does the handshake with a client. What a socket has heard of it, expressions can see.
+/// `known` has what is known of the session if it fails, or is given up.
 ///
 /// # Errors
 /// It failed.
 pub async fn accept(
     acceptor: &Acceptor,
     mut socket: Socket,
+    known: &mut Option<Box<inputs::Tls>>,
 ) -> io::Result<(Stream, Box<inputs::Tls>)> {
     let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
     socket.listen_in();
-    let (hello, is_hidden) = odd_name::read_hello(&mut socket).await?;
+    let read = odd_name::read_hello(&mut socket).await;
+    let known = known.insert(unfinished::offered(&socket));
+    let (hello, is_hidden) = read?;
     let mut start = StartHandshake::from_parts(hello, socket);
     let has_early_data = start.io.heard_so_far().is_some_and(early::is_announced);
-    let written = odd_name::written(&start.io);
     if secrets.is_none() && acceptor.captured == 0 && !is_hidden {
         // Nobody asks for the rest.
         start.io.heard();
@@ -277,11 +281,11 @@ pub async fn accept(
         return Err(io::Error::other(Proven));
     }
     // The library tells no address in the place of a name. Of a very long hello we have not heard all.
-    let name = written.or_else(|| hello.server_name().map(str::to_owned));
+    let name = known.sni.clone().or_else(|| hello.server_name().map(str::to_owned));
     let choice = acceptor.choose(&hello, name.as_deref());
     let mut config = acceptor.config(choice.as_deref());
-    let known = |name: &[u8]| config.alpn_protocols.iter().any(|known| known == name);
-    if hello.alpn().is_some_and(|mut offered| !offered.any(known))
+    let is_ours = |name: &[u8]| config.alpn_protocols.iter().any(|own| own == name);
+    if hello.alpn().is_some_and(|mut offered| !offered.any(is_ours))
         && !config.alpn_protocols.is_empty()
     {
         // Without a protocol in common there is none, and the connection stands all the same.
@@ -293,7 +297,7 @@ pub async fn accept(
     if has_early_data {
         early::pass_over(Arc::make_mut(&mut config));
     }
-    let rest = async { start.into_stream(config).await };
+    let rest = unfinished::go_on(start, config, known);
     let mut stream =
         odd_name::finish(is_hidden, rest).await.map_err(|error| match error.kind() {
             kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, Left),

@@ -183,7 +183,7 @@ async fn greet(mut socket: Socket, proxied: bool, tls: Option<&Acceptor>) -> io:
         return Err(io::ErrorKind::InvalidData.into());
     }
     match tls {
-        Some(acceptor) => Ok(tls::accept(acceptor, socket).await?.0),
+        Some(acceptor) => Ok(tls::accept(acceptor, socket, &mut None).await?.0),
         None => Ok(Stream::Plain(socket)),
     }
 }

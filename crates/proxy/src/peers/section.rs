@@ -200,7 +200,7 @@ impl Section {
         // Whatever `accept-proxy` says: HAProxy 2.6 sends none despite `send-proxy`, and nothing goes by a peer's address.
         skip_proxy_header(&mut socket).await?;
         let mut stream = match &bound.tls {
-            Some(acceptor) => tls::accept(acceptor, socket).await?.0,
+            Some(acceptor) => tls::accept(acceptor, socket, &mut None).await?.0,
             None => Stream::Plain(socket),
         };
         let (greeting, early) = link::hear(&mut stream, Greeting::read).await?;

@@ -128,7 +128,9 @@ async fn secure(
     }
     let tells_secrets = config.global.tls.key_log;
     let process = &txn.world.process;
-    match timer.within(deadline, Box::pin(shake_hands(acceptor, stream))).await {
+    let mut known = None;
+    let shaken = timer.within(deadline, Box::pin(shake_hands(acceptor, stream, &mut known))).await;
+    match shaken {
         Ok(Ok((stream, mut session))) => {
             if let Some(keys) = session.keys.as_mut().filter(|_| !tells_secrets) {
                 keys.secrets.retain(|(label, _)| label == "CLIENT_RANDOM");
@@ -153,6 +155,11 @@ async fn secure(
                 }
                 Ok(Ok(_)) => (34, 0),
             };
+            if known.as_ref().is_some_and(|it| it.verified[1] != 0) {
+                // The flaw is in the chain, not in the client's own certificate.
+                txn.client.error = 30;
+            }
+            txn.client.tls = known;
             let why = txn.client.error_text();
             let explained = hint.map(|hint| format!("{why} ({hint})"));
             let why = explained.as_deref().unwrap_or(why);
@@ -167,9 +174,10 @@ async fn secure(
 async fn shake_hands(
     acceptor: &tls::Acceptor,
     stream: Stream,
+    known: &mut Option<Box<sample::inputs::Tls>>,
 ) -> std::io::Result<(Stream, Box<sample::inputs::Tls>)> {
     match stream {
-        Stream::Plain(socket) => tls::accept(acceptor, socket).await,
+        Stream::Plain(socket) => tls::accept(acceptor, socket, known).await,
         // It has begun before the connection was accepted.
         #[cfg(feature = "http3")]
         Stream::Quic(mut connection) => {

@@ -602,7 +602,12 @@ impl ClientCertVerifier for Clients {
         let flaws = self.judge.flaws(end_entity, intermediates, Purpose::Client, now);
         match flaws.iter().find(|flaw| !self.is_ignored(flaw)) {
             None => Ok(ClientCertVerified::assertion()),
-            Some(flaw) => Err(error(flaw.number)),
+            Some(flaw) => {
+                let chain = [std::slice::from_ref(end_entity), intermediates].concat();
+                let verified = if flaw.own { [flaw.number, 0] } else { [0, flaw.number] };
+                super::unfinished::refuse(&chain, verified);
+                Err(error(flaw.number))
+            }
         }
     }
 

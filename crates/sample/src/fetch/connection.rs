@@ -307,6 +307,7 @@ impl Connection {
             23 => "Received an unhandled protocol in the NetScaler Client IP header",
             24 => "Connection closed during SSL handshake",
             26 => "Timeout during SSL handshake",
+            30 => "SSL client CA chain cannot be verified",
             31 => "SSL client certificate not trusted",
             32 => "Server presented an SSL certificate different from the configured one",
             33 => "Server presented an SSL certificate different from the expected one",

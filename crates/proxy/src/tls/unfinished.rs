@@ -1,0 +1,77 @@
+//! What is known of a handshake with a client before its end: `error-log-format` tells it if there is none.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
+use sample::handshake::ClientHello;
+use sample::inputs::Tls;
+use sample::x509::Certificate;
+use tokio_rustls::StartHandshake;
+use tokio_rustls::server::TlsStream;
+
+use super::{odd_name, txn};
+use crate::stream::Socket;
+
+/// Certificates, and [`Tls::verified`] for them.
+type Refused = (Vec<Vec<u8>>, [u32; 2]);
+
+tokio::task_local! {
+    /// Of the handshake that is being computed. The library forgets them.
+    static REFUSED: Cell<Option<Refused>>;
+}
+
+/// What the hello says that a socket has heard: the name, and the newest version.
+pub(super) fn offered(socket: &Socket) -> Box<Tls> {
+    let newest = socket.heard_so_far().and_then(ClientHello::read).map(|hello| {
+        let has_13 = hello.versions.chunks(2).any(|version| version == [3, 4]);
+        if has_13 { 0x304 } else { hello.version }
+    });
+    let version = match newest {
+        Some(0x300) => "SSLv3",
+        Some(0x301) => "TLSv1",
+        Some(0x302) => "TLSv1.1",
+        Some(0x303) => "TLSv1.2",
+        Some(0x304) => "TLSv1.3",
+        _ => "",
+    };
+    let sni = odd_name::written(socket);
+    Box::new(Tls { version, cipher: "(NONE)".to_owned(), sni, ..Tls::default() })
+}
+
+/// The client has shown these certificates, and is refused for that flaw.
+pub(super) fn refuse(chain: &[CertificateDer<'_>], verified: [u32; 2]) {
+    // Anybody can make one, with names that would write lines of their own into the log.
+    let is_harmless = |it: Certificate<'_>| {
+        let names = [it.subject.one_line(), it.issuer.one_line(), it.printed_names()];
+        !names.iter().flatten().any(u8::is_ascii_control)
+    };
+    let is_told = chain.first().and_then(|der| Certificate::parse(der)).is_some_and(is_harmless);
+    let chain = chain.iter().filter(|_| is_told).map(|der| der.to_vec()).collect();
+    // Nobody asks in QUIC.
+    let _ = REFUSED.try_with(|refused| refused.set(Some((chain, verified))));
+}
+
+/// Answers the hello and does the rest. `known` gets what is agreed on, and a certificate that is refused.
+///
+/// # Errors
+/// The handshake failed.
+pub(super) async fn go_on(
+    start: StartHandshake<Socket>,
+    config: Arc<ServerConfig>,
+    known: &mut Tls,
+) -> io::Result<TlsStream<Socket>> {
+    let rest = async {
+        let begun = start.into_stream_with(config, |session| {
+            *known = Tls { sni: known.sni.take(), ..*txn(session) };
+        });
+        let stream = begun.await;
+        if let Some(refused) = REFUSED.with(Cell::take) {
+            (known.peer, known.verified) = refused;
+        }
+        stream
+    };
+    REFUSED.scope(Cell::new(None), rest).await
+}
