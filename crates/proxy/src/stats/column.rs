@@ -277,6 +277,11 @@ fn nothing(_: &Object<'_>) -> Value {
     of(0)
 }
 
+/// Those of [`MODULES`] that count something here.
+pub(super) fn counted_modules() -> impl Iterator<Item = &'static Column> {
+    MODULES.iter().filter(|column| column.about != UNCOUNTED)
+}
+
 /// What follows the `-`: counters of HAProxy's modules. Bytes are those of the messages.
 #[rustfmt::skip]
 pub(super) static MODULES: [Column; 24] = [

@@ -1,11 +1,13 @@
 //! The exporter for Prometheus (`use-service prometheus-exporter`), with HAProxy's names.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::fmt::{Display, Write as _};
 use std::io;
 
-use super::column::{B, COLUMNS, F, L, S};
+use super::column::{B, COLUMNS, Column, F, L, S, counted_modules};
 use super::info::{FACTS, Info};
+use super::name_servers;
 use super::object::{Kind, Object, Selection, objects};
 use super::report::Pieces;
 use super::value::Value;
@@ -15,6 +17,7 @@ const GAUGE: &str = "gauge";
 const COUNTER: &str = "counter";
 
 /// One family of metrics of proxies and servers.
+#[derive(Clone, Copy)]
 struct Metric {
     /// After `haproxy_server_` and the like.
     name: &'static str,
@@ -117,70 +120,96 @@ const CHECK_STATES: [&str; 16] = [
 ];
 const CODES: [&str; 6] = ["1xx", "2xx", "3xx", "4xx", "5xx", "other"];
 
+/// Scopes beside the kinds of objects, as further bits.
+const PROCESS: u8 = 16;
+const TABLES: u8 = 32;
+const NAME_SERVERS: u8 = 64;
+
 /// What a scrape asks for: its query.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Query {
-    process: bool,
-    tables: bool,
-    kinds: u8,
+    scopes: u8,
     no_maintenance: bool,
+    /// `extra-counters`: those of modules too.
+    modules: bool,
+    /// `metrics=`: whether a metric is wanted, by its name.
+    named: HashMap<String, bool>,
+    /// Some are named as wanted, so the others are not.
+    only_named: bool,
 }
 
 impl Query {
-    /// `scope=global|frontend|listener|backend|server|sticktable|*`, repeated, and `no-maint`. `None`:
-    /// another scope, which is answered with 400.
+    /// `scope=global|frontend|listener|backend|server|sticktable|resolver|*` and `metrics=[-]NAME,…`, repeated,
+    /// `no-maint` and `extra-counters`. `None`: another scope, which is answered with 400.
     pub(super) fn parse(query: &[u8]) -> Option<Self> {
-        let mut wanted = Self { process: false, tables: false, kinds: 0, no_maintenance: false };
-        let mut scoped = false;
-        for part in query.split(|&byte| byte == b'&') {
-            if let Some(scope) = part.strip_prefix(b"scope=") {
-                scoped = true;
-                // Prometheus sends `*` as `%2A`.
-                match super::unescape(scope).as_bytes() {
-                    b"" => wanted = Self { process: false, tables: false, kinds: 0, ..wanted },
-                    b"*" => {
-                        wanted =
-                            Self { process: true, tables: true, kinds: F | B | S | L, ..wanted }
+        let mut wanted = Self::default();
+        let mut scopes = None;
+        // Prometheus sends `*` as `%2A`.
+        for part in query.split(|&byte| byte == b'&').map(super::unescape) {
+            match part.split_once('=').map_or((&*part, None), |(key, value)| (key, Some(value))) {
+                ("scope", Some("")) => scopes = Some(0),
+                ("scope", name) => *scopes.get_or_insert(0) |= scope(name?)?,
+                ("metrics", Some(names)) => {
+                    for name in names.split(',').filter(|name| !name.is_empty()) {
+                        let unwanted = name.strip_prefix('-');
+                        wanted.only_named |= unwanted.is_none();
+                        wanted.named.insert(unwanted.unwrap_or(name).into(), unwanted.is_none());
                     }
-                    b"global" => wanted.process = true,
-                    b"frontend" => wanted.kinds |= F,
-                    b"listener" => wanted.kinds |= L,
-                    b"backend" => wanted.kinds |= B,
-                    b"server" => wanted.kinds |= S,
-                    b"sticktable" => wanted.tables = true,
-                    _ => return None,
                 }
-            } else if part == b"scope" {
-                return None;
-            } else if part == b"no-maint" || part.starts_with(b"no-maint=") {
-                wanted.no_maintenance = true;
+                ("no-maint", _) => wanted.no_maintenance = true,
+                ("extra-counters", _) => wanted.modules = true,
+                _ => {}
             }
         }
-        if !scoped {
-            wanted = Self { process: true, tables: true, kinds: F | B | S | L, ..wanted };
-        }
-        Some(wanted)
+        Some(Self { scopes: scopes.unwrap_or(u8::MAX), ..wanted })
     }
+
+    fn wants(&self, metric: &str) -> bool {
+        self.named.get(metric).copied().unwrap_or(!self.only_named)
+    }
+}
+
+fn scope(name: &str) -> Option<u8> {
+    Some(match name {
+        "*" => u8::MAX,
+        "global" => PROCESS,
+        "frontend" => F,
+        "listener" => L,
+        "backend" => B,
+        "server" => S,
+        "sticktable" => TABLES,
+        "resolver" => NAME_SERVERS,
+        _ => return None,
+    })
 }
 
 /// All metrics that a scrape asks for.
 pub(super) async fn write(out: &mut Pieces, world: &World, query: &Query) -> io::Result<()> {
-    if query.process {
-        process(&mut out.text, world);
+    if query.scopes & PROCESS != 0 {
+        process(&mut out.text, world, query);
+    }
+    let mut all = METRICS.to_vec();
+    for column in counted_modules().filter(|_| query.modules) {
+        let kind = if column.tags == "MGP" { GAUGE } else { COUNTER };
+        all.push(metric(column.name, kind, column.of, column.name, ""));
     }
     for kind in [Kind::Frontend, Kind::Listener, Kind::Backend, Kind::Server] {
-        let (kinds, no_maintenance) = (query.kinds & kind.bit(), query.no_maintenance);
+        let (kinds, no_maintenance) = (query.scopes & kind.bit(), query.no_maintenance);
         let selection = Selection { kinds, no_maintenance, ..Selection::default() };
-        let metrics = METRICS.iter().filter(|metric| metric.of & kinds != 0);
-        for mut family in metrics.filter_map(|metric| Family::new(kind, metric)) {
+        for metric in all.iter().filter(|metric| metric.of & kinds != 0) {
+            let family = Family::new(kind, *metric).filter(|it| query.wants(&it.name));
+            let Some(mut family) = family else { continue };
             for object in objects(world, &selection) {
                 family.add(&mut out.text, &object);
                 out.pass_on().await?;
             }
         }
     }
-    if query.tables {
-        tables(&mut out.text, world);
+    if query.scopes & NAME_SERVERS != 0 {
+        resolvers(&mut out.text, world, query);
+    }
+    if query.scopes & TABLES != 0 {
+        tables(&mut out.text, world, query);
     }
     Ok(())
 }
@@ -190,7 +219,7 @@ fn head(out: &mut String, name: &str, kind: &str, about: &str) {
     let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} {kind}");
 }
 
-fn process(out: &mut String, world: &World) {
+fn process(out: &mut String, world: &World, query: &Query) {
     let info = Info::of(world);
     for fact in FACTS {
         let (name, counts) = fact.metric;
@@ -198,6 +227,9 @@ fn process(out: &mut String, world: &World) {
             continue;
         }
         let name = format!("haproxy_process_{name}");
+        if !query.wants(&name) {
+            continue;
+        }
         head(out, &name, if counts { COUNTER } else { GAUGE }, fact.about);
         let _ = match (fact.read)(&info) {
             Value::Text(version) => writeln!(out, "{name}{{version=\"{}\"}} 1", escape(&version)),
@@ -207,14 +239,33 @@ fn process(out: &mut String, world: &World) {
     }
 }
 
-fn tables(out: &mut String, world: &World) {
+fn resolvers(out: &mut String, world: &World, query: &Query) {
+    let servers: Vec<_> = name_servers::all(world, |_| true).collect();
+    let Some(first) = servers.first() else { return };
+    for (place, (counter, _)) in first.counters.iter().enumerate() {
+        let name = format!("haproxy_resolver_{counter}");
+        if !query.wants(&name) {
+            continue;
+        }
+        head(out, &name, GAUGE, &format!("What 'show resolvers' calls {counter}"));
+        for it in &servers {
+            let (section, server) = (escape(it.section), escape(it.name));
+            let value = it.counters[place].1;
+            let _ =
+                writeln!(out, "{name}{{resolver=\"{section}\",nameserver=\"{server}\"}} {value}");
+        }
+    }
+}
+
+fn tables(out: &mut String, world: &World, query: &Query) {
     let now = balance::Time::from_millis(crate::clock::tick());
     let mut tables: Vec<_> = world.tables.iter().collect();
     tables.sort_by_key(|(name, _)| *name);
     let mut each = |name: &str, about: &str, read: &dyn Fn(&balance::stick::Table) -> usize| {
-        if !tables.is_empty() {
-            head(out, name, GAUGE, about);
+        if tables.is_empty() || !query.wants(name) {
+            return;
         }
+        head(out, name, GAUGE, about);
         for (table, state) in &tables {
             let kind = state.settings().kind.word();
             let _ = writeln!(
@@ -235,8 +286,9 @@ fn tables(out: &mut String, world: &World) {
 /// The lines of one metric for one kind of objects.
 struct Family {
     name: String,
-    metric: &'static Metric,
-    /// Of its column.
+    metric: Metric,
+    column: &'static Column,
+    /// Of its column. Those of modules follow all others.
     place: usize,
     is_time: bool,
     /// Its first line is written.
@@ -244,17 +296,25 @@ struct Family {
 }
 
 impl Family {
-    fn new(kind: Kind, metric: &'static Metric) -> Option<Self> {
-        let place = COLUMNS.iter().position(|column| column.name == metric.column)?;
+    fn new(kind: Kind, metric: Metric) -> Option<Self> {
+        let mut columns = COLUMNS.iter().chain(counted_modules()).enumerate();
+        let (place, column) = columns.find(|(_, column)| column.name == metric.column)?;
         let name = format!("haproxy_{}_{}", kind.word().to_ascii_lowercase(), metric.name);
-        Some(Self { name, metric, place, is_time: is_time(metric.column), has_begun: false })
+        Some(Self {
+            name,
+            metric,
+            column,
+            place,
+            is_time: is_time(metric.column),
+            has_begun: false,
+        })
     }
 
     /// A line without its value; `label`: one more, unless it is empty.
     fn begin_line(&mut self, out: &mut String, object: &Object<'_>, label: &str, state: &str) {
         if !std::mem::replace(&mut self.has_begun, true) {
-            let Metric { kind, about, .. } = *self.metric;
-            let about = if about.is_empty() { COLUMNS[self.place].about } else { about };
+            let Metric { kind, about, .. } = self.metric;
+            let about = if about.is_empty() { self.column.about } else { about };
             head(out, &self.name, kind, about);
         }
         out.extend([&*self.name, "{proxy=\"", &escape(&object.proxy.config.name)]);
@@ -271,12 +331,15 @@ impl Family {
 
     /// The lines of one object.
     fn add(&mut self, out: &mut String, object: &Object<'_>) {
-        let Self { metric, place, is_time, .. } = *self;
-        let column = &COLUMNS[place];
+        let Self { metric, column, place, is_time, .. } = *self;
         let mut line = |label: &str, state: &str, value: &dyn Display| {
             self.begin_line(out, object, label, state);
             let _ = writeln!(out, "{value}");
         };
+        if place >= COLUMNS.len() {
+            let module = column.name.split('_').next().unwrap_or_default();
+            return line("mod", module, &column.value(object));
+        }
         let mut states = |names: &[&str], count: &dyn Fn(&str) -> usize| {
             for state in names {
                 line("state", state, &count(state));
