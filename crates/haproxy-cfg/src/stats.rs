@@ -31,6 +31,7 @@ fn stats(draft: &mut Draft) -> &mut Stats {
         node: None,
         description: None,
         legends: false,
+        modules: false,
         scope: Vec::new(),
     })
 }
@@ -105,7 +106,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("stats hide-version", ALL, ON, |it| &mut stats(it).hide_version),
     field_in("stats show-version", ALL, OFF, |it| &mut stats(it).hide_version),
     field_in("stats show-legends", ALL, ON, |it| &mut stats(it).legends),
-    ignored(&["stats show-modules"], ALL),
+    field_in("stats show-modules", ALL, ON, |it| &mut stats(it).modules),
     key("stats show-node", "[<name>]", ALL, |context, draft, args| {
         let name = args.word().map(|word| word.text.clone());
         stats(draft).node = Some(name.unwrap_or_else(|| context.node()));

@@ -542,6 +542,8 @@ pub struct Stats {
     pub description: Option<String>,
     /// `show-legends`
     pub legends: bool,
+    /// `show-modules`
+    pub modules: bool,
     /// `scope`: proxies by name, `.` for this one; empty: all.
     pub scope: Vec<String>,
 }

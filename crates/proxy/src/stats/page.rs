@@ -9,7 +9,7 @@ use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Stats;
 
 use super::Wanted;
-use super::column::COLUMNS;
+use super::column::{COLUMNS, counted_modules};
 use super::info::{RELEASED, VERSION, node, uptime};
 use super::object::{Kind, Object, Selection, objects_of};
 use super::report::Pieces;
@@ -69,9 +69,13 @@ pub(super) async fn write(
         }
         is_empty = false;
         let orders = admin && objects().any(|object| object.kind == Kind::Server);
-        begin_section(&mut out.text, &settings.uri, wanted, &proxy.config, orders);
+        begin_section(&mut out.text, settings, wanted, &proxy.config, orders);
         for object in objects() {
             row(&mut out.text, &object, orders);
+            if settings.modules {
+                modules(&mut out.text, &object);
+            }
+            out.text.push_str("</tr>\n");
             out.pass_on().await?;
         }
         end_section(&mut out.text, &proxy.config, orders);
@@ -171,7 +175,13 @@ const HEADS: [(&str, &str); 15] = [
     ("Down", "how often, and for how long in all"),
 ];
 
-fn begin_section(out: &mut String, uri: &str, wanted: &Wanted, config: &Proxy, orders: bool) {
+fn begin_section(
+    out: &mut String,
+    settings: &Stats,
+    wanted: &Wanted,
+    config: &Proxy,
+    orders: bool,
+) {
     let name = Html(&config.name);
     let _ = write!(out, "<section id=\"{name}\"><h2><a href=\"#{name}\">{name}</a></h2>");
     if let Some(description) = &config.description {
@@ -181,13 +191,16 @@ fn begin_section(out: &mut String, uri: &str, wanted: &Wanted, config: &Proxy, o
         let _ = write!(
             out,
             "<form method=\"post\" action=\"{}{}\">",
-            Html(uri),
+            Html(&settings.uri),
             Html(&wanted.suffix())
         );
     }
     out.push_str("<div class=\"wide\"><table><thead><tr><th scope=\"col\">Name</th>");
     for (head, about) in HEADS {
         let _ = write!(out, "<th scope=\"col\" title=\"{about}\">{head}</th>");
+    }
+    if settings.modules {
+        out.push_str("<th scope=\"col\" class=\"text\">Extra modules</th>");
     }
     out.push_str("</tr></thead><tbody>\n");
 }
@@ -210,6 +223,7 @@ fn end_section(out: &mut String, config: &Proxy, orders: bool) {
     out.push_str("</section>\n");
 }
 
+/// All of a row but its end.
 fn row(out: &mut String, object: &Object<'_>, orders: bool) {
     let cell = |name: &str| {
         let column = COLUMNS.iter().find(|column| column.name == name);
@@ -291,7 +305,22 @@ fn row(out: &mut String, object: &Object<'_>, orders: bool) {
         _ => String::new(),
     };
     text("", &down);
-    out.push_str("</tr>\n");
+}
+
+/// The cell of `stats show-modules`: counters of TLS and HTTP, which open at a click.
+fn modules(out: &mut String, object: &Object<'_>) {
+    out.push_str("<td class=\"text\"><details><summary>Counters</summary>");
+    for column in counted_modules() {
+        if let Value::Number(number) = column.value(object) {
+            let _ = write!(
+                out,
+                "<div title=\"{}\">{}: {number}</div>",
+                Html(column.about),
+                column.name
+            );
+        }
+    }
+    out.push_str("</details></td>");
 }
 
 /// The colour of a row.

@@ -78,6 +78,7 @@ fn ask(world: &World, request: &Head, body: &str, admin: bool) -> Answer {
         node: None,
         description: None,
         legends: false,
+        modules: false,
         scope: Vec::new(),
     });
     answer(world, &Arc::new(proxy), request, Some(body.as_bytes()), admin)
