@@ -1,6 +1,7 @@
 //! Functions that turn a key into a number, with HAProxy's results: clients stay with their servers
 //! when Standfast takes its place.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::IpAddr;
 
 /// `hash-type`
@@ -95,6 +96,12 @@ pub fn crc32(key: &[u8]) -> u32 {
 fn number(key: &[u8]) -> u32 {
     let digits = key.iter().take_while(|byte| byte.is_ascii_digit());
     digits.fold(0, |sum: u32, &byte| sum.wrapping_mul(10).wrapping_add(u32::from(byte - b'0')))
+}
+
+/// A number that equal values have in common, and others seldom. It is none of HAProxy's, and another build may make
+/// another one: it is not for files or peers.
+pub fn digest(of: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
 }
 
 /// Spreads a number over all 32 bits (Bob Jenkins' integer hash, then a large prime).

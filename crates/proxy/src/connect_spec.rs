@@ -1,7 +1,6 @@
 //! What a connection to a server is made with. One that waits may serve a request only if it was made
 //! with all that the request asks for.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
@@ -315,7 +314,7 @@ impl ConnectSpec {
     /// A number that equal ones have in common, and others seldom.
     pub(crate) fn digest(&self) -> u64 {
         let parts = (self.owner, &self.to, self.from, &self.name, &self.pool_name, &self.header);
-        BuildHasherDefault::<DefaultHasher>::default().hash_one(parts)
+        balance::hash::digest(parts)
     }
 
     /// It leads to this server.

@@ -2,8 +2,8 @@
 //! undoes `set map`, but not the drain of the servers from which that order had taken the clients.
 
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
+use balance::hash::digest;
 use haproxy_cfg::model::proxy::BackendChoice;
 use haproxy_cfg::model::{Config, Proxy};
 use sample::Condition;
@@ -93,8 +93,4 @@ fn entries<'a>(config: &'a Config, weak: &HashSet<&str>) -> Vec<Route<'a>> {
         }
     }
     routes
-}
-
-fn digest(of: impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
 }

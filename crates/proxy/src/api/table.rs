@@ -1,10 +1,10 @@
 //! Commands on stick tables.
 
 use std::fmt::Write as _;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use balance::Time;
+use balance::hash::digest;
 use balance::stick::{Data, Key, Removed, Row, Shown, Table};
 use haproxy_cfg::model::bind::Level;
 
@@ -161,7 +161,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
 
 fn line(out: &mut String, row: &Row) {
     // HAProxy begins with the entry's place in memory; ours is a number that stays with the key.
-    let place = BuildHasherDefault::<DefaultHasher>::default().hash_one(&row.key) >> 16;
+    let place = digest(&row.key) >> 16;
     let expires = row.expires.map_or(0, |left| left.as_millis());
     // Writing to a string cannot fail.
     let _ = write!(out, "{place:#x}: key={} use={} exp={expires}", row.key, row.uses);

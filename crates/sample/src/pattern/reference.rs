@@ -1,7 +1,6 @@
 //! Lists of patterns and maps that can be changed while the proxy runs, by the runtime API and by
 //! rules (`add-acl`, `set-map`).
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
@@ -302,7 +301,7 @@ impl Reference {
 
 /// The digest of a list that has one more pattern.
 fn digest_with(digest: u64, key: &str) -> u64 {
-    digest.wrapping_add(BuildHasherDefault::<DefaultHasher>::default().hash_one(key))
+    digest.wrapping_add(balance::hash::digest(key))
 }
 
 /// The path in the name of a list: `file@` says that it is one, `opt@` that the file may be missing.
