@@ -127,9 +127,7 @@ pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     for line in States::parse(told).lines() {
         // It was up, and nothing had set it aside.
         let &[_, backend, _, name, _, "1" | "2", "0", ..] = line else { continue };
-        let Some(proxy) = world.backends.get(backend).map(|at| &world.proxies[*at]) else {
-            continue;
-        };
+        let Some(proxy) = world.backend(backend) else { continue };
         if proxy.server_named(name).is_none() && Service::of(proxy) < Service::Active {
             let ends = |it: &&Arc<ServerState>| states.line(backend, &it.config.name).is_none();
             proxy.servers.iter().filter(ends).for_each(|it| call_back(world, proxy, it));
@@ -236,8 +234,8 @@ fn offers_as(before: &ProxyState, now: &ProxyState) -> bool {
 /// Whether the file no longer keeps a server in reserve in a way in which it did `before`. Operators drain one, and then
 /// write `disabled` into its line: who takes that out again wants it back.
 fn has_raised(before: &ProxyState, server: &ServerState) -> bool {
-    let Some(place) = before.server_named(&server.config.name) else { return false };
-    let (old, new) = (&before.servers[place].config, &server.config);
+    let Some(old) = before.server(&server.config.name) else { return false };
+    let (old, new) = (&old.config, &server.config);
     old.disabled && !new.disabled || old.backup && !new.backup || old.weight == 0 && new.weight > 0
 }
 
@@ -245,9 +243,11 @@ fn has_raised(before: &ProxyState, server: &ServerState) -> bool {
 fn has_retired(before: &ProxyState, now: &ProxyState) -> bool {
     let is_active =
         |it: &ServerState| !it.config.disabled && !it.config.backup && it.config.weight > 0;
-    before.servers.iter().filter(|old| is_active(old)).any(|old| {
-        now.server_named(&old.config.name).is_none_or(|place| !is_active(&now.servers[place]))
-    })
+    before
+        .servers
+        .iter()
+        .filter(|old| is_active(old))
+        .any(|old| !now.server(&old.config.name).is_some_and(is_active))
 }
 
 /// The file counts on a server that an operator may have set aside: it says so, has taken away the last one that served,
@@ -266,11 +266,9 @@ fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
 
 /// The same for the servers that it tracks: an order for these keeps it out too. Their weights do not.
 fn call_back_tracked(world: &World, states: &States<'_>, server: &ServerState) {
-    let Some((backend, name)) = &server.config.track else { return };
-    let Some(proxy) = world.backends.get(backend).map(|at| &world.proxies[*at]) else { return };
-    let Some(tracked) = proxy.server_named(name).map(|at| &proxy.servers[at]) else { return };
+    let Some((proxy, tracked)) = world.tracked_by(server) else { return };
     // Orders in a backend that is `disabled` keep nobody out. A chain without an end is refused with its file.
-    if !proxy.config.disabled && states.line(backend, name).is_none() {
+    if !proxy.config.disabled && states.line(&proxy.config.name, &tracked.config.name).is_none() {
         end_orders(world, proxy, tracked);
         call_back_tracked(world, states, tracked);
     }

@@ -104,8 +104,7 @@ impl Session {
         }
         let world = Arc::clone(&self.txn.world);
         // Who only tries a configuration asks nobody.
-        let back = world.backends.get(&*service.backend).filter(|_| !self.txn.leaves_out());
-        let Some(back) = back.map(|place| &world.proxies[*place]) else {
+        let Some(back) = world.backend(&service.backend).filter(|_| !self.txn.leaves_out()) else {
             take(&service.taken, &Head::default(), &mut self.txn.request);
             return Ok(());
         };

@@ -176,8 +176,7 @@ impl Route {
         };
         let newer = txn.world.process.newer(&txn.world);
         let world = newer.as_ref().unwrap_or(&txn.world);
-        let back = world.backends.get(&back.config.name).map(|at| &world.proxies[*at]);
-        let is_good = back.is_some_and(|back| {
+        let is_good = world.backend(&back.config.name).is_some_and(|back| {
             back.servers.iter().enumerate().any(|(place, now)| {
                 now.is(server)
                     && affinity.is_none_or(|it| it.can_be(back, place))

@@ -118,8 +118,7 @@ impl EngineState {
     /// their own, here and at the agent.
     pub(crate) fn retire(&self, world: &World) {
         self.is_retired.store(true, Ordering::Relaxed);
-        let back = world.backends.get(&self.config.backend);
-        let servers = back.into_iter().flat_map(|at| &world.proxies[*at].servers);
+        let servers = world.backend(&self.config.backend).into_iter().flat_map(|it| &it.servers);
         servers.for_each(|server| server.idle.empty());
     }
 
@@ -377,8 +376,8 @@ impl Session {
             at.zip(from).map_or(-1, |(at, from)| (at - from) as i64)
         };
         let (queued, waited) = (since(times.sent, Some(began)), since(times.answered, times.sent));
-        let back = self.txn.world.backends.get(&config.backend);
-        let servers = back.into_iter().flat_map(|at| &self.txn.world.proxies[*at].servers);
+        let back = self.txn.world.backend(&config.backend);
+        let servers = back.into_iter().flat_map(|it| &it.servers);
         let idle: u32 = servers.map(|server| server.idle.count()).sum();
         let busy = engine.busy.load(Ordering::Relaxed);
         let mut line = format!(
@@ -410,8 +409,7 @@ async fn ask(
     times: &mut Times,
 ) -> Result<Vec<Action>, Code> {
     let world = &txn.world;
-    let back = world.backends.get(&engine.config.backend).ok_or(Code::TIME)?;
-    let back = &world.proxies[*back];
+    let back = world.backend(&engine.config.backend).ok_or(Code::TIME)?;
     let stream = txn.record.number + 1;
     let ask_shared = async |line: &Line| {
         let answer = line.ask(stream, payload).await;

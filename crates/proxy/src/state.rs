@@ -78,6 +78,18 @@ impl World {
         self.config.environment.value(name, || std::env::var(name).ok())
     }
 
+    /// The backend or `listen` section of this name.
+    pub(crate) fn backend(&self, name: &str) -> Option<&Arc<ProxyState>> {
+        self.proxies.get(*self.backends.get(name)?)
+    }
+
+    /// The server that this one tracks, with its backend.
+    pub(crate) fn tracked_by(&self, server: &ServerState) -> Option<(&ProxyState, &ServerState)> {
+        let (backend, name) = server.config.track.as_ref()?;
+        let backend = self.backend(backend)?;
+        Some((backend, backend.server(name)?))
+    }
+
     /// All servers.
     pub fn servers(&self) -> impl Iterator<Item = &Arc<ServerState>> {
         self.proxies.iter().flat_map(|proxy| &proxy.servers)
@@ -362,6 +374,11 @@ impl ProxyState {
     /// A number that no other proxy has as long as this one is used; never 0.
     pub fn identity(&self) -> usize {
         Arc::as_ptr(&self.back).addr()
+    }
+
+    /// Its server of this name.
+    pub(crate) fn server(&self, name: &str) -> Option<&ServerState> {
+        Some(&self.servers[self.server_named(name)?])
     }
 
     /// The place in [`Self::servers`] of the one with this name.

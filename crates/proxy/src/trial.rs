@@ -155,7 +155,7 @@ impl Trial {
             }
         }
         for (backend, server) in &question.down {
-            let pool = world.backends.get(&**backend).map(|place| &world.proxies[*place]);
+            let pool = world.backend(backend);
             let place = pool
                 .and_then(|proxy| proxy.config.servers.iter().position(|it| *it.name == **server));
             let (Some(proxy), Some(place)) = (pool, place) else {

@@ -184,7 +184,7 @@ impl inputs::World for World {
     }
 
     fn server(&self, backend: &str, server: &str) -> Option<ServerStatus> {
-        let proxy = self.proxies.get(*self.backends.get(backend)?)?;
+        let proxy = self.backend(backend)?;
         let place = proxy.server_named(server)?;
         let state = &proxy.servers[place];
         let pool = lock(&proxy.pool);

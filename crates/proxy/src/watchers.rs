@@ -268,8 +268,7 @@ fn can_serve(world: &World, part: &Part) -> bool {
     match part {
         Part::Proxy => world.frontends.values().any(accepts),
         Part::Frontend(name) => world.frontends.get(name.as_str()).is_some_and(accepts),
-        Part::Backend(name) => world.backends.get(name.as_str()).is_some_and(|place| {
-            let proxy = &world.proxies[*place];
+        Part::Backend(name) => world.backend(name).is_some_and(|proxy| {
             let (active, backups) = lock(&proxy.pool).usable();
             !proxy.config.disabled && (active + backups > 0 || proxy.servers.is_empty())
         }),
@@ -279,8 +278,8 @@ fn can_serve(world: &World, part: &Part) -> bool {
 /// Whether a backend serves only because servers are UP until their first check.
 fn is_untried(world: &World, part: &Part) -> bool {
     let Part::Backend(name) = part else { return false };
-    world.backends.get(name.as_str()).is_some_and(|place| {
-        let servers = &world.proxies[*place].servers;
+    world.backend(name).is_some_and(|proxy| {
+        let servers = &proxy.servers;
         !servers.is_empty() && !servers.iter().any(|server| is_known_to_serve(world, server))
     })
 }

@@ -19,8 +19,7 @@ pub(crate) type Demoted<'a> = HashMap<&'a str, HashSet<Arc<str>>>;
 pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
     let mut demoted = Demoted::new();
     for proxy in config.proxies.iter().filter(|proxy| !proxy.stick_rules.is_empty()) {
-        let old = before.backends.get(&proxy.name).and_then(|at| before.proxies.get(*at));
-        let Some(old) = old else { continue };
+        let Some(old) = before.backend(&proxy.name) else { continue };
         let (were, are) = (preferred(&old.config), preferred(proxy));
         let named: HashMap<_, _> = proxy.servers.iter().map(|it| (&*it.name, it)).collect();
         let numbered: HashMap<_, _> = proxy.servers.iter().map(|it| (it.id, it)).collect();

@@ -99,11 +99,10 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
 /// Whether the server that this one tracks can be tracked.
 fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
     let Some((backend, name)) = &server.track else { return Ok(()) };
-    let back = call.world.backends.get(backend).and_then(|at| call.world.proxies.get(*at));
-    let Some(back) = back else {
+    let Some(back) = call.world.backend(backend) else {
         return Err(format!("unable to find required proxy '{backend}' for tracking.\n"));
     };
-    let Some(tracked) = back.servers.iter().find(|it| it.config.name == *name) else {
+    let Some(tracked) = back.server(name) else {
         return Err(format!("unable to find required server '{name}' for tracking.\n"));
     };
     let config = &tracked.config;

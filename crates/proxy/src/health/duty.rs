@@ -202,20 +202,16 @@ fn follow_tracked(world: &World) {
     for &(proxy, server) in &world.followers {
         let proxy = &world.proxies[proxy];
         let server = &proxy.servers[server];
-        let Some((backend, name)) = &server.config.track else { continue };
-        let backend = world.backends.get(backend).and_then(|at| world.proxies.get(*at));
-        let mut others = backend.iter().flat_map(|backend| &backend.servers);
-        if let Some(tracked) = others.find(|other| other.config.name == *name) {
-            // Nobody checks the servers of a backend that is `disabled`: only their own `disabled` takes them out.
-            let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
-            let view = match backend.is_some_and(|it| it.config.disabled) {
-                true => Health::new(unchecked, time()).view(),
-                false => lock(&tracked.health).view(),
-            };
-            // Only the file can have made a difference.
-            let why = Why { spares: Some(world.generation), ..Why::default() };
-            happen(world, proxy, server, Event::Tracked(view), &why);
-        }
+        let Some((backend, tracked)) = world.tracked_by(server) else { continue };
+        // Nobody checks the servers of a backend that is `disabled`: only their own `disabled` takes them out.
+        let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
+        let view = match backend.config.disabled {
+            true => Health::new(unchecked, time()).view(),
+            false => lock(&tracked.health).view(),
+        };
+        // Only the file can have made a difference.
+        let why = Why { spares: Some(world.generation), ..Why::default() };
+        happen(world, proxy, server, Event::Tracked(view), &why);
     }
 }
 

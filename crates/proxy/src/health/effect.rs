@@ -90,10 +90,8 @@ pub(crate) fn with_tracked<'a>(
     server: &'a ServerState,
 ) -> impl Iterator<Item = &'a ServerState> {
     let chain = std::iter::successors(Some(server), |server| {
-        let (backend, name) = server.config.track.as_ref()?;
-        let backend = world.proxies.get(*world.backends.get(backend)?)?;
-        let tracked = backend.servers.get(backend.server_named(name)?)?;
-        (!backend.config.disabled).then_some(&**tracked)
+        let (backend, tracked) = world.tracked_by(server)?;
+        (!backend.config.disabled).then_some(tracked)
     });
     chain.take(world.followers.len() + 1)
 }
@@ -176,7 +174,7 @@ pub(super) fn happen(
     }
     // A reload may have given the backend another pool, while those who wait keep this one.
     if let Some(latest) = world.process.newer(world).or_else(|| newer.clone())
-        && let Some(next) = latest.backends.get(&proxy.config.name).map(|at| &latest.proxies[*at])
+        && let Some(next) = latest.backend(&proxy.config.name)
         && !Arc::ptr_eq(&next.pool, &proxy.pool)
     {
         align_pool(next);

@@ -253,8 +253,7 @@ impl Group {
     /// The servers of that name in the configuration in force.
     fn servers(&mut self) -> Vec<Arc<ServerState>> {
         if let Some(world) = self.world.process.newer(&self.world) {
-            let place = world.backends.get(&self.proxy.config.name);
-            if let Some(proxy) = place.and_then(|place| world.proxies.get(*place)) {
+            if let Some(proxy) = world.backend(&self.proxy.config.name) {
                 self.proxy = Arc::clone(proxy);
             }
             self.world = world;

@@ -54,8 +54,7 @@ impl Subject {
 
     fn go_over(&mut self, is_same: fn(&ServerState, &ServerState) -> bool) -> bool {
         let Some(world) = self.world.process.newer(&self.world) else { return true };
-        let place = world.backends.get(&self.proxy.config.name);
-        let proxy = place.and_then(|place| world.proxies.get(*place)).cloned();
+        let proxy = world.backend(&self.proxy.config.name).cloned();
         let same = |it: &&Arc<ServerState>| is_same(&self.server, it);
         let server = proxy.as_ref().and_then(|proxy| proxy.servers.iter().find(same)).cloned();
         let (Some(proxy), Some(server)) = (proxy, server) else { return false };
