@@ -1,28 +1,38 @@
 //! What a reload ends although no line of the file says so, since its reason has gone. HAProxy begins everything anew,
 //! and administrators count on that.
+//!
+//! | file | what |
+//! |---|---|
+//! | this one | orders that keep servers from clients, and slow starts |
+//! | `routes` | which backends get other clients |
+//! | `warning` | the orders that stay |
+//! | `moved` | sessions at a server's former address |
+//! | `demoted`, `tables` | entries of stick tables: their servers, and their counts |
 
 pub(crate) mod demoted;
+mod moved;
 mod routes;
+mod tables;
+mod warning;
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use balance::Time;
 use balance::health::{Event, Health, Order};
 use balance::select::Member;
-use balance::stick::{Data, Settings};
 use haproxy_cfg::States;
-use haproxy_cfg::model::action::{Action, Rule};
 use haproxy_cfg::model::server::Host;
-use haproxy_cfg::model::{Config, Proxy};
+
+pub(crate) use moved::{is_held_elsewhere, note_end, note_move};
+pub(crate) use tables::{EndedRules, shares_table};
+pub(crate) use warning::warn_of_orders;
 
 use crate::build::is_service;
 use crate::clock;
 use crate::health::tell;
-use crate::state::{NOBODY, ProxyState, ServerState, World, lock};
+use crate::state::{ProxyState, ServerState, World, lock};
 
 /// Who serves the clients of a backend.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -135,78 +145,6 @@ pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     }
 }
 
-/// Names what orders still keep from clients after a reload, or in service: a script may count on that to undo them.
-pub(crate) fn warn_of_orders(world: &World) {
-    let (mut kept, mut unchecked, mut enabled) = (Vec::new(), Vec::new(), Vec::new());
-    for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
-        let name = &proxy.config.name;
-        if proxy.maxconn.load(Ordering::Relaxed) == NOBODY {
-            kept.push(format!("frontend {name} (maxconn 0)"));
-        } else if proxy.paused.load(Ordering::Relaxed) {
-            kept.push(format!("frontend {name}"));
-        }
-        for server in &proxy.servers {
-            let (config, health) = (&server.config, lock(&server.health).clone());
-            let named = || format!("server {name}/{}", config.name);
-            if health.is_set_aside() || health.is_stranded() {
-                kept.push(named());
-            } else if config.weight > 0 && is_emptied(proxy, server) {
-                kept.push(format!("{} (weight 0)", named()));
-            } else if config.disabled && !health.is_maintained() {
-                enabled.push(named());
-            }
-            if health.is_unchecked() {
-                unchecked.push(named());
-            }
-        }
-    }
-    warn_of("out of service", kept);
-    warn_of("not checked", unchecked);
-    warn_of("enabled despite `disabled`", enabled);
-    warn_of("limited", limited(world));
-}
-
-/// Where orders have set a lower `maxconn` than the file has.
-fn limited(world: &World) -> Vec<String> {
-    let mut all = Vec::new();
-    let hard = world.process.hard_maxconn.load(Ordering::Relaxed);
-    let now = world.process.maxconn.load(Ordering::Relaxed);
-    if now < world.config.global.maxconn.unwrap_or(hard).min(hard) {
-        all.push(format!("global (maxconn {now})"));
-    }
-    // 0 is no limit.
-    let is_lower = |now: u32, written: u32| now > 0 && (written == 0 || now < written);
-    for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
-        let (name, now) = (&proxy.config.name, proxy.maxconn.load(Ordering::Relaxed));
-        if now != NOBODY && is_lower(now, proxy.config.maxconn.unwrap_or(0)) {
-            all.push(format!("frontend {name} (maxconn {now})"));
-        }
-        // An agent may have set the limit, which then ends by itself.
-        for server in proxy.servers.iter().filter(|it| it.config.check.agent.is_none()) {
-            let (config, now) = (&server.config, member(proxy, server).map_or(0, |it| it.maxconn));
-            if is_lower(now, config.maxconn.max(config.minconn)) {
-                all.push(format!("server {name}/{} (maxconn {now})", config.name));
-            }
-        }
-    }
-    all
-}
-
-fn warn_of(state: &str, mut all: Vec<String>) {
-    const NAMED: usize = 10;
-    if all.is_empty() {
-        return;
-    }
-    if all.len() > NAMED {
-        let more = all.drain(NAMED..).len();
-        all.push(format!("{more} more"));
-    }
-    log::warn!(
-        "a reload does not end orders; {state} until the runtime API says otherwise: {}",
-        all.join(", ")
-    );
-}
-
 /// Whether its weight is 0, and neither an agent nor SRV records will give it another one.
 fn is_emptied(proxy: &ProxyState, server: &ServerState) -> bool {
     let config = &server.config;
@@ -299,96 +237,4 @@ fn skip_slow_start(proxy: &ProxyState, server: &ServerState, since: Time) {
     }
     drop(pool);
     proxy.serve_queue();
-}
-
-/// A name server or an order takes a server from its address.
-pub(crate) fn note_move(server: &ServerState) {
-    server.checks.moves.fetch_add(1, Ordering::Relaxed);
-    let sessions = server.counters.sessions.load(Ordering::Relaxed);
-    server.checks.left_sessions.store(sessions, Ordering::Relaxed);
-}
-
-/// A session has ended that began after so many `moves` of its server.
-pub(crate) fn note_end(server: &ServerState, moves: u32) {
-    if server.checks.moves.load(Ordering::Relaxed) != moves {
-        let left = &server.checks.left_sessions;
-        // It is 0 already if a reload has begun to count anew.
-        let _ = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
-    }
-}
-
-/// Whether sessions with a former machine may hold slots of a server that a reload leaves at `address`. They may be stuck
-/// for hours: it begins to count anew then, and keeps its health. Asking ends what [`note_move`] has noted.
-pub(crate) fn is_held_elsewhere(old: &ServerState, address: Option<SocketAddr>) -> bool {
-    let has_left = old.checks.left_sessions.swap(0, Ordering::Relaxed) > 0;
-    (has_left || old.address() != address)
-        && old.config.maxconn > 0
-        && old.counters.sessions.load(Ordering::Relaxed) > 0
-}
-
-/// What `peers` share outlives a reload of HAProxy too, unless their section is disabled or does not name this node.
-pub(crate) fn shares_table(config: &Config, proxy: &Proxy) -> bool {
-    let name = proxy.stick_table.as_ref().and_then(|table| table.peers.as_ref());
-    config.peers.iter().any(|peers| peers.is_active() && Some(&peers.name) == name)
-}
-
-/// Rules that track or mark clients, and that a reload has changed or removed. A ban would outlive the rule that was too
-/// strict, and for ever where its client tries again before the entry expires.
-#[derive(Default)]
-pub(crate) struct EndedRules<'a>(HashSet<Writes<'a>>);
-
-/// What a rule writes to.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Writes<'a> {
-    /// `track-sc`: the table of this name.
-    Table(&'a str),
-    /// General purpose counters or tags, of any table.
-    Marks,
-}
-
-impl<'a> EndedRules<'a> {
-    pub(crate) fn between(before: &'a Config, now: &Config) -> Self {
-        let stay: HashSet<_> = writers(now).map(|(_, digest)| digest).collect();
-        Self(writers(before).filter(|(_, digest)| !stay.contains(digest)).map(|it| it.0).collect())
-    }
-
-    /// Whether one of them may have written to this table.
-    pub(crate) fn wrote_to(&self, name: &str, table: &Settings) -> bool {
-        let has_marks = || table.store.iter().any(|store| Data::MARKS.contains(&store.data));
-        self.0.contains(&Writes::Table(name)) || self.0.contains(&Writes::Marks) && has_marks()
-    }
-}
-
-/// The rules that write to stick tables, each with a digest.
-fn writers(config: &Config) -> impl Iterator<Item = (Writes<'_>, u64)> {
-    config.proxies.iter().flat_map(move |proxy| {
-        let early = [&proxy.connection_rules, &proxy.session_rules, &proxy.content_rules.0];
-        let late = [&proxy.request_rules, &proxy.answer_rules.0, &proxy.response_rules];
-        let rules = early.into_iter().chain(late).chain([&proxy.after_rules]).flatten();
-        rules.filter_map(move |rule| writer(config, proxy, rule))
-    })
-}
-
-/// The digest of a rule with its ACLs, if it tracks clients or marks them: by its action, or by a fetch such as
-/// `sc0_inc_gpc0`.
-fn writer<'a>(config: &Config, proxy: &'a Proxy, rule: &'a Rule) -> Option<(Writes<'a>, u64)> {
-    let action = config.sources.text(rule.place).split_whitespace().next_back()?;
-    let tests = || rule.condition.iter().flat_map(sample::Condition::tests);
-    let expressions = || tests().map(|(expression, _)| expression).chain(&rule.takes);
-    let writes = match &rule.action {
-        Action::Track { table, .. } => Writes::Table(table.as_deref().unwrap_or(&proxy.name)),
-        _ if action.starts_with("sc-") => Writes::Marks,
-        _ if expressions().any(|it| it.text().contains("_inc_gpc")) => Writes::Marks,
-        _ => return None,
-    };
-    let mut digest = DefaultHasher::new();
-    // Several proxies may have the same line.
-    (&proxy.name, writes).hash(&mut digest);
-    (action, rule.condition.as_ref().map(sample::Condition::text)).hash(&mut digest);
-    expressions().for_each(|expression| expression.text().hash(&mut digest));
-    for (_, patterns) in tests() {
-        patterns.method().hash(&mut digest);
-        patterns.lists().for_each(|list| list.digest.hash(&mut digest));
-    }
-    Some((writes, digest.finish()))
 }

@@ -1,0 +1,75 @@
+//! Stick tables that forget their counts, since a reload has changed the rules that wrote them.
+
+use std::collections::HashSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use balance::stick::{Data, Settings};
+use haproxy_cfg::model::action::{Action, Rule};
+use haproxy_cfg::model::{Config, Proxy};
+
+/// What `peers` share outlives a reload of HAProxy too, unless their section is disabled or does not name this node.
+pub(crate) fn shares_table(config: &Config, proxy: &Proxy) -> bool {
+    let name = proxy.stick_table.as_ref().and_then(|table| table.peers.as_ref());
+    config.peers.iter().any(|peers| peers.is_active() && Some(&peers.name) == name)
+}
+
+/// Rules that track or mark clients, and that a reload has changed or removed. A ban would outlive the rule that was too
+/// strict, and for ever where its client tries again before the entry expires.
+#[derive(Default)]
+pub(crate) struct EndedRules<'a>(HashSet<Writes<'a>>);
+
+/// What a rule writes to.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Writes<'a> {
+    /// `track-sc`: the table of this name.
+    Table(&'a str),
+    /// General purpose counters or tags, of any table.
+    Marks,
+}
+
+impl<'a> EndedRules<'a> {
+    pub(crate) fn between(before: &'a Config, now: &Config) -> Self {
+        let stay: HashSet<_> = writers(now).map(|(_, digest)| digest).collect();
+        Self(writers(before).filter(|(_, digest)| !stay.contains(digest)).map(|it| it.0).collect())
+    }
+
+    /// Whether one of them may have written to this table.
+    pub(crate) fn wrote_to(&self, name: &str, table: &Settings) -> bool {
+        let has_marks = || table.store.iter().any(|store| Data::MARKS.contains(&store.data));
+        self.0.contains(&Writes::Table(name)) || self.0.contains(&Writes::Marks) && has_marks()
+    }
+}
+
+/// The rules that write to stick tables, each with a digest.
+fn writers(config: &Config) -> impl Iterator<Item = (Writes<'_>, u64)> {
+    config.proxies.iter().flat_map(move |proxy| {
+        let early = [&proxy.connection_rules, &proxy.session_rules, &proxy.content_rules.0];
+        let late = [&proxy.request_rules, &proxy.answer_rules.0, &proxy.response_rules];
+        let rules = early.into_iter().chain(late).chain([&proxy.after_rules]).flatten();
+        rules.filter_map(move |rule| writer(config, proxy, rule))
+    })
+}
+
+/// The digest of a rule with its ACLs, if it tracks clients or marks them: by its action, or by a fetch such as
+/// `sc0_inc_gpc0`.
+fn writer<'a>(config: &Config, proxy: &'a Proxy, rule: &'a Rule) -> Option<(Writes<'a>, u64)> {
+    let action = config.sources.text(rule.place).split_whitespace().next_back()?;
+    let tests = || rule.condition.iter().flat_map(sample::Condition::tests);
+    let expressions = || tests().map(|(expression, _)| expression).chain(&rule.takes);
+    let writes = match &rule.action {
+        Action::Track { table, .. } => Writes::Table(table.as_deref().unwrap_or(&proxy.name)),
+        _ if action.starts_with("sc-") => Writes::Marks,
+        _ if expressions().any(|it| it.text().contains("_inc_gpc")) => Writes::Marks,
+        _ => return None,
+    };
+    let mut digest = DefaultHasher::new();
+    // Several proxies may have the same line.
+    (&proxy.name, writes).hash(&mut digest);
+    (action, rule.condition.as_ref().map(sample::Condition::text)).hash(&mut digest);
+    expressions().for_each(|expression| expression.text().hash(&mut digest));
+    for (_, patterns) in tests() {
+        patterns.method().hash(&mut digest);
+        patterns.lists().for_each(|list| list.digest.hash(&mut digest));
+    }
+    Some((writes, digest.finish()))
+}
