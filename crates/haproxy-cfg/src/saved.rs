@@ -118,9 +118,16 @@ impl<'a> States<'a> {
         self.0.is_empty()
     }
 
-    /// The columns of each server.
-    pub fn lines(&self) -> impl Iterator<Item = &[&'a str]> {
-        self.0.values().map(Vec::as_slice)
+    /// Backend and name of the servers that were up, and that nothing had set aside.
+    pub fn serving(&self) -> impl Iterator<Item = [&'a str; 2]> {
+        /// `srv_op_state`. 1: in a slow start; 2: running.
+        const STATE: usize = 5;
+        /// `srv_admin_state`: the bits of maintenance and drain.
+        const ADMIN: usize = 6;
+        let serves = |line: &[&str]| {
+            matches!(line.get(STATE), Some(&("1" | "2"))) && line.get(ADMIN) == Some(&"0")
+        };
+        self.0.iter().filter(move |(_, line)| serves(line)).map(|(names, _)| *names)
     }
 
     /// The columns of one server.

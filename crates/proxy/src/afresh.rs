@@ -15,7 +15,6 @@ mod routes;
 mod tables;
 mod warning;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -70,28 +69,19 @@ impl<'a> Before<'a> {
     /// Ends what does not fit the configuration that follows.
     pub(crate) fn give_way_to(self, world: &World) {
         let states = States::of(&world.config);
+        for server in backends(world).flat_map(|proxy| &proxy.servers) {
+            server.checks.untried.store(world.generation, Ordering::Relaxed);
+        }
         // All are found first: a server that comes back for one backend may stand in another.
-        let (missed, wanted) = self.missed_and_wanted(world);
-        for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
-            let name = &proxy.config.name;
-            let at = self.world.backends.get(name).copied();
-            let is_missed = missed.contains(&**name);
-            // Those who stay or get other clients may have to take all at once, also if they have only just come up.
-            let has_shrunk = at.is_some_and(|at| has_retired(&self.world.proxies[at], proxy));
-            let is_needed = has_shrunk || wanted.contains(&**name);
-            let since = if is_needed { Time::from_millis(0) } else { self.ended };
-            // Who has a state file wants states to last.
-            let lasts = |it: &ServerState| states.line(name, &it.config.name).is_some();
-            for server in &proxy.servers {
-                server.checks.untried.store(world.generation, Ordering::Relaxed);
-            }
-            for server in proxy.servers.iter().filter(|it| !lasts(it)) {
+        for (proxy, needs) in self.needs(world) {
+            let old = self.world.backend(&proxy.config.name);
+            let since = if needs.full_weight { EVER } else { self.ended };
+            for server in unsaved(&states, proxy) {
                 lock(&server.health).hear_agent_afresh();
-                let is_raised = || at.is_some_and(|at| has_raised(&self.world.proxies[at], server));
-                if is_missed || is_raised() {
+                if needs.every_server || old.is_some_and(|old| has_raised(old, server)) {
                     call_back(world, proxy, server);
                 }
-                if is_missed {
+                if needs.every_server {
                     call_back_tracked(world, &states, server);
                 }
                 skip_slow_start(proxy, server, since);
@@ -99,50 +89,73 @@ impl<'a> Before<'a> {
         }
     }
 
-    /// The backends that have lost the last server that served, or get other clients while no active one does. And those
-    /// that get other clients during a slow start.
-    fn missed_and_wanted<'b>(&self, world: &'b World) -> (HashSet<&'b str>, HashSet<&'b str>) {
-        let (mut missed, mut idle, mut weak) = (HashSet::new(), HashSet::new(), HashSet::new());
-        for proxy in world.proxies.iter().filter(|it| !it.config.disabled && !it.servers.is_empty())
-        {
-            let (name, service) = (&*proxy.config.name, Service::of(proxy));
-            // Checks go on meanwhile: a server that they take down is not taken by the file.
-            let has_lost = self.world.backends.get(name).is_some_and(|&at| {
-                service < self.services[at] && !offers_as(&self.world.proxies[at], proxy)
-            });
-            if has_lost {
-                missed.insert(name);
-            } else if service < Service::Active {
-                idle.insert(name);
+    /// What each backend of the configuration that follows needs.
+    fn needs<'b>(&self, world: &'b World) -> Vec<(&'b ProxyState, Needs)> {
+        let is_starting = |it: &Arc<ServerState>| lock(&it.health).throttle(self.ended) < 100;
+        let weak = backends(world)
+            .filter(|it| Service::of(it) < Service::Active || it.servers.iter().any(is_starting));
+        let weak = weak.map(|it| &*it.config.name).collect();
+        let wanted = routes::wanted(&self.world.config, &world.config, &weak);
+        let needs = |proxy: &ProxyState| {
+            let is_wanted = wanted.contains(&*proxy.config.name);
+            let old = self.world.backend(&proxy.config.name);
+            Needs {
+                every_server: self.has_lost_service(proxy)
+                    || is_wanted && Service::of(proxy) < Service::Active,
+                full_weight: is_wanted || old.is_some_and(|old| has_retired(old, proxy)),
             }
-            let is_starting = |it: &Arc<ServerState>| lock(&it.health).throttle(self.ended) < 100;
-            if idle.contains(name) || proxy.servers.iter().any(is_starting) {
-                weak.insert(name);
-            }
-        }
-        if !weak.is_empty() {
-            let wanted = routes::wanted(&self.world.config, &world.config, &weak);
-            weak.retain(|name| wanted.contains(name));
-            missed.extend(idle.intersection(&weak));
-        }
-        (missed, weak)
+        };
+        backends(world).map(|proxy| (proxy, needs(proxy))).collect()
+    }
+
+    /// Whether the file has taken away the last server that served, or the last active one.
+    fn has_lost_service(&self, proxy: &ProxyState) -> bool {
+        let Some(&at) = self.world.backends.get(&proxy.config.name) else { return false };
+        // Checks go on meanwhile: a server that they take down is not taken by the file.
+        Service::of(proxy) < self.services[at] && !offers_as(&self.world.proxies[at], proxy)
     }
 }
+
+/// What a backend needs after a reload, so that its clients get no 503.
+struct Needs {
+    /// Also those that orders keep out: it has lost the last one that served, or gets other clients while no active one does.
+    every_server: bool,
+    /// No slow start: its servers may have to take all at once, since others are gone or other clients come.
+    full_weight: bool,
+}
+
+/// A time before all slow starts.
+const EVER: Time = Time::from_millis(0);
 
 /// The worker before, which has `told` its states, may have had servers of `add server`. Where only they served, those of
 /// the file come back, as at a reload.
 pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     let Some(told) = told else { return };
     let states = States::of(&world.config);
-    for line in States::parse(told).lines() {
-        // It was up, and nothing had set it aside.
-        let &[_, backend, _, name, _, "1" | "2", "0", ..] = line else { continue };
+    for [backend, name] in States::parse(told).serving() {
         let Some(proxy) = world.backend(backend) else { continue };
-        if proxy.server_named(name).is_none() && Service::of(proxy) < Service::Active {
-            let ends = |it: &&Arc<ServerState>| states.line(backend, &it.config.name).is_none();
-            proxy.servers.iter().filter(ends).for_each(|it| call_back(world, proxy, it));
+        if proxy.server(name).is_none() && Service::of(proxy) < Service::Active {
+            unsaved(&states, proxy).for_each(|server| call_back(world, proxy, server));
         }
     }
+}
+
+/// Those that have servers and are not `disabled`.
+fn backends(world: &World) -> impl Iterator<Item = &ProxyState> {
+    world.proxies.iter().map(|it| &**it).filter(|it| !it.config.disabled && !it.servers.is_empty())
+}
+
+/// The servers for which something may end.
+fn unsaved<'a>(
+    states: &'a States<'_>,
+    proxy: &'a ProxyState,
+) -> impl Iterator<Item = &'a ServerState> {
+    proxy.servers.iter().map(|it| &**it).filter(move |it| !is_saved(states, proxy, it))
+}
+
+/// Whether a state file has a line for it. Who has one wants states to last.
+fn is_saved(states: &States<'_>, proxy: &ProxyState, server: &ServerState) -> bool {
+    states.line(&proxy.config.name, &server.config.name).is_some()
 }
 
 /// Whether its weight is 0, and neither an agent nor SRV records will give it another one.
@@ -206,7 +219,7 @@ fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
 fn call_back_tracked(world: &World, states: &States<'_>, server: &ServerState) {
     let Some((proxy, tracked)) = world.tracked_by(server) else { return };
     // Orders in a backend that is `disabled` keep nobody out. A chain without an end is refused with its file.
-    if !proxy.config.disabled && states.line(&proxy.config.name, &tracked.config.name).is_none() {
+    if !proxy.config.disabled && !is_saved(states, proxy, tracked) {
         end_orders(world, proxy, tracked);
         call_back_tracked(world, states, tracked);
     }

@@ -18,12 +18,15 @@ struct Route<'a> {
     whom: Option<u64>,
 }
 
-/// The names of those backends. Maps may be large: only entries for the `weak` ones are looked at.
+/// The names of those among the `weak` backends. Maps may be large: entries for others are not looked at.
 pub(super) fn wanted<'a>(
     before: &'a Config,
     now: &'a Config,
     weak: &HashSet<&str>,
 ) -> HashSet<&'a str> {
+    if weak.is_empty() {
+        return HashSet::new();
+    }
     let [known, routes] =
         [before, now].map(|it| lines(it).chain(entries(it, weak)).collect::<HashSet<_>>());
     // Whom a line does not take any more goes to `default_backend`.
@@ -32,7 +35,7 @@ pub(super) fn wanted<'a>(
         !known.contains(route)
             || route.whom.is_none() && route.from.is_some_and(|from| narrowed.contains(from))
     };
-    routes.iter().filter(is_wanted).map(|route| route.to).collect()
+    routes.iter().filter(is_wanted).map(|route| route.to).filter(|to| weak.contains(to)).collect()
 }
 
 fn fronts(config: &Config) -> impl Iterator<Item = &Proxy> {
