@@ -215,8 +215,12 @@ fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
     end_orders(world, proxy, server);
 }
 
-/// The same for the servers that it tracks: an order for these keeps it out too. Their weights do not.
+/// The same for the servers that it tracks: an order for these keeps it out too. Their weights do not, and no order
+/// matters if the file keeps it out.
 fn call_back_tracked(world: &World, states: &States<'_>, server: &ServerState) {
+    if server.config.disabled {
+        return;
+    }
     let Some((proxy, tracked)) = world.tracked_by(server) else { return };
     // Orders in a backend that is `disabled` keep nobody out. A chain without an end is refused with its file.
     if !proxy.config.disabled && !is_saved(states, proxy, tracked) {
