@@ -4,6 +4,7 @@
 //! | file | what |
 //! |---|---|
 //! | this one | orders that keep servers from clients, and slow starts |
+//! | `roles` | which servers the file takes away, or out of reserve |
 //! | `routes` | which backends get other clients |
 //! | `warning` | the orders that stay |
 //! | `moved` | sessions at a server's former address |
@@ -11,26 +12,29 @@
 
 pub(crate) mod demoted;
 mod moved;
+mod roles;
 mod routes;
 mod tables;
 mod warning;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use balance::Time;
 use balance::health::{Event, Health, Order};
-use balance::select::Member;
+use balance::select::{Member, Usable};
 use haproxy_cfg::States;
 use haproxy_cfg::model::server::Host;
 
 pub(crate) use moved::{is_held_elsewhere, note_end, note_move};
+use roles::{Reloaded, is_disabled};
 pub(crate) use tables::{EndedRules, shares_table};
 pub(crate) use warning::warn_of_orders;
 
 use crate::build::is_service;
 use crate::clock;
-use crate::health::tell;
+use crate::health::{follow_tracked, tell, with_tracked};
 use crate::state::{ProxyState, ServerState, World, lock};
 
 /// Who serves the clients of a backend.
@@ -42,27 +46,34 @@ enum Service {
 }
 
 impl Service {
-    fn of(proxy: &ProxyState) -> Self {
-        match lock(&proxy.pool).usable() {
-            (0, 0) => Self::Nobody,
-            (0, _) => Self::Backups,
-            _ => Self::Active,
-        }
+    /// A server may still be in its pool for a moment although the one that it tracks is in maintenance: it does not count.
+    fn of(world: &World, proxy: &ProxyState) -> Self {
+        let members = proxy
+            .servers
+            .iter()
+            .filter(|it| !tracks_maintained(world, it))
+            .filter_map(|it| member(proxy, it));
+        let serving = members.filter(|it| it.usable == Usable::Yes && it.weight > 0);
+        serving
+            .map(|it| if it.backup { Self::Backups } else { Self::Active })
+            .max()
+            .unwrap_or(Self::Nobody)
     }
 }
 
 /// The configuration before a reload. It is looked at before the next one is built, which takes over its pools.
 pub(crate) struct Before<'a> {
     world: &'a World,
-    /// Of each proxy.
-    services: Vec<Service>,
+    /// By the name of the backend.
+    services: HashMap<&'a str, Service>,
     /// When the reload began.
     ended: Time,
 }
 
 impl<'a> Before<'a> {
     pub(crate) fn of(world: &'a World) -> Self {
-        let services = world.proxies.iter().map(|it| Service::of(it)).collect();
+        let services =
+            backends(world).map(|it| (&*it.config.name, Service::of(world, it))).collect();
         Self { world, services, ended: Time::from_millis(clock::tick()) }
     }
 
@@ -72,47 +83,50 @@ impl<'a> Before<'a> {
         for server in backends(world).flat_map(|proxy| &proxy.servers) {
             server.checks.untried.store(world.generation, Ordering::Relaxed);
         }
+        // Those that are to leave do so later, so that no backend is empty in between.
+        follow_tracked(world, |server| !tracks_maintained(world, server));
         // All are found first: a server that comes back for one backend may stand in another.
-        for (proxy, needs) in self.needs(world) {
-            let old = self.world.backend(&proxy.config.name);
-            let since = if needs.full_weight { EVER } else { self.ended };
+        let needs = self.needs(world);
+        for (proxy, needs) in &needs {
+            let reloaded = Reloaded::of(self.world, world, proxy);
             for server in unsaved(&states, proxy) {
                 lock(&server.health).hear_agent_afresh();
-                if needs.every_server || old.is_some_and(|old| has_raised(old, server)) {
+                if needs.every_server || reloaded.as_ref().is_some_and(|it| it.has_raised(server)) {
                     call_back(world, proxy, server);
                 }
                 if needs.every_server {
                     call_back_tracked(world, &states, server);
                 }
-                skip_slow_start(proxy, server, since);
             }
+        }
+        // Only now: those that track a server come back with it, wherever they stand.
+        for (proxy, needs) in &needs {
+            let since = if needs.full_weight { EVER } else { self.ended };
+            unsaved(&states, proxy).for_each(|server| skip_slow_start(proxy, server, since));
         }
     }
 
     /// What each backend of the configuration that follows needs.
     fn needs<'b>(&self, world: &'b World) -> Vec<(&'b ProxyState, Needs)> {
         let is_starting = |it: &Arc<ServerState>| lock(&it.health).throttle(self.ended) < 100;
-        let weak = backends(world)
-            .filter(|it| Service::of(it) < Service::Active || it.servers.iter().any(is_starting));
+        let weak = backends(world).filter(|it| {
+            Service::of(world, it) < Service::Active || it.servers.iter().any(is_starting)
+        });
         let weak = weak.map(|it| &*it.config.name).collect();
         let wanted = routes::wanted(&self.world.config, &world.config, &weak);
         let needs = |proxy: &ProxyState| {
-            let is_wanted = wanted.contains(&*proxy.config.name);
-            let old = self.world.backend(&proxy.config.name);
+            let name = &*proxy.config.name;
+            let (service, is_wanted) = (Service::of(world, proxy), wanted.contains(name));
+            let reloaded = Reloaded::of(self.world, world, proxy);
+            let is_worse = self.services.get(name).is_some_and(|before| service < *before);
+            // Checks go on meanwhile: a server that they take down is not taken by the file.
+            let has_lost = is_worse && reloaded.as_ref().is_some_and(|it| !it.offers_the_same());
             Needs {
-                every_server: self.has_lost_service(proxy)
-                    || is_wanted && Service::of(proxy) < Service::Active,
-                full_weight: is_wanted || old.is_some_and(|old| has_retired(old, proxy)),
+                every_server: has_lost || is_wanted && service < Service::Active,
+                full_weight: is_wanted || reloaded.is_some_and(|it| it.has_retired()),
             }
         };
         backends(world).map(|proxy| (proxy, needs(proxy))).collect()
-    }
-
-    /// Whether the file has taken away the last server that served, or the last active one.
-    fn has_lost_service(&self, proxy: &ProxyState) -> bool {
-        let Some(&at) = self.world.backends.get(&proxy.config.name) else { return false };
-        // Checks go on meanwhile: a server that they take down is not taken by the file.
-        Service::of(proxy) < self.services[at] && !offers_as(&self.world.proxies[at], proxy)
     }
 }
 
@@ -134,7 +148,7 @@ pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     let states = States::of(&world.config);
     for [backend, name] in States::parse(told).serving() {
         let Some(proxy) = world.backend(backend) else { continue };
-        if proxy.server(name).is_none() && Service::of(proxy) < Service::Active {
+        if proxy.server(name).is_none() && Service::of(world, proxy) < Service::Active {
             unsaved(&states, proxy).for_each(|server| call_back(world, proxy, server));
         }
     }
@@ -158,6 +172,11 @@ fn is_saved(states: &States<'_>, proxy: &ProxyState, server: &ServerState) -> bo
     states.line(&proxy.config.name, &server.config.name).is_some()
 }
 
+/// Whether a server that it tracks is in maintenance, by the file or by an order.
+fn tracks_maintained(world: &World, server: &ServerState) -> bool {
+    with_tracked(world, server).skip(1).any(|it| lock(&it.health).is_maintained())
+}
+
 /// Whether its weight is 0, and neither an agent nor SRV records will give it another one.
 fn is_emptied(proxy: &ProxyState, server: &ServerState) -> bool {
     let config = &server.config;
@@ -170,35 +189,6 @@ fn is_emptied(proxy: &ProxyState, server: &ServerState) -> bool {
 fn member(proxy: &ProxyState, server: &ServerState) -> Option<Member> {
     let pool = lock(&proxy.pool);
     pool.member(proxy.place(&pool, server)?).copied()
-}
-
-/// Whether the file has the same servers as `before`, at the same places and in the same roles.
-fn offers_as(before: &ProxyState, now: &ProxyState) -> bool {
-    let role = |it: &ServerState| (it.config.disabled, it.config.backup, it.config.weight);
-    let mut pairs = before.servers.iter().zip(&now.servers);
-    before.servers.len() == now.servers.len()
-        && pairs.all(|(old, new)| {
-            new.is(old) && role(old) == role(new) && old.config.address == new.config.address
-        })
-}
-
-/// Whether the file no longer keeps a server in reserve in a way in which it did `before`. Operators drain one, and then
-/// write `disabled` into its line: who takes that out again wants it back.
-fn has_raised(before: &ProxyState, server: &ServerState) -> bool {
-    let Some(old) = before.server(&server.config.name) else { return false };
-    let (old, new) = (&old.config, &server.config);
-    old.disabled && !new.disabled || old.backup && !new.backup || old.weight == 0 && new.weight > 0
-}
-
-/// Whether the file has removed one of the active servers of `before`, or keeps it in reserve now.
-fn has_retired(before: &ProxyState, now: &ProxyState) -> bool {
-    let is_active =
-        |it: &ServerState| !it.config.disabled && !it.config.backup && it.config.weight > 0;
-    before
-        .servers
-        .iter()
-        .filter(|old| is_active(old))
-        .any(|old| !now.server(&old.config.name).is_some_and(is_active))
 }
 
 /// The file counts on a server that an operator may have set aside: it says so, has taken away the last one that served,
@@ -218,7 +208,7 @@ fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
 /// The same for the servers that it tracks: an order for these keeps it out too. Their weights do not, and no order
 /// matters if the file keeps it out.
 fn call_back_tracked(world: &World, states: &States<'_>, server: &ServerState) {
-    if server.config.disabled {
+    if is_disabled(world, server) {
         return;
     }
     let Some((proxy, tracked)) = world.tracked_by(server) else { return };

@@ -44,6 +44,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use duty::Duties;
+pub(crate) use duty::follow_tracked;
 use effect::{Check, Why, happen};
 pub(crate) use effect::{doubt_sessions, observed_try, with_tracked};
 pub use effect::{observed, observed_answer, tell};

@@ -92,7 +92,7 @@ impl Duties {
 
     /// Goes over to a configuration.
     pub(super) fn arrange(&mut self, world: &Arc<World>) {
-        follow_tracked(world);
+        follow_tracked(world, |_| true);
         let mut kept = HashMap::with_capacity(self.tasks.len());
         let mut old = std::mem::take(&mut self.tasks);
         let mut begun: Vec<(About, Subject)> = Vec::new();
@@ -197,12 +197,14 @@ impl Duties {
     }
 }
 
-/// Servers that track others are as these are.
-fn follow_tracked(world: &World) {
+/// Servers that track others are as these are, if it `is_due` for them.
+pub(crate) fn follow_tracked(world: &World, is_due: impl Fn(&ServerState) -> bool) {
     for &(proxy, server) in &world.followers {
         let proxy = &world.proxies[proxy];
         let server = &proxy.servers[server];
-        let Some((backend, tracked)) = world.tracked_by(server) else { continue };
+        let Some((backend, tracked)) = world.tracked_by(server).filter(|_| is_due(server)) else {
+            continue;
+        };
         // Nobody checks the servers of a backend that is `disabled`: only their own `disabled` takes them out.
         let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
         let view = match backend.config.disabled {
