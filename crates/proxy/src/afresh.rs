@@ -17,7 +17,7 @@ mod routes;
 mod tables;
 mod warning;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -146,10 +146,19 @@ const EVER: Time = Time::from_millis(0);
 pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     let Some(told) = told else { return };
     let states = States::of(&world.config);
-    for [backend, name] in States::parse(told).serving() {
-        let Some(proxy) = world.backend(backend) else { continue };
-        if proxy.server(name).is_none() && Service::of(world, proxy) < Service::Active {
-            unsaved(&states, proxy).for_each(|server| call_back(world, proxy, server));
+    let told = States::parse(told);
+    let lost = told.serving().filter_map(|[backend, name]| {
+        world.backend(backend).filter(|it| it.server(name).is_none()).map(|_| backend)
+    });
+    let lost: HashSet<_> = lost.collect();
+    let missed = backends(world).filter(|it| lost.contains(&*it.config.name));
+    // All are found first, as there.
+    let missed: Vec<_> = missed.filter(|it| Service::of(world, it) < Service::Active).collect();
+    for proxy in missed {
+        for server in unsaved(&states, proxy) {
+            call_back(world, proxy, server);
+            call_back_tracked(world, &states, server);
+            skip_slow_start(proxy, server, EVER);
         }
     }
 }
