@@ -29,8 +29,10 @@ pub(super) fn wanted<'a>(
     }
     let [known, routes] =
         [before, now].map(|it| lines(it).chain(entries(it, weak)).collect::<HashSet<_>>());
-    // Whom a line does not take any more goes to `default_backend`.
-    let narrowed: HashSet<_> = known.difference(&routes).filter_map(|route| route.from).collect();
+    // Whom no line takes any more goes to `default_backend`.
+    let taken: HashSet<_> = routes.iter().map(|route| (route.from, route.whom)).collect();
+    let gone = known.iter().filter(|route| !taken.contains(&(route.from, route.whom)));
+    let narrowed: HashSet<_> = gone.filter_map(|route| route.from).collect();
     let is_wanted = |route: &&Route<'_>| {
         !known.contains(route)
             || route.whom.is_none() && route.from.is_some_and(|from| narrowed.contains(from))
@@ -42,19 +44,22 @@ fn fronts(config: &Config) -> impl Iterator<Item = &Proxy> {
     config.proxies.iter().map(|proxy| &**proxy).filter(|proxy| !proxy.disabled)
 }
 
-/// The lines whose backend the file names.
+/// The lines that clients can get to: none after one with the same condition, or without any.
 fn lines(config: &Config) -> impl Iterator<Item = Route<'_>> {
     fronts(config).flat_map(move |front| {
-        let switches = front.switching.iter().filter_map(|switch| match switch.to {
-            BackendChoice::Known(to) => Some((to, switch.when.condition.as_ref())),
-            BackendChoice::Named(_) => None,
+        let name_of = |place: usize| &*config.proxies[place].name;
+        let switches = front.switching.iter().map(move |switch| {
+            let whom = switch.when.condition.as_ref().map(with_acls);
+            match &switch.to {
+                BackendChoice::Known(to) => (name_of(*to), whom),
+                // It takes only those for whom the expression names a backend.
+                BackendChoice::Named(to) => (to.text(), Some(digest((to.text(), whom)))),
+            }
         });
-        let all = switches.chain(front.default_backend.map(|to| (to, None)));
-        all.map(move |(to, condition)| Route {
-            from: Some(&front.name),
-            to: &config.proxies[to].name,
-            whom: condition.map(with_acls),
-        })
+        let all = switches.chain(front.default_backend.map(|to| (name_of(to), None)));
+        let mut seen = HashSet::new();
+        let reached = all.filter(move |(_, whom)| !seen.contains(&None) && seen.insert(*whom));
+        reached.map(|(to, whom)| Route { from: Some(&front.name), to, whom })
     })
 }
 
