@@ -121,6 +121,7 @@ impl Balancer {
                 }
             }
         }
+        let is_by_name = ServerPattern::of(server).address.is_none();
         for (service, real) in meant {
             let Some(address) = real.address else {
                 refused.push(format!("{} has no address", real.name));
@@ -141,6 +142,9 @@ impl Balancer {
             match self.core.order(&key, address, order, now()) {
                 Ok(()) => done.push(format!("{} of {}", real.name, service.name)),
                 Err(error) => refused.push(error.to_string()),
+            }
+            if matches!(order, Order::Drain { .. } | Order::Disable) && is_by_name {
+                self.core.extend_to_name(&key, address);
             }
         }
         self.carry_out();

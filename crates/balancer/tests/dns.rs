@@ -163,6 +163,33 @@ fn enable_reaches_a_server_that_the_answer_lacks() {
     stage.await_table(VIP, &[first, second]);
 }
 
+/// A container that is made anew gets another address, and its old one goes to the next container.
+#[test]
+fn an_order_for_a_name_stays_with_the_name() {
+    for order in [ServerOrder::Disable, ServerOrder::Drain { deadline_ms: None }] {
+        let zone = Zone::default();
+        zone.addresses("a.example.com.", &["203.0.113.1"]);
+        zone.addresses("b.example.com.", &["203.0.113.2"]);
+        let names = "real_server a.example.com 80 {\n }\n real_server b.example.com 80 {\n }";
+        let stage = scene(&zone, "4", names);
+        let [first, second, third, fourth] =
+            [1, 2, 3, 4].map(|n| (at(&format!("203.0.113.{n}:80")), 1));
+        stage.await_table(VIP, &[first, second]);
+        stage.server(order, "all", "a.example.com");
+        zone.addresses("a.example.com.", &["203.0.113.3"]);
+        eventually("the new address is known", || {
+            (stage.status().virtual_servers[0].real_servers[0].address == Some(third.0))
+                .then_some(())
+        });
+        assert_eq!(stage.table(VIP), Some(vec![(second.0.to_string(), 1)]), "{order:?}");
+        stage.server(ServerOrder::Enable, "all", "a.example.com");
+        stage.await_table(VIP, &[second, third]);
+        zone.addresses("a.example.com.", &["203.0.113.4"]);
+        zone.addresses("b.example.com.", &["203.0.113.1"]);
+        stage.await_table(VIP, &[first, fourth]);
+    }
+}
+
 fn keeps_the_last_good_answer(break_it: fn(&Zone), wanted: &str) {
     let zone = Zone::default();
     zone.addresses("web.example.com.", &["203.0.113.1"]);

@@ -72,6 +72,26 @@ impl Core {
         }
     }
 
+    /// The drain or `disable` that this server has got was meant for its DNS name: addresses that the name gets
+    /// later stay out too, until one of its servers is enabled or given a weight.
+    pub fn extend_to_name(&mut self, service: &VsKey, address: SocketAddr) {
+        for v in self.places(service) {
+            let vs = &mut self.virtual_servers[v];
+            let Some(server) = vs.servers.iter().find(|rs| rs.address == address) else { continue };
+            let order = match server.ordered() {
+                Some(Ordered::Draining { .. } | Ordered::Drained) => Ordered::Drained,
+                Some(Ordered::Disabled) => Ordered::Disabled,
+                Some(Ordered::Weight(_)) | None => continue,
+            };
+            let plan = vs.plan_of(server);
+            if plan.lookup.is_some() {
+                let name = plan.key.clone();
+                vs.names_out.insert(name, Override { order, since: self.now });
+                self.unsaved.insert(v);
+            }
+        }
+    }
+
     /// The addresses that have an override, and that no name of the virtual server stands for at present.
     pub fn parked(&self, service: &VsKey) -> Vec<SocketAddr> {
         let parked = |v: usize| self.virtual_servers[v].parked.keys().copied();
@@ -90,6 +110,9 @@ impl Core {
         let plan = Arc::clone(&vs.plan);
         let server = &mut vs.servers[s];
         let plan = &plan.servers[server.block()];
+        if matches!(order, Order::Enable | Order::Weight(_)) {
+            vs.names_out.remove(&plan.key);
+        }
         let address = server.address;
         let before = server.weight(plan);
         let configured = server.configured(plan);

@@ -152,6 +152,7 @@ impl Core {
                 server.plan = *p;
             }
         }
+        vs.names_out.retain(|name, _| places.contains_key(name));
         vs.plan = new.clone();
         self.suspend_or_resume(v);
         for (s, (weight, configured)) in before.into_iter().enumerate() {

@@ -205,10 +205,12 @@ impl Core {
                         failed.for_each(|check| self.memory.keep(address, check));
                         let mut server = self.new_server(v, p, address, weight);
                         server.told_down = told_down;
-                        self.virtual_servers[v].leaving.remove(&address);
-                        let parked = self.virtual_servers[v].parked.remove(&address);
+                        let vs = &mut self.virtual_servers[v];
+                        vs.leaving.remove(&address);
+                        let parked = vs.parked.remove(&address);
+                        let of_name = vs.names_out.get(&vs.plan_of(&server).key).copied();
                         let ordered = saved.and_then(|saved| saved.order_for(address));
-                        server.order = ordered.or(parked).map(Box::new);
+                        server.order = ordered.or(of_name).or(parked).map(Box::new);
                         fresh.push(servers.len());
                         server
                     }
@@ -346,8 +348,10 @@ impl Core {
             if let Some(deadline) = order.deadline() {
                 self.deadlines.remove(&(deadline, v, server.address));
             }
-            if by_name {
-                self.virtual_servers[v].parked.insert(server.address, *order);
+            let vs = &mut self.virtual_servers[v];
+            // An order for the name stays with the name: another machine may get this address.
+            if by_name && !vs.names_out.contains_key(&vs.plan.servers[server.plan as usize].key) {
+                vs.parked.insert(server.address, *order);
             }
         }
         self.touch(v);

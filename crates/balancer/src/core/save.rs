@@ -34,6 +34,8 @@ pub struct SavedService {
     leaving: Vec<(SocketAddr, Part<Leaving>)>,
     /// [`VirtualServer::absent`]
     absent: Vec<(SocketAddr, Vec<Part<SavedCheck>>)>,
+    /// [`VirtualServer::names_out`]
+    names_out: Vec<(RsKey, Part<Override>)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -209,6 +211,7 @@ impl Core {
             names: lookups.filter_map(known).collect(),
             leaving: vs.leaving.iter().map(|(address, it)| (*address, Part(*it))).collect(),
             absent: vs.absent.iter().map(|(address, failed)| (*address, parts(failed))).collect(),
+            names_out: vs.names_out.iter().map(|(name, it)| (name.clone(), Part(*it))).collect(),
         }
     }
 
@@ -228,6 +231,9 @@ impl Core {
         vs.leaving = saved.leaving.iter().map(|(address, it)| (*address, it.0)).collect();
         let checks = |failed: &[Part<SavedCheck>]| failed.iter().map(|it| it.0.clone()).collect();
         vs.absent = saved.absent.iter().map(|(address, it)| (*address, checks(it))).collect();
+        let is_written = |name: &RsKey| vs.plan.servers.iter().any(|server| server.key == *name);
+        let names_out = saved.names_out.iter().filter(|(name, _)| is_written(name));
+        vs.names_out = names_out.map(|(name, order)| (name.clone(), order.0)).collect();
         if vs.is_sorry() {
             vs.shown_sorry = vs.plan.sorry.as_ref().map(|s| (s.name.clone(), s.inhibit));
         }

@@ -11,6 +11,7 @@ use probe::Weight;
 use serde::{Deserialize, Serialize};
 
 use super::io::Now;
+use super::key::RsKey;
 use super::plan::{CheckPlan, MOST_WEIGHT, RsPlan, VsPlan, server_name};
 use super::save::SavedCheck;
 
@@ -34,6 +35,8 @@ pub(super) struct VirtualServer {
     pub(super) servers: Vec<RealServer>,
     /// Overrides for addresses that a name currently does not resolve to.
     pub(super) parked: BTreeMap<SocketAddr, Override>,
+    /// Names that are drained or disabled as a whole, with the override for addresses that they get later.
+    pub(super) names_out: BTreeMap<RsKey, Override>,
     /// Servers that a name does not resolve to any more, as long as they have connections.
     pub(super) leaving: BTreeMap<SocketAddr, Leaving>,
     /// Failed checks of servers that were reported as down because their name stopped resolving to them, or before;
@@ -128,6 +131,7 @@ impl VirtualServer {
             cause: String::new(),
             servers: Vec::new(),
             parked: BTreeMap::new(),
+            names_out: BTreeMap::new(),
             leaving: BTreeMap::new(),
             absent: VecDeque::new(),
         }

@@ -161,6 +161,23 @@ fn a_weight_by_order_counts_until_enable() {
 }
 
 #[test]
+fn an_order_for_a_name_lasts_as_long_as_the_file_has_the_name() {
+    let text = vs(" real_server web.example.com 80 {\n }\n");
+    let mut world = World::new(&text);
+    world.resolve_to("web.example.com", &["203.0.113.11"]);
+    world.order(VS, A, Order::Disable).unwrap();
+    world.core.extend_to_name(&vs_key(VS), address(A));
+    let mut world = World::resumed(&text, &world.core.save(), world.now);
+    world.reload(&text.replace("lb_algo rr", "lb_algo wrr"));
+    world.resolve_to("web.example.com", &["203.0.113.12"]);
+    assert!(world.servers().is_empty());
+    world.reload(&vs(&rs(13, "")));
+    world.reload(&text);
+    world.resolve_to("web.example.com", &["203.0.113.12"]);
+    assert_eq!(world.servers(), [format!("{B} 1")]);
+}
+
+#[test]
 fn orders_for_nobody_are_refused() {
     let mut world = World::new(&two(""));
     assert_eq!(
