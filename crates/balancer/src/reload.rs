@@ -7,9 +7,9 @@ use std::time::Duration;
 use keepalived_conf::model::global::FlushOnStop;
 use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
-use status::Severity;
 use status::api::{Reply, ServerOrder};
-use status::balancing::{ALL, ServerPattern, VirtualServer};
+use status::balancing::{ALL, Health, ServerPattern, VirtualServer};
+use status::{Balancing, Severity};
 
 use crate::balancer::{Balancer, now};
 use crate::core::{Input, Order, VsKey};
@@ -153,7 +153,8 @@ impl Balancer {
         match (done.is_empty(), refused.is_empty()) {
             (_, true) => {
                 let effect = effect_on_clients(order, &services);
-                Reply::Done(format!("{}: {}{effect}", verb(order), list(&done)))
+                let quorum = lost_quorums(&snapshot, &self.names());
+                Reply::Done(format!("{}: {}{effect}{quorum}", verb(order), list(&done)))
             }
             (true, false) => Reply::Error(refused.join("; ")),
             (false, false) => Reply::Error(format!(
@@ -324,6 +325,21 @@ fn effect_on_clients(order: ServerOrder, services: &[&VirtualServer]) -> &'stati
         }
         _ => "",
     }
+}
+
+/// Tells which virtual servers an order has cost their quorum: that also hits the clients of other servers.
+fn lost_quorums(before: &Balancing, after: &Balancing) -> String {
+    let pairs = before.virtual_servers.iter().zip(&after.virtual_servers);
+    let lost = pairs.filter(|(was, is)| was.state == Health::Up && is.state == Health::Down);
+    let name = |(_, service): (_, &VirtualServer)| match service.sorry_server {
+        Some(_) => format!("{} (its sorry server replaces all real servers)", service.name),
+        None => service.name.clone(),
+    };
+    let names: Vec<String> = lost.map(name).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!("; by that the quorum is lost: {}", list(&names))
 }
 
 fn verb(order: ServerOrder) -> String {

@@ -284,6 +284,19 @@ fn who_drains_is_told_what_the_scheduler_does_meanwhile() {
 }
 
 #[test]
+fn whose_order_costs_the_quorum_is_told_so() {
+    let more = "lb_algo rr\n quorum 3\n sorry_server 203.0.113.9 80";
+    let stage = Scene::new(&plain().replace("lb_algo rr", more)).start();
+    let disable = |server| match stage.server(ServerOrder::Disable, "all", server) {
+        Reply::Done(text) => text,
+        other => panic!("{other:?}"),
+    };
+    assert!(!disable("203.0.113.3").contains("quorum"));
+    let told = disable("203.0.113.2");
+    assert!(told.contains("quorum is lost: [198.51.100.1]:tcp:80 (its sorry server"), "{told}");
+}
+
+#[test]
 fn a_scheduler_that_is_missing_is_told_once_however_many_want_it() {
     let text = |scheduler: &str| -> String {
         let server = |n: usize| {
