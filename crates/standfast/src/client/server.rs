@@ -1,5 +1,6 @@
 //! `standfast server`: shows virtual and real servers, and sends operators' overrides.
 
+use std::collections::HashSet;
 use std::io::Write;
 use std::thread;
 use std::time::Duration;
@@ -69,13 +70,14 @@ pub(crate) fn order(api: &Api, order: &Order<'_>, out: &mut dyn Write) -> Result
 /// Prints the number of open connections until there are none or the deadline has passed.
 fn wait_drained(api: &Api, order: &Order<'_>, out: &mut dyn Write) -> Result<String, Error> {
     let mut before = None;
+    let mut followed = Followed::new();
     loop {
-        let left = Left::of(&servers(api, order.virtual_server)?, order.real_server);
+        let left = Left::of(&servers(api, order.virtual_server)?, order.real_server, &mut followed);
         match left.verdict() {
             Verdict::Drained => return Ok("drained\n".to_owned()),
             Verdict::Ended(name) => {
                 return Err(Error::InVain(format!(
-                    "{name} is not draining any more: another command has replaced it"
+                    "{name} is not draining any more: another command or a reload has ended that"
                 )));
             }
             Verdict::Waits if before != Some(left.open) => {
@@ -91,6 +93,10 @@ fn wait_drained(api: &Api, order: &Order<'_>, out: &mut dyn Write) -> Result<Str
         thread::sleep(LOOK);
     }
 }
+
+/// The names of the virtual and real servers that were seen draining. After a reload they may not answer to the
+/// DNS name any more, and have clients again.
+type Followed = HashSet<(String, String)>;
 
 /// Connection counts in the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -122,16 +128,22 @@ enum Verdict<'a> {
 }
 
 impl Left {
-    fn of(shown: &Balancing, real_server: &str) -> Self {
+    fn of(shown: &Balancing, real_server: &str, followed: &mut Followed) -> Self {
         let mut left = Self::default();
-        let all = shown.virtual_servers.iter().flat_map(|v| &v.real_servers);
-        for r in all.filter(|r| real_server == ALL || r.answers_to(real_server)) {
+        let all =
+            shown.virtual_servers.iter().flat_map(|v| v.real_servers.iter().map(move |r| (v, r)));
+        for (v, r) in all {
+            let names = (v.name.clone(), r.name.clone());
+            if !(real_server == ALL || r.answers_to(real_server) || followed.contains(&names)) {
+                continue;
+            }
             match r.order {
                 // A drain leaves a disabled server as it is: out.
                 Some(
                     balancing::Order::Drain { finished: true, .. } | balancing::Order::Disable,
                 ) => {}
                 Some(balancing::Order::Drain { .. }) => {
+                    followed.insert(names);
                     left.draining += 1;
                     left.open.active += r.connections.active;
                     left.open.inactive += r.connections.inactive;
@@ -209,6 +221,10 @@ mod tests {
         Balancing { virtual_servers: vec![web], ..Balancing::default() }
     }
 
+    fn first_look(shown: &Balancing, real_server: &str) -> Left {
+        Left::of(shown, real_server, &mut Followed::new())
+    }
+
     const DRAINING: Option<balancing::Order> =
         Some(balancing::Order::Drain { deadline_in: None, finished: false });
     const DRAINED: Option<balancing::Order> =
@@ -217,20 +233,29 @@ mod tests {
     #[test]
     fn a_drain_is_waited_for_until_the_last_server_is_done() {
         let both = farm(vec![real(2, DRAINING), real(3, DRAINED)]);
-        let left = Left::of(&both, "all");
+        let left = first_look(&both, "all");
         assert_eq!(left.open, Open { active: 2, inactive: 1 });
         assert_eq!(left.verdict(), Verdict::Waits);
-        assert_eq!(Left::of(&both, "10.0.0.3").verdict(), Verdict::Drained);
+        assert_eq!(first_look(&both, "10.0.0.3").verdict(), Verdict::Drained);
         let disabled = farm(vec![real(2, Some(balancing::Order::Disable))]);
-        assert_eq!(Left::of(&disabled, "all").verdict(), Verdict::Drained);
+        assert_eq!(first_look(&disabled, "all").verdict(), Verdict::Drained);
         // One that a reload has removed has no connections of ours.
-        assert_eq!(Left::of(&both, "10.0.0.4").verdict(), Verdict::Drained);
+        assert_eq!(first_look(&both, "10.0.0.4").verdict(), Verdict::Drained);
     }
 
     #[test]
     fn another_order_ends_the_waiting() {
         let all = farm(vec![real(2, None)]);
-        let left = Left::of(&all, "10.0.0.2:80");
+        let left = first_look(&all, "10.0.0.2:80");
+        assert_eq!(left.verdict(), Verdict::Ended("[10.0.0.2]:tcp:80"));
+    }
+
+    #[test]
+    fn a_server_that_a_reload_calls_otherwise_is_not_drained() {
+        let named = RealServer { found_by: Some("web1:80".to_owned()), ..real(2, DRAINING) };
+        let mut followed = Followed::new();
+        assert_eq!(Left::of(&farm(vec![named]), "web1", &mut followed).verdict(), Verdict::Waits);
+        let left = Left::of(&farm(vec![real(2, None)]), "web1", &mut followed);
         assert_eq!(left.verdict(), Verdict::Ended("[10.0.0.2]:tcp:80"));
     }
 
