@@ -491,6 +491,20 @@ fn new_settings_reach_what_waits() {
 }
 
 #[test]
+fn new_settings_do_not_wait_for_an_attempt_that_hangs() {
+    let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut old = config(hanging.local_addr().unwrap().port());
+    (old.timeout, old.pace.attempt) = (Duration::from_secs(3_600), Duration::from_secs(3_600));
+    let post = Post::start(old);
+    post.mailer.send(alert("A"));
+    let _attempt = hanging.accept().unwrap();
+    let server = Server::start(vec![POLITE]);
+    post.mailer.reload(MailConfig { recipients: vec!["root".into()], ..config(server.port) });
+    assert_eq!(post.delivered(), (1, 1));
+    assert!(server.next().commands.contains(&"RCPT TO:<root>".to_owned()));
+}
+
+#[test]
 fn a_message_that_is_given_up_is_not_sent_on() {
     for security in [MailSecurity::None, MailSecurity::Tls] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

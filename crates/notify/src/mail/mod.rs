@@ -213,7 +213,7 @@ impl Mailer {
         self.order(Order::Send(Alert { mail, at: SystemTime::now() }));
     }
 
-    /// Applies new settings, also to queued alerts.
+    /// Applies new settings, also to queued alerts and to those that are being sent.
     pub fn reload(&self, config: MailConfig) {
         self.order(Order::Configure(Box::new(config)));
     }
@@ -299,7 +299,7 @@ impl MailThread {
             let deadline = self.deadline();
             tokio::select! {
                 order = inbox.recv(), if attended => match order {
-                    Some(order) => self.handle(order, Instant::now()),
+                    Some(order) => self.handle(order, &mut delivery, Instant::now()),
                     // The handle was dropped: stop, unless a stop with a deadline is in progress.
                     None if self.stop.is_none() => break,
                     None => attended = false,
@@ -315,10 +315,14 @@ impl MailThread {
         self.tell();
     }
 
-    fn handle(&mut self, order: Order, now: Instant) {
+    fn handle(&mut self, order: Order, delivery: &mut Option<Delivery>, now: Instant) {
         match order {
             Order::Send(alert) => self.queue.push(alert, now, &mut self.reports),
             Order::Configure(config) => {
+                // An attempt with the old settings may hang for minutes, and its alerts are for the new recipients.
+                if delivery.take_if(|_| *config != *self.config).is_some() {
+                    self.queue.call_off(&mut self.reports);
+                }
                 self.queue.configure(config.window, config.pace, &config.recipients, now);
                 self.config = Arc::new(*config);
             }

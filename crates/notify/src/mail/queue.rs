@@ -227,6 +227,12 @@ impl Queue {
         }
     }
 
+    /// The attempt was ended before its result: its alerts wait again.
+    pub(crate) fn call_off(&mut self, reports: &mut Vec<MailReport>) {
+        let sent = std::mem::take(&mut self.sending);
+        self.put_back(sent, reports);
+    }
+
     fn defer(
         &mut self,
         mut sent: Vec<Waiting>,
