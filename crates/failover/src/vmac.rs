@@ -12,11 +12,13 @@ use vrrp::RouterId;
 use wire::Family;
 
 pub(crate) use self::wanted::wanted;
-use self::wanted::{Device, Kind};
+use self::wanted::{Device, Kind, is_on};
 use crate::kernel::{KernelState, Owner};
 
 /// `disable_local_igmp`
 const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
+/// Settings that the interface below a VMAC of IPv4 needs.
+const BELOW: [&str; 2] = ["arp_ignore", "arp_filter"];
 
 /// The interfaces that we created.
 #[derive(Debug, Default)]
@@ -272,7 +274,7 @@ impl Devices {
     /// The interface below a VMAC must not answer ARP requests for the addresses on that.
     fn settings_below(&mut self, device: &Device<'_>) {
         if device.is_vmac() && device.families.contains(&Family::V4) {
-            for key in ["arp_ignore", "arp_filter"] {
+            for key in BELOW {
                 self.set(&format!("net/ipv4/conf/{}/{key}", device.parent), "1", true);
             }
         }
@@ -430,12 +432,28 @@ impl Devices {
     pub(crate) fn remove(&mut self, kernel: &mut KernelState) -> bool {
         kernel.set_foreign(HashSet::new());
         let all_gone = self.delete_all(kernel, self.names());
+        let needed = self.needed_by_others(kernel);
+        self.changed.retain(|(key, _)| !needed.contains(key));
         for (key, value) in self.changed.drain(..).rev() {
             if let Err(error) = swap(&key, &value) {
                 log::debug!("kernel setting {key} = {value}: {error}");
             }
         }
         all_gone
+    }
+
+    /// The settings below the VMACs of other daemons, which have found them made. Such a VMAC may have any name and MAC,
+    /// but of IPv4 it has `accept_local`, also as Keepalived's.
+    fn needed_by_others(&self, kernel: &KernelState) -> HashSet<String> {
+        let is_vmac = |link: &&Link| {
+            let key = format!("net/ipv4/conf/{}/accept_local", link.name);
+            link.kind == LinkKind::Macvlan
+                && !self.made(&link.name)
+                && sys::sysctl::read(&key).is_ok_and(|it| it == "1")
+        };
+        let vmacs: Vec<&Link> = kernel.links().filter(is_vmac).collect();
+        let parents = kernel.links().filter(|it| vmacs.iter().any(|vmac| is_on(vmac, it)));
+        parents.flat_map(|it| BELOW.map(|key| format!("net/ipv4/conf/{}/{key}", it.name))).collect()
     }
 
     fn delete_all(&mut self, kernel: &mut KernelState, names: Vec<String>) -> bool {

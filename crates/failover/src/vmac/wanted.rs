@@ -86,6 +86,13 @@ fn own<'m>(instance: &'m Instance, prefix: &'m str) -> Option<Device<'m>> {
     Some(Device { name, parent, kind, group, prefix, vrid, families: vec![instance.family] })
 }
 
+/// Whether an interface is where one that is made on `parent` would be.
+pub(super) fn is_on(link: &Link, parent: &Link) -> bool {
+    // The kernel puts a macvlan on a macvlan, as containers have, beside it: on the interface below both.
+    let below = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
+    link.parent == below
+}
+
 impl Device<'_> {
     /// Whether this is a VMAC.
     pub(crate) fn is_vmac(&self) -> bool {
@@ -108,9 +115,7 @@ impl Device<'_> {
             Kind::Vmac(mac) => link.kind == LinkKind::Macvlan && link.hw_address == mac,
             Kind::Ipvlan { .. } => link.kind == LinkKind::Ipvlan,
         };
-        // The kernel puts a macvlan on a macvlan, as containers have, beside it: on the interface below both.
-        let below = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
-        is_it && link.parent == below
+        is_it && is_on(link, parent)
     }
 
     /// Whether an interface has the place that this one needs: the kernel takes a MAC once on each interface. One

@@ -384,6 +384,22 @@ pub(crate) fn lost_events_leave_no_filter() {
     filters_are_lifted(flood, |_, role| kill(role, Signal::SIGCONT).unwrap());
 }
 
+/// Without them the interface below would answer for the addresses on that daemon's VMAC. Other macvlans need none.
+pub(crate) fn another_daemon_keeps_its_arp_settings() {
+    let keys = ["arp_ignore", "arp_filter"].map(|key| format!("net/ipv4/conf/near/{key}"));
+    ip("link add link near name other type macvlan");
+    for is_vmac in ["0", "1"] {
+        sys::sysctl::write("net/ipv4/conf/other/accept_local", is_vmac).unwrap();
+        for key in &keys {
+            sys::sysctl::write(key, "0").unwrap();
+        }
+        let (mut node, _) = backup_with_vmac();
+        node.order(&ToRole::Stop, &[]);
+        node.await_end();
+        assert_eq!(keys.each_ref().map(|key| sys::sysctl::read(key).unwrap()), [is_vmac; 2]);
+    }
+}
+
 /// There /proc/sys is read-only. Without `arp_ignore` the VMAC of a BACKUP answers for the machine's own address.
 pub(crate) fn settings_are_made_in_a_container() {
     let of = |name: &str, keys: &[&str]| -> String {
