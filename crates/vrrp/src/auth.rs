@@ -7,6 +7,7 @@ use wire::{ah, hmac_ext};
 
 use crate::config::{AntiReplay, Auth, HmacConfig, HmacMode};
 use crate::event::Rejection;
+use crate::router::Router;
 use crate::time::Now;
 
 /// The keys of one router.
@@ -106,6 +107,17 @@ pub(crate) fn mark_counts(config: &HmacConfig, mark: u64, now: Now) -> bool {
     match config.anti_replay {
         AntiReplay::Time => stamp_of(mark).since_epoch() <= now.unix + config.time_window,
         AntiReplay::Monotonic => true,
+    }
+}
+
+impl Router {
+    /// After our clock was set back: forgets the timestamps that do not count now. They would count again when their
+    /// time comes a second time, against a sender that has been silent and has long forgotten them. Little is lost:
+    /// until then any advert that is played back in time is accepted, and takes their place.
+    pub(crate) fn forget_future_marks(&mut self, now: Now) {
+        if let Auth::Hmac(config) = &self.config.auth {
+            self.peers.retain_marks(|mark| mark_counts(config, mark, now));
+        }
     }
 }
 

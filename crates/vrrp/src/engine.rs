@@ -193,6 +193,9 @@ impl Engine {
     }
 
     pub(crate) fn set_now(&mut self, now: Now) {
+        if now.unix < self.now.unix {
+            self.routers.iter_mut().for_each(|router| router.forget_future_marks(now));
+        }
         // The monotonic clock must not go back; if it does, time stands still.
         self.now = Now { mono: now.mono.max(self.now.mono), unix: now.unix };
     }

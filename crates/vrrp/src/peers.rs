@@ -283,6 +283,11 @@ impl Peers {
         self.marks.push((address, stamp));
     }
 
+    /// Forgets the timestamps that do not count.
+    pub(crate) fn retain_marks(&mut self, counts: impl Fn(u64) -> bool) {
+        self.marks.retain(|mark| counts(mark.1));
+    }
+
     /// All timestamps, oldest first.
     pub(crate) fn marks(&self) -> &[(IpAddr, u64)] {
         &self.marks

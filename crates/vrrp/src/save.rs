@@ -195,6 +195,7 @@ impl Engine {
         for &(address, mark) in &saved.hmac_seen {
             router.peers.set_mark(address, mark);
         }
+        router.forget_future_marks(self.now);
         for saved in &saved.peers {
             let heard = saved.last_heard.unwrap_or(now).min(now);
             if let (Some(priority), Some(interval)) = (saved.priority, saved.interval) {

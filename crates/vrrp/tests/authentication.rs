@@ -161,6 +161,36 @@ fn clocks_that_are_set_right_make_no_second_master() {
     }
 }
 
+/// The clocks come to the last stamp of a node that has been silent, and has forgotten it, a second time.
+#[test]
+fn a_stamp_from_before_the_clocks_were_set_back_hinders_no_handover() {
+    for crashes in [false, true] {
+        let auth = hmac(HmacMode::Enforce, &[(1, OLD)], 1);
+        let router = |node, priority| with_auth(node, Version::V3, priority, auth.clone());
+        let mut lan = lan(vec![router(0, 150), router(1, 100)]);
+        let hand_over = |lan: &mut Lan| {
+            lan.input(0, Input::Handover { router: lan.id(0, V) });
+            lan.run(ms(2_000));
+            assert_eq!(lan.holders(V), [1], "{crashes}");
+        };
+        lan.run(ms(30_000));
+        hand_over(&mut lan);
+        lan.input(0, Input::Reclaim { router: lan.id(0, V) });
+        lan.run(ms(1_000));
+        lan.kill(1);
+        for node in [0, 1] {
+            lan.set_wall(node, -20_000);
+        }
+        if crashes {
+            lan.crash_and_resume(0);
+        }
+        lan.boot(1);
+        lan.run(ms(14_000));
+        hand_over(&mut lan);
+        assert_eq!(rejections(&lan, 0), []);
+    }
+}
+
 #[test]
 fn rejected_adverts_are_part_of_the_state() {
     let pass = |text: &str| Auth::Pass(Secret::new(text));
