@@ -18,6 +18,11 @@ const AH_JUMP: u32 = 1 << 16;
 impl Engine {
     /// Sends an advert to the group or to every peer.
     pub(crate) fn send_advert(&mut self, id: RouterId, priority: u8) {
+        self.send_advert_to(id, priority, None);
+    }
+
+    /// `only`: if that is a unicast peer, the others get no copy.
+    fn send_advert_to(&mut self, id: RouterId, priority: u8, only: Option<IpAddr>) {
         let now = self.now;
         let Some(source) = self.routers[id].source else { return };
         let router = &mut self.routers[id];
@@ -42,9 +47,14 @@ impl Engine {
             }
             Auth::None | Auth::Pass(_) => {}
         }
+        // Behind a translation of addresses a peer's adverts come from another one than it gets ours at.
+        let only = only.filter(|&it| router.peers.find(it).is_some_and(|peer| peer.configured));
         let mut nth = 0;
         while let Some(destination) = destination(&self.routers[id], nth) {
             nth += 1;
+            if only.is_some_and(|only| only != destination) {
+                continue;
+            }
             let router = &mut self.routers[id];
             let Some(transmit) = encode(router, source, destination, priority) else { continue };
             self.routers[id].stats.advert_sent += 1;
@@ -52,12 +62,17 @@ impl Engine {
         }
     }
 
-    /// Sends an advert for the master to answer.
-    pub(crate) fn send_advert_as_backup(&mut self, id: RouterId, priority: u8) {
+    /// Sends an advert for the master to answer. `only`: that master, if other backups need not hear it.
+    pub(crate) fn send_advert_as_backup(
+        &mut self,
+        id: RouterId,
+        priority: u8,
+        only: Option<IpAddr>,
+    ) {
         // If this does not arrive, the master's next advert has the same number and must count.
         let router = &self.routers[id];
         let ah = (router.ah_sequence, router.ah_stale, router.ah_from);
-        self.send_advert(id, priority);
+        self.send_advert_to(id, priority, only);
         let router = &mut self.routers[id];
         (router.ah_sequence, router.ah_stale, router.ah_from) = ah;
     }

@@ -97,7 +97,7 @@ impl Engine {
         self.plan_reminder(id);
         if advert.priority > 1 && before.is_none() && self.was_late_master(id) {
             // The lowest priority: the master's may have fallen since this advert.
-            self.send_advert_as_backup(id, 1);
+            self.send_advert_as_backup(id, 1, None);
         }
         let before = before.map(|(address, _)| address);
         if before != Some(from) {

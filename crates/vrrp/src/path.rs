@@ -334,7 +334,7 @@ impl Engine {
         alarm.left -= 1;
         let next = self.now.mono + router.patience() / QUESTIONS;
         let lower = router.asking_priority(theirs);
-        self.send_advert_as_backup(id, lower);
+        self.send_advert_as_backup(id, lower, None);
         self.arm(id, Timer::Path, Some(next));
     }
 
@@ -496,8 +496,8 @@ impl Engine {
         };
         let next = Reminder { master, at: self.now.mono + wait, sent: sent + 1 };
         router.watch.reminder = (repeats && next.sent < REMINDERS).then_some(next);
-        // The lowest priority: the master's may have fallen since its advert.
-        self.send_advert_as_backup(id, 1);
+        // The lowest priority: the master's may have fallen since its advert. A third node may take us for its master.
+        self.send_advert_as_backup(id, 1, Some(master));
     }
 
     /// Asks the caller to watch the path to the router's master, if that has changed.

@@ -73,7 +73,8 @@ fn nobody_takes_over_under_load() {
 /// Seeds beyond the first 10,000 that have found something.
 #[test]
 fn what_long_runs_have_found_stays_mended() {
-    for seed in [20_283, 21_493, 222_001, 461_623, 853_652, 863_210, 33_275_035] {
+    let seeds = [20_283, 21_493, 222_001, 461_623, 853_652, 863_210, 33_275_035];
+    for seed in seeds.into_iter().chain([38_502_263, 38_586_056]) {
         assert_eq!(cluster::run(seed, false).failure, None, "seed {seed}");
     }
 }

@@ -5,7 +5,7 @@ use vrrp::{EventKind, Input, RouterConfig, Version};
 
 use crate::path::{routers, transitions, watched};
 use crate::support::lan::Lan;
-use crate::support::ms;
+use crate::support::{ms, unicast};
 use crate::{V, lan, states, until};
 
 /// The firewalls of both nodes are loaded, and the master's opens before the backup has yielded, or after that.
@@ -126,6 +126,16 @@ fn another_master_is_not_reminded() {
 #[test]
 fn a_third_node_does_not_take_a_reminder_for_a_question() {
     assert_eq!(reminders_and_transitions(routers(&[150, 120, 100], Version::V2)), (8, 2));
+}
+
+/// With `nopreempt` a third node would follow the sender of each, and name it as the master.
+#[test]
+fn of_unicast_peers_only_the_master_is_reminded() {
+    let mut routers = routers(&[150, 120, 100], Version::V2);
+    for (node, router) in routers.iter_mut().enumerate() {
+        unicast(router, node, 0, 3);
+    }
+    assert_eq!(reminders_and_transitions(routers), (8, 2));
 }
 
 /// A master that hears no adverts may serve all the same, and each reminder would take its clients away.
