@@ -172,6 +172,32 @@ fn secrets_in_templates_and_in_lines_that_are_commented_out() {
 }
 
 #[test]
+fn a_secret_behind_a_misspelt_keyword_is_not_shown() {
+    for text in [
+        "webhok https://a.example/XX",
+        "@a Web-Hook https://a.example/XX",
+        "webhook_url https://a.example/XX",
+        "webhook = https://a.example/XX",
+        "webhook: https://a.example/XX",
+        "smtp_logn me XX",
+        "smtp_password XX",
+        "pasword XX",
+        "auht_pass XX",
+        "kye 1 XX",
+        "scirpt \"/bin/mysqladmin -pXX ping\"",
+        "path /health?token=XX",
+        "alert https://me:XX@a.example/",
+        "# keep it so",
+        "webhook_secret /etc/secret",
+        "chk_pass weight 20",
+    ] {
+        assert_eq!(whole::<Keepalived>(text, &[]), text.replace("XX", "**") + "\n");
+    }
+    let defined = whole::<Keepalived>("$HOOK=https://a.example/XX", &["webhook $HOOK"]);
+    assert!(!defined.contains("XX"), "{defined}");
+}
+
+#[test]
 fn no_finding_quotes_a_secret() {
     for line in [
         "auth_pass Pa$$geheim",

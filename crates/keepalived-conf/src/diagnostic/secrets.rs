@@ -4,13 +4,21 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ops::Range;
 
+use findings::meant::closest;
 use findings::render::names_secret;
 
 use crate::arguments;
+use crate::keywords::blocks_with;
 use crate::preprocess::listed;
 
 /// Parts of the keywords that a command stands behind.
 const BEFORE_COMMANDS: [&str; 4] = ["script", "notify", "misc_path", "quorum_"];
+
+/// Signs of other lines with such arguments: a definition, a command behind a misspelt keyword, a query, a URL.
+const OF_ARGUMENTS: [&str; 4] = ["$", "\"", "?", "://"];
+
+/// The keywords that a secret stands behind.
+const BEFORE_SECRETS: [&str; 5] = ["auth_pass", "password", "key", "smtp_login", "webhook"];
 
 /// What a line begins with that is commented out.
 const BEFORE_COMMENTED: [char; 4] = [' ', '\t', '#', '!'];
@@ -19,10 +27,11 @@ const BEFORE_COMMENTED: [char; 4] = [' ', '\t', '#', '!'];
 /// in logs. What can be the cause of a finding (quotes, comment signs, spaces) stays, and so does a
 /// comment that stands apart.
 pub(super) fn masked(text: &str) -> Cow<'_, str> {
-    if !["auth", "AUTH", "password", "key", "smtp_login", "webhook", "$"]
-        .iter()
-        .chain(&BEFORE_COMMANDS)
-        .any(|word| text.contains(word))
+    let mut signs = BEFORE_SECRETS.iter().chain(&BEFORE_COMMANDS).chain(&OF_ARGUMENTS);
+    if !signs.any(|sign| text.contains(sign))
+        && text
+            .split(|c: char| c.is_ascii_whitespace() || "#!={)".contains(c))
+            .all(|word| meant(word).is_none())
     {
         return Cow::Borrowed(text);
     }
@@ -102,8 +111,7 @@ fn defined(line: &str) -> Option<&str> {
 
 /// Where a line has passwords in the arguments of a command.
 fn in_command(line: &str) -> Vec<Range<usize>> {
-    // A definition may hold one too.
-    if !line.contains('$') && !BEFORE_COMMANDS.iter().any(|word| line.contains(word)) {
+    if !BEFORE_COMMANDS.iter().chain(&OF_ARGUMENTS).any(|sign| line.contains(sign)) {
         return Vec::new();
     }
     arguments::secrets(line)
@@ -152,24 +160,35 @@ fn secret_start(line: &str, definitions: &HashSet<&str>) -> usize {
 /// Where the secret of the setting starts with which this text begins, perhaps behind a condition.
 fn secret_of_setting(text: &str) -> Option<usize> {
     let words = text.split_ascii_whitespace().skip_while(|word| word.starts_with('@'));
-    let mut words = words.take(3).collect::<Vec<_>>();
+    let mut words = words
+        .enumerate()
+        .filter(|it| *it != (1, "="))
+        .map(|(_, word)| word)
+        .take(3)
+        .collect::<Vec<_>>();
     // `password=x`, as other languages have it. `key=` may be anything.
     if let Some((keyword, value)) = words.first().and_then(|it| it.split_once('='))
         && keyword != "key"
         && !keyword.contains('$')
     {
-        words.splice(..1, [keyword, value]);
+        words.splice(..1, [keyword, value].into_iter().filter(|it| !it.is_empty()));
         words.truncate(3);
     }
     let position = |word: &str| word.as_ptr() as usize - text.as_ptr() as usize;
+    let written = *words.first()?;
+    words[0] = meant(written)?;
     match words[..] {
-        [word, secret, ..] if is_like_auth_pass(word) => Some(position(secret)),
-        ["password", secret, ..] | ["smtp_login", _, secret] => Some(position(secret)),
+        // Many short words are like `key`.
+        ["key", number, ..] if written != "key" && number.parse::<u8>().is_err() => None,
+        ["auth_pass" | "password", secret, ..] | ["smtp_login", _, secret] => {
+            Some(position(secret))
+        }
         ["key", _, secret] if !secret.starts_with("file:") => Some(position(secret)),
         // Its number was forgotten; in `SSL` it is a path.
         ["key", secret] if !secret.starts_with(['/', '"']) => Some(position(secret)),
         // Many services put a token into the path or the query.
-        ["webhook", url, ..] => {
+        ["webhook", url, ..] if url.starts_with('$') => Some(position(url)),
+        ["webhook", url, ..] if written == "webhook" || url.contains("://") => {
             let host = url.find("://").map_or(0, |at| at + 3);
             let end = host + url[host..].find(['/', '?', '@'])?;
             Some(position(url) + if url[end..].starts_with('@') { host } else { end + 1 })
@@ -178,7 +197,28 @@ fn secret_of_setting(text: &str) -> Option<usize> {
     }
 }
 
-/// `auth-pass`, `AUTH_PAS`: who finds a misspelled word shows the line.
+/// The one of [`BEFORE_SECRETS`] that a word is, or may have been meant as: who finds a misspelt word shows the line.
+fn meant(word: &str) -> Option<&'static str> {
+    if !blocks_with(word).is_empty() {
+        return BEFORE_SECRETS.into_iter().find(|it| *it == word);
+    }
+    if is_like_auth_pass(word) {
+        return Some("auth_pass");
+    }
+    if !word.starts_with(char::is_alphabetic) {
+        return None;
+    }
+    // What other programs call them: `webhook_url`, `smtp_password`.
+    if word.contains("webhook") {
+        return Some("webhook");
+    }
+    if ["smtp", "auth"].iter().any(|it| word.starts_with(it)) && names_secret(word) {
+        return Some("password");
+    }
+    closest(word, BEFORE_SECRETS)
+}
+
+/// `auth-pass`, `AUTH_PAS`, `auth_password`.
 fn is_like_auth_pass(word: &str) -> bool {
     let mut letters =
         word.chars().filter(char::is_ascii_alphabetic).map(|c| c.to_ascii_lowercase());
