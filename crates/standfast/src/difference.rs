@@ -14,6 +14,8 @@ const COMPARING: Duration = Duration::from_millis(300);
 /// Maximum number and length of changed lines in the journal.
 const TOLD_LINES: usize = 6;
 const TOLD_LENGTH: usize = 80;
+/// What stands for a secret of any length.
+const SECRET: &str = "******";
 
 /// The difference as `diff -u` shows it.
 pub(crate) fn difference<L: Language>(before: &str, after: &str) -> String {
@@ -30,7 +32,7 @@ pub(crate) fn difference<L: Language>(before: &str, after: &str) -> String {
         let line = |change: similar::Change<&str>| {
             let of_old = change.old_index().and_then(|at| old.get(at));
             let text = of_old.or_else(|| new.get(change.new_index()?)).copied().unwrap_or_default();
-            format!("{}{text}\n", change.tag())
+            format!("{}{}\n", change.tag(), without_lengths(text, change.value()))
         };
         let changes: Vec<String> = hunk.iter_changes().take(MOST_LINES).map(line).collect();
         [format!("{}\n", hunk.header())].into_iter().chain(changes)
@@ -40,6 +42,20 @@ pub(crate) fn difference<L: Language>(before: &str, after: &str) -> String {
         out.push_str(CUT);
     }
     out
+}
+
+/// Masking keeps the length of a secret and some of its signs, for findings that point into it. A difference needs neither.
+fn without_lengths(mut masked: &str, mut written: &str) -> String {
+    let may_be_secret = |c: char| "*#!{}\\".contains(c);
+    let mut out = String::new();
+    while let Some(start) = masked.find(may_be_secret) {
+        let end = masked[start..].find(|c| !may_be_secret(c)).map_or(masked.len(), |it| start + it);
+        let part = &masked[start..end];
+        out.push_str(&masked[..start]);
+        out.push_str(if written.get(start..end) == Some(part) { part } else { SECRET });
+        (masked, written) = (&masked[end..], written.get(end..).unwrap_or_default());
+    }
+    out + masked
 }
 
 /// The first changed lines of a difference, for the journal.
@@ -79,7 +95,7 @@ mod tests {
         assert_eq!(difference::<Keepalived>(before, before), "");
         assert_eq!(changes(&told), ["-auth_pass ******", "-c", "+auth_pass ******", "+d"]);
         let told = difference::<Keepalived>("$A=x\n auth_pass $A\n", "$A=y\n auth_pass $A\n");
-        assert_eq!(changes(&told), ["-$A=*", "+$A=*"]);
+        assert_eq!(changes(&told), ["-$A=******", "+$A=******"]);
         let many: String = (0..9).map(|n| format!("+{n}\n")).collect();
         assert_eq!(changes(&many).last().map(String::as_str), Some("and 3 more lines"));
     }

@@ -22,6 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("each_configuration_is_saved", saved),
     ("what_cannot_change_is_refused", unchangeable),
     ("the_command_tells_what_changes_and_what_came_of_it", command),
+    ("a_difference_does_not_tell_how_long_a_secret_is", lengths),
     ("the_check_has_its_log_and_the_reload_its_file", check_log),
     ("a_file_says_when", at_a_time),
     ("what_is_down_counts_from_the_first_moment", tracks_what_is_down),
@@ -308,6 +309,15 @@ fn command(stage: &mut Stage) {
         let (code, refused) = told(stage, words);
         assert!(code == Some(1) && refused.contains("chek.sh does not exist"), "{refused}");
     }
+}
+
+fn lengths(stage: &mut Stage) {
+    let config = |password| format!("global_defs {{\n smtp_login me {password} # *\n}}\n{CONFIG}");
+    stage.start(&config("abc"));
+    stage.write(CONFIG_PATH, &config("\"a#long!password!\""));
+    let told = text(&stage.run("standfast", &["reload"]).stdout);
+    let lines = "\n- smtp_login me ****** # *\n+ smtp_login me \"******\" # *\n";
+    assert!(told.contains(lines), "{told}");
 }
 
 fn check_log(stage: &mut Stage) {
