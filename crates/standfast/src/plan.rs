@@ -28,7 +28,7 @@ use keepalived_conf::Loaded;
 use keepalived_conf::diagnostic::Keepalived;
 use keepalived_conf::model::Model;
 use serde::Serialize;
-use status::daemon::{Configuration, ConfigurationFile, Status};
+use status::daemon::{ChangedSettings, Configuration, ConfigurationFile, Status};
 use status::proxy::ProxyStatus;
 
 use crate::check::{self, Checked};
@@ -43,8 +43,7 @@ use crate::terminal::{self, painted};
 const CHANGES: u8 = 2;
 
 /// What a reload may change although the plan does not show it.
-const NOT_COMPARED: &str =
-    "not compared: passwords, keys, and the contents of certificates, lists and maps\n";
+const NOT_COMPARED: &str = "not compared: passwords, keys, tokens, paths of webhooks, and the contents of\n    certificates, lists, maps and scripts\n";
 
 /// What follows if nodes do not agree on how they speak.
 const UNTIL_ALL: &str =
@@ -166,23 +165,31 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
 }
 
 /// What a reload of these files would do to the daemon that answers there. Nothing, if they cannot be compared.
-/// `difference`: the lines that the daemon has found changed.
-pub(crate) fn of_reload(api: &Api, difference: &str) -> Option<Vec<Change>> {
+/// `settings`: what the daemon has found changed. Masked, two secrets may look the same.
+pub(crate) fn of_reload(api: &Api, settings: Vec<ChangedSettings>) -> Option<Vec<Change>> {
     let running = client::running(api).ok()?;
     let id = running.configuration.config_id.as_deref();
     let (nodes, _) = check::read(&[running.status.daemon.config_file.clone().into()], false, id);
-    let changes = nodes.iter().flat_map(|node| changes(node, &running));
-    Some(changes.chain(password(difference)).collect())
+    let mut all: Vec<Change> = nodes.iter().flat_map(|node| changes(node, &running)).collect();
+    for ChangedSettings { subject, what, interrupts } in settings {
+        if !all.iter().any(|it| it.subject == subject && it.what == what) {
+            all.push(Change::unjudged(subject, what).interrupts_if(interrupts));
+        }
+    }
+    Some(all)
 }
 
-/// A new password of the old length: masked, both lines look the same, and only the daemon sees that they differ.
-fn password(difference: &str) -> Option<Change> {
-    let lines = |sign| difference.lines().filter_map(move |line| line.strip_prefix(sign));
-    let mut passwords = lines('+').filter(|line| line.trim_start().starts_with("auth_pass"));
-    passwords.any(|new| lines('-').any(|old| old == new)).then(|| {
-        let what = format!("a line `auth_pass` changes: {UNTIL_ALL}");
-        Change::changed("keepalived.conf", what).interrupts_if(true)
-    })
+/// The daemon's part of [`of_reload`]: it has the secrets, and leaves to its client what depends on the state.
+pub(crate) fn settings(old: &Model, new: &Model) -> Vec<ChangedSettings> {
+    let changes = between(old, new, &Status::default()).into_iter();
+    changes
+        .filter(|it| it.kind == Kind::Changed && (it.interrupts || !it.judged))
+        .map(|Change { subject, what, interrupts, .. }| ChangedSettings {
+            subject,
+            what,
+            interrupts,
+        })
+        .collect()
 }
 
 /// The errors in a node's files for which a reload is refused.
@@ -428,8 +435,6 @@ mod tests {
         assert_eq!(wider, ["~ vrrp_instance A: 198.51.100.2: settings change"]);
         let more = told(&BEFORE.replace("100.2\n", "100.2\n 198.51.100.3\n"), State::Master);
         assert!(more.iter().any(|line| line.contains("Keepalived may reject")), "{more:?}");
-        assert!(password("- auth_pass ****\n+ auth_pass ****\n").is_some_and(|it| it.interrupts));
-        assert_eq!(password("  auth_pass ****\n-a\n+b\n"), None);
     }
 
     #[test]

@@ -244,6 +244,20 @@ pub struct Verdict {
     /// Missing scripts, users and keys whose last good value stays in use.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// Of a dry run: the settings that would change. Only the daemon can compare those with secrets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<ChangedSettings>,
     /// Generation of the current configuration.
     pub generation: u64,
+}
+
+/// Settings that a reload would change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangedSettings {
+    /// Whose they are: `vrrp_instance VI_1`.
+    pub subject: String,
+    /// What changes, in words.
+    pub what: String,
+    /// Clients may notice it. Otherwise that is not known.
+    pub interrupts: bool,
 }

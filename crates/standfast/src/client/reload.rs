@@ -81,7 +81,7 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
             false => error,
         },
     )?;
-    let Verdict { difference, refused, incomplete, warnings, generation } =
+    let Verdict { difference, refused, incomplete, warnings, settings, generation } =
         answer.value(&[200, 422])?;
     let warnings: String = warnings.iter().map(|text| format!("! {text}\n")).collect();
     let told = format!("{difference}{warnings}{}", waiting_for_the_proxy());
@@ -89,8 +89,8 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
         (None, false) => Ok(format!("{told}configuration {generation} is in force\n")),
         (None, true) if difference.is_empty() => Ok(format!("{told}the text has not changed\n")),
         (None, true) => {
-            let effects = plan::of_reload(&api, &difference)
-                .map_or(String::new(), |it| plan::text(&it, false));
+            let effects =
+                plan::of_reload(&api, settings).map_or(String::new(), |it| plan::text(&it, false));
             Ok(format!("{told}{effects}the reload would be accepted\n"))
         }
         (Some(reason), _) if incomplete => Err(Error::InVain(format!(

@@ -21,6 +21,7 @@ use status::proxy::{DIRECTORY, is_socket_name};
 use super::Supervisor;
 use super::kind::Kind;
 use crate::difference::{changes, difference};
+use crate::plan;
 use crate::reading::{self, Read, Text, files};
 
 /// Texts up to this length in bytes are always compared.
@@ -106,6 +107,7 @@ impl Orders {
             incomplete: self.is_accepted && self.trouble.is_some(),
             refused: self.trouble.take(),
             warnings: std::mem::take(&mut self.warnings),
+            settings: Vec::new(),
             generation,
         };
         (std::mem::take(&mut self.served), verdict)
@@ -282,6 +284,12 @@ impl Supervisor {
                 verdict.difference = self.orders.difference_to(&read.sources);
                 verdict.refused = self.objection(&read);
                 if verdict.refused.is_none() {
+                    if !verdict.difference.is_empty()
+                        && let Some(running) =
+                            reading::read_again(self.orders.running.clone(), &self.options)
+                    {
+                        verdict.settings = plan::settings(&running.model, &read.model);
+                    }
                     return self.dry_run_on_machine(&read.model, asker, verdict);
                 }
             }

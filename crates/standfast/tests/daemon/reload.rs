@@ -23,6 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("what_cannot_change_is_refused", unchangeable),
     ("the_command_tells_what_changes_and_what_came_of_it", command),
     ("a_difference_does_not_tell_how_long_a_secret_is", lengths),
+    ("a_dry_run_notices_other_secrets", other_secrets),
     ("the_check_has_its_log_and_the_reload_its_file", check_log),
     ("a_file_says_when", at_a_time),
     ("what_is_down_counts_from_the_first_moment", tracks_what_is_down),
@@ -318,6 +319,27 @@ fn lengths(stage: &mut Stage) {
     let told = text(&stage.run("standfast", &["reload"]).stdout);
     let lines = "\n- smtp_login me ****** # *\n+ smtp_login me \"******\" # *\n";
     assert!(told.contains(lines), "{told}");
+}
+
+fn other_secrets(stage: &mut Stage) {
+    let instance =
+        CONFIG.replace("version 3", "authentication {\n auth_type PASS\n auth_pass first-one\n }");
+    let instance =
+        instance.replace("advert_int 0.1", "notify_stop \"/bin/true --password=second\" root");
+    let config = format!("global_defs {{\n webhook http://127.0.0.1:9/third\n}}\n{instance}");
+    stage.launch(&config, &[]);
+    stage.wait_line("Startup complete");
+    for (from, to, expected) in [
+        ("first-one", "geheim-one", "! vrrp_instance A: authentication changes"),
+        ("second", "geheim", "~ vrrp_instance A: other settings change"),
+        ("third", "geheim", "~ keepalived.conf: other settings change"),
+        // Eight bytes count.
+        ("first-one", "first-onx", "nothing would change"),
+    ] {
+        stage.write(CONFIG_PATH, &config.replace(from, to));
+        let told = text(&stage.run("standfast", &["reload", "--dry-run"]).stdout);
+        assert!(told.matches(expected).count() == 1 && !told.contains("geheim"), "{told}");
+    }
 }
 
 fn check_log(stage: &mut Stage) {
