@@ -18,7 +18,7 @@ pub(crate) mod tracked;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use findings::files::MemoryFiles;
+use findings::files::{FileSystem as _, MemoryFiles, RealFiles};
 use findings::render::{Style, group, whole};
 use findings::repeated::repeated;
 use findings::source::{SourceFile, SourceMap};
@@ -328,8 +328,11 @@ fn model(files: &[ConfigurationFile], id: Option<&str>) -> Model {
 /// Reads files as the API tells them; the first is the main one.
 fn load<'f>(files: &'f [ConfigurationFile], id: Option<&str>) -> Option<(&'f Path, Loaded)> {
     let main = Path::new(&files.first()?.path);
-    let all = files.iter().fold(MemoryFiles::new(), |all, it| all.with(&it.path, it.text.as_str()));
-    Some((main, keepalived_conf::load(&all, main, &reading::load_options(id, false))))
+    // Included files were found from its folder, and in memory a relative path would begin at `/`.
+    let here = RealFiles.current_dir();
+    let add = |all: MemoryFiles, it: &ConfigurationFile| all.with(here.join(&it.path), &*it.text);
+    let all = files.iter().fold(MemoryFiles::new(), add);
+    Some((main, keepalived_conf::load(&all, &here.join(main), &reading::load_options(id, false))))
 }
 
 #[cfg(test)]

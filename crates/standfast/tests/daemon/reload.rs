@@ -24,6 +24,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_command_tells_what_changes_and_what_came_of_it", command),
     ("a_difference_does_not_tell_how_long_a_secret_is", lengths),
     ("a_dry_run_notices_other_secrets", other_secrets),
+    ("a_plan_finds_included_files_however_they_are_named", planned_includes),
     ("the_check_has_its_log_and_the_reload_its_file", check_log),
     ("a_file_says_when", at_a_time),
     ("what_is_down_counts_from_the_first_moment", tracks_what_is_down),
@@ -339,6 +340,18 @@ fn other_secrets(stage: &mut Stage) {
         stage.write(CONFIG_PATH, &config.replace(from, to));
         let told = text(&stage.run("standfast", &["reload", "--dry-run"]).stdout);
         assert!(told.matches(expected).count() == 1 && !told.contains("geheim"), "{told}");
+    }
+}
+
+fn planned_includes(stage: &mut Stage) {
+    stage.write("/run/a.part", CONFIG);
+    stage.start("include ./*.part\n");
+    stage.write("/run/a.part", &with_other());
+    stage.write("/run/new.conf", "include *.part\n");
+    stage.write("/run/up.conf", "include ../run/a.part\n");
+    for file in [CONFIG_PATH, "new.conf", "/run/up.conf"] {
+        let told = text(&stage.run("standfast", &["plan", file]).stdout);
+        assert!(told.starts_with("+ vrrp_instance A: 198.51.100.101 is new\n"), "{file}: {told}");
     }
 }
 
