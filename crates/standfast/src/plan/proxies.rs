@@ -26,9 +26,7 @@ struct Section {
 impl Section {
     /// What stands behind a keyword, by its first word: a server's name, an address.
     fn called<'s>(&'s self, keyword: &str) -> BTreeMap<&'s str, &'s str> {
-        let lines =
-            self.lines.iter().filter_map(|line| line.strip_prefix(keyword)?.strip_prefix(' '));
-        lines.map(|rest| rest.split_once(' ').unwrap_or((rest, ""))).collect()
+        self.lines.iter().filter_map(|line| behind(keyword, line)).collect()
     }
 
     /// What its `bind` lines listen on, in one spelling.
@@ -40,11 +38,21 @@ impl Section {
         self.lines.iter().any(|line| line == "mode udp")
     }
 
-    /// All other lines.
-    fn others<'s>(&'s self, keywords: &'s [&str]) -> impl Iterator<Item = &'s String> {
-        let first = |line: &str| line.split(' ').next().unwrap_or_default().to_owned();
-        self.lines.iter().filter(move |line| !keywords.contains(&first(line).as_str()))
+    /// The lines that [`Self::called`] does not have for `bind` and `server`. Of several with one name it has the last.
+    fn others(&self) -> impl Iterator<Item = &String> {
+        let told = ["bind", "server"].map(|keyword| (keyword, self.called(keyword)));
+        self.lines.iter().filter(move |line| {
+            !told.iter().any(|(keyword, all)| {
+                behind(keyword, line).is_some_and(|(name, rest)| all.get(name) == Some(&rest))
+            })
+        })
     }
+}
+
+/// The first word behind the keyword of a line, and the rest.
+fn behind<'l>(keyword: &str, line: &'l str) -> Option<(&'l str, &'l str)> {
+    let rest = line.strip_prefix(keyword)?.strip_prefix(' ')?;
+    Some(rest.split_once(' ').unwrap_or((rest, "")))
 }
 
 /// The first line of a section, and one of its other lines; `None`: that line itself.
@@ -54,8 +62,7 @@ type Line = (String, Option<String>);
 fn lines(files: &[ConfigurationFile]) -> Vec<Line> {
     let (mut all, mut head) = (Vec::new(), String::new());
     for line in files.iter().flat_map(|file| file.text.lines()) {
-        let words: Vec<&str> =
-            line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
+        let words = words(line);
         let Some(first) = words.first() else { continue };
         if haproxy_cfg::begins_section(first) {
             head = words.join(" ");
@@ -65,6 +72,17 @@ fn lines(files: &[ConfigurationFile]) -> Vec<Line> {
         }
     }
     all
+}
+
+/// The words of a line before its comment. From one with a quote or an escape on, all is one word: spaces and `#` may count there.
+fn words(line: &str) -> Vec<&str> {
+    let (mut words, mut rest) = (Vec::new(), line.trim());
+    while let Some(word) = rest.split_whitespace().next().filter(|it| !it.starts_with('#')) {
+        let word = if word.contains(['"', '\'', '\\']) { rest } else { word };
+        words.push(word);
+        rest = rest[word.len()..].trim_start();
+    }
+    words
 }
 
 /// Sections by their first line.
@@ -255,8 +273,7 @@ fn differences(
     for server in new.keys().filter(|it| !old.contains_key(*it)) {
         changes.push(Change::added(head, format!("server {server} is new")));
     }
-    let told = ["bind", "server"];
-    if !before.others(&told).eq(after.others(&told)) {
+    if !before.others().eq(after.others()) {
         changes.push(Change::unjudged(head, "settings change"));
     }
 }

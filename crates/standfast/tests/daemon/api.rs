@@ -30,6 +30,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_crowd_displaces_no_health_check", crowd),
     ("the_latest_of_many_proxies_is_known", many_proxies),
     ("a_plan_compares_a_file_with_its_own_proxy", two_proxies),
+    ("a_plan_reads_behind_quotes_and_each_bind_of_an_address", planned_lines),
     ("its_process_comes_with_clients_and_may_die", on_demand),
 ];
 
@@ -527,8 +528,13 @@ fn on_demand(stage: &mut Stage) {
 
 /// Starts a proxy with the file `/run/NAME.cfg` and a section of this name, and waits until it answers.
 fn start_proxy(stage: &Stage, name: &str, port: u16) -> Reaped {
+    start_proxy_with(stage, name, port, "")
+}
+
+/// The same, with more lines in the section.
+fn start_proxy_with(stage: &Stage, name: &str, port: u16, lines: &str) -> Reaped {
     let path = format!("/run/{name}.cfg");
-    stage.write(&path, &format!("global\n nbthread 1\nlisten {name}\n bind :{port}\n"));
+    stage.write(&path, &format!("global\n nbthread 1\nlisten {name}\n bind :{port}\n{lines}"));
     let proxy = Reaped(stage.spawn("haproxy", &["-f", &path], &[]));
     let target = format!("/v1/explain?name={name}");
     let is_known = || (ask(stage, "GET", &target, "").0 == 200).then_some(());
@@ -540,6 +546,18 @@ fn many_proxies(stage: &mut Stage) {
     stage.start(CONFIG);
     let start = |port| start_proxy(stage, &format!("web{port}"), port);
     let _all: Vec<_> = (80..89).map(start).collect();
+}
+
+fn planned_lines(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let lines = " bind :80 interface lo\n tcp-request content reject if { req.payload(0,4) -m str \"a #1\" }\n";
+    let _proxy = start_proxy_with(stage, "web", 80, lines);
+    let before = stage.lab.read(1, "/run/web.cfg");
+    for (from, to) in [("#1", "#2"), ("bind :80\n", "bind :80 accept-proxy\n")] {
+        stage.write("/run/web.cfg", &before.replace(from, to));
+        let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
+        assert!(told.starts_with("~ listen web: settings change"), "{to}: {told}");
+    }
 }
 
 fn two_proxies(stage: &mut Stage) {
