@@ -280,6 +280,15 @@ fn unicast_peers() {
 }
 
 #[test]
+fn a_missing_script_of_an_announcement_is_found() {
+    let announcement =
+        "announce_instance A {\n virtual_ipaddress {\n 192.0.2.9\n }\n track_script {\n s\n }\n}\n";
+    let found =
+        found_with(&format!("{SCRIPT}{announcement}"), &Machine::with(ScriptProblem::NotRunnable));
+    assert_eq!(found, ["script-not-runnable: /bin/s"]);
+}
+
+#[test]
 fn scripts_on_this_machine() {
     use keepalived_conf::verdict::exit_status;
     let tracked = format!("{SCRIPT}{}", instance("track_script {\n s\n }"));

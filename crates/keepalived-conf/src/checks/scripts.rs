@@ -20,7 +20,11 @@ enum Use {
 
 pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     // One that could not be used counts too: it was meant to.
-    let any_router = subject.tree.items.iter().any(|item| item.keyword.as_str() == "vrrp_instance");
+    let any_router = subject
+        .tree
+        .items
+        .iter()
+        .any(|item| matches!(item.keyword.as_str(), "vrrp_instance" | "announce_instance"));
     let commands = commands(subject.model, any_router);
     let mut as_root = Vec::new();
     let mut not_run = Vec::new();
