@@ -79,7 +79,8 @@ pub fn check(files: &Files<'_>, around: Surroundings<'_>) -> Told {
         around,
     };
     let mut found = Vec::new();
-    if subject.listeners().next().is_some() && !subject.model.vrrp.is_empty() {
+    let has_instances = !subject.model.vrrp.is_empty() || !subject.model.announcements.is_empty();
+    if subject.listeners().next().is_some() && has_instances {
         subject.unserved(&mut found);
         subject.nowhere(&sources, &mut found);
         subject.absent_on_backup(&mut found);
@@ -135,7 +136,12 @@ impl<'a> Subject<'a> {
     }
 
     fn addresses(&self) -> impl Iterator<Item = &'a Address> {
-        self.model.vrrp.iter().flat_map(Instance::all_addresses)
+        self.model.virtual_addresses()
+    }
+
+    /// Whether only the MASTER has it. Each node has an announced address.
+    fn moves(&self, ip: IpAddr) -> bool {
+        self.model.vrrp.iter().flat_map(Instance::all_addresses).any(|address| address.ip() == ip)
     }
 
     fn is_virtual(&self, ip: IpAddr) -> bool {
@@ -235,7 +241,7 @@ impl<'a> Subject<'a> {
         if !self.around.refuses_absent {
             return;
         }
-        let needs = |it: &Listener<'_>| !it.bind.transparent && self.is_virtual(it.address.ip());
+        let needs = |it: &Listener<'_>| !it.bind.transparent && self.moves(it.address.ip());
         let Some(Listener { bind, address }) = self.listeners().find(needs) else { return };
         let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
         let message = format!("on a BACKUP, HAProxy cannot listen on {}", address.ip());
@@ -313,15 +319,24 @@ impl<'a> Subject<'a> {
                 .help("when the proxy dies, the node keeps the virtual IP: write `track_proxy`")
                 .help(OWN_ONLY),
             ),
-            (_, None, Some(address)) => found.push(
-                Finding::advice(
-                    Node::Unwatched,
-                    format!("{} stays here when the proxy dies", address.ip()),
-                )
-                .at(self.failover.span(address.span), "nothing that VRRP depends on is the proxy")
-                .help("write `track_proxy` in the vrrp_instance")
-                .help(OWN_ONLY),
-            ),
+            (_, None, Some(address)) => {
+                let (who, block) = match self.moves(address.ip()) {
+                    true => ("VRRP", "vrrp_instance"),
+                    false => ("it", "announce_instance"),
+                };
+                found.push(
+                    Finding::advice(
+                        Node::Unwatched,
+                        format!("{} stays here when the proxy dies", address.ip()),
+                    )
+                    .at(
+                        self.failover.span(address.span),
+                        format!("nothing that {who} depends on is the proxy"),
+                    )
+                    .help(format!("write `track_proxy` in the {block}"))
+                    .help(OWN_ONLY),
+                );
+            }
         }
     }
 
@@ -340,7 +355,11 @@ impl<'a> Subject<'a> {
                     .servers
                     .iter()
                     .any(|it| !matches!(it.address.host, Host::Ip(ip) if ip.is_loopback()));
-                if kind == "backend" && tracked.weight.value == 0 && shared {
+                // An announcement knows no weights.
+                let mut announced =
+                    self.model.announcements.iter().flat_map(|it| &it.tracks.proxies);
+                let may_weigh = announced.all(|it| it.name.span != tracked.name.span);
+                if kind == "backend" && tracked.weight.value == 0 && shared && may_weigh {
                     let message = format!("nobody has the address while '{name}' has no server");
                     found.push(
                         Finding::warning(Node::NobodyLeft, message)
@@ -375,7 +394,7 @@ impl<'a> Subject<'a> {
         ip: Option<IpAddr>,
         port: u16,
     ) -> Option<Finding> {
-        if let Some(ip) = ip.filter(|ip| self.is_virtual(*ip)) {
+        if let Some(ip) = ip.filter(|ip| self.moves(*ip)) {
             return Some(
                 Finding::warning(Node::AsksMaster, format!("`{script}` asks the virtual IP {ip}"))
                     .at(place, "on a BACKUP that is the MASTER's proxy")

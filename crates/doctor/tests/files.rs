@@ -80,6 +80,26 @@ fn files_that_fit_together_are_left_in_peace() {
 }
 
 #[test]
+fn announcements_must_fit_the_proxy_too() {
+    let announcing = |tracked: &str| {
+        format!(
+            "announce_instance A {{\n virtual_ipaddress {{\n 192.0.2.100\n }}\n {tracked}\n}}\n"
+        )
+    };
+    let has = |_| false;
+    let around = Surroundings { has: Some(&has), refuses_absent: true };
+    let said = |tracked| names(&together(&announcing(tracked), PROXY, around));
+    assert_eq!(said("track_proxy backend servers"), Vec::<String>::new());
+    for (tracked, code) in
+        [("track_proxy frontend www", "no-such-section"), ("", "proxy-not-watched")]
+    {
+        let told = together(&announcing(tracked), PROXY, around);
+        let codes: Vec<_> = told.findings.iter().map(|it| it.code.name()).collect();
+        assert_eq!(codes, [code], "{tracked}");
+    }
+}
+
+#[test]
 fn a_virtual_ip_without_a_bind_is_found() {
     let more = VRRP.replace("192.0.2.100/24", "192.0.2.100/24\n        192.0.2.101/24");
     assert_eq!(said(&more, PROXY), ["unserved-address: 192.0.2.101/24"]);
