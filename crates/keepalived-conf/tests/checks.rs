@@ -288,6 +288,15 @@ fn a_missing_script_of_an_announcement_is_found() {
     assert_eq!(found, ["script-not-runnable: /bin/s"]);
 }
 
+/// `--fix` would write what is proposed.
+#[test]
+fn signs_in_a_secret_are_no_mistake() {
+    for line in ["smtp_login me abc;", "smtp_login me \u{440}ass", "webhook https://a.example/b,"] {
+        let input = format!("global_defs {{\n {line}\n}}\n{}", instance(""));
+        assert_eq!(found(&input), Vec::<String>::new());
+    }
+}
+
 #[test]
 fn scripts_on_this_machine() {
     use keepalived_conf::verdict::exit_status;

@@ -57,6 +57,8 @@ fn free_text(keyword: &str) -> bool {
                 | "script"
                 | "router_id"
                 | "password"
+                | "smtp_login"
+                | "webhook"
                 | "regex"
                 | "misc_path"
                 | "path"
