@@ -43,10 +43,10 @@ pub(super) fn offered(socket: &Socket) -> Box<Tls> {
 
 /// The client has shown these certificates, and is refused for that flaw.
 pub(super) fn refuse(chain: &[CertificateDer<'_>], verified: [u32; 2]) {
-    // Anybody can make one, with names that would write lines of their own into the log.
+    // Anybody can make one, with names or dates that would write lines of their own into the log.
     let is_harmless = |it: Certificate<'_>| {
         let names = [it.subject.one_line(), it.issuer.one_line(), it.printed_names()];
-        !names.iter().flatten().any(u8::is_ascii_control)
+        !names.iter().flatten().chain(it.not_before).chain(it.not_after).any(u8::is_ascii_control)
     };
     let is_told = chain.first().and_then(|der| Certificate::parse(der)).is_some_and(is_harmless);
     let chain = chain.iter().filter(|_| is_told).map(|der| der.to_vec()).collect();
