@@ -263,11 +263,7 @@ impl AsyncRead for Socket {
         let before = buffer.filled().len();
         let read = this.poll_bytes(context, buffer);
         if let Some(heard) = this.kept.as_mut().and_then(|kept| kept.heard.as_mut()) {
-            let (start, fresh) = (heard.read.len(), &mut buffer.filled_mut()[before..]);
-            Heard::note(&mut heard.read, fresh);
-            if let Some(edit) = heard.edit {
-                edit(&heard.read, start, fresh);
-            }
+            heard.hear(&mut buffer.filled_mut()[before..]);
         }
         read
     }

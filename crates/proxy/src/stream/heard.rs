@@ -7,7 +7,8 @@ use super::Socket;
 pub(crate) struct Heard {
     pub(crate) read: Vec<u8>,
     pub(crate) written: Vec<u8>,
-    pub(crate) edit: Option<Edit>,
+    /// With the number of reads that it is still for.
+    pub(crate) edit: Option<(Edit, u8)>,
 }
 
 /// Changes bytes before their reader gets them. It is given all that was heard, where they begin in that, and the bytes.
@@ -16,6 +17,20 @@ pub(crate) type Edit = fn(&[u8], usize, &mut [u8]);
 impl Heard {
     /// More than the first messages of both sides need.
     const MOST: usize = 32 * 1024;
+    /// More reads than two hellos need. An edit goes through all that was heard, and a client may send byte by byte.
+    const MOST_EDITS: u8 = 64;
+
+    /// Keeps what was just read, and edits it.
+    pub(super) fn hear(&mut self, fresh: &mut [u8]) {
+        let start = self.read.len();
+        Self::note(&mut self.read, fresh);
+        if let Some((edit, left @ 1..)) = &mut self.edit
+            && !fresh.is_empty()
+        {
+            *left -= 1;
+            edit(&self.read, start, fresh);
+        }
+    }
 
     pub(super) fn note(kept: &mut Vec<u8>, bytes: &[u8]) {
         kept.extend_from_slice(&bytes[..bytes.len().min(Self::MOST - kept.len())]);
@@ -37,12 +52,12 @@ impl Socket {
         Some(&self.kept.as_ref()?.heard.as_ref()?.read)
     }
 
-    /// What was heard is read once more. Until [`Self::heard`] the reader gets it, and what follows, as `edit` leaves it.
+    /// What was heard is read once more. The reader gets it, and the first reads that follow, as `edit` leaves them.
     pub(crate) fn read_again(&mut self, edit: Edit) {
         let heard = self.heard().unwrap_or_default();
         self.unread(&heard.read);
         self.kept.get_or_insert_default().heard =
-            Some(Heard { edit: Some(edit), ..Heard::default() });
+            Some(Heard { edit: Some((edit, Heard::MOST_EDITS)), ..Heard::default() });
     }
 
     /// What [`Self::listen_in`] has kept.
@@ -50,5 +65,24 @@ impl Socket {
         let heard = self.kept.as_mut()?.heard.take();
         self.kept.take_if(|kept| kept.early.is_empty());
         heard
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_sends_byte_by_byte_causes_only_so_many_edits() {
+        let edit: Edit = |_, _, fresh| fresh.fill(1);
+        let mut heard = Heard { edit: Some((edit, Heard::MOST_EDITS)), ..Heard::default() };
+        let mut bytes = [0; 1000];
+        for byte in bytes.chunks_mut(1) {
+            // A read that has to wait does not count.
+            heard.hear(&mut []);
+            heard.hear(byte);
+        }
+        assert_eq!(bytes.iter().position(|byte| *byte == 0), Some(Heard::MOST_EDITS.into()));
+        assert_eq!(heard.read, [0; 1000]);
     }
 }
