@@ -116,7 +116,8 @@ impl ClientHello {
         let all = messages(stream);
         let [.., extensions] = client_parts(&all)?;
         let (_, mut content) = each_extension(extensions).find(|it| it.0 == 0)?;
-        let (_kind, mut names) = vector(&mut content, 2)?.split_first()?;
+        // The only kind of name that there is.
+        let mut names = vector(&mut content, 2)?.strip_prefix(&[0])?;
         vector(&mut names, 2).map(<[u8]>::to_vec)
     }
 
@@ -207,8 +208,12 @@ mod tests {
     }
 
     fn client() -> Vec<u8> {
+        client_with(&[0, 0, 0, 0])
+    }
+
+    fn client_with(first_extension: &[u8]) -> Vec<u8> {
         let extensions = [
-            &[0, 0, 0, 0][..],
+            first_extension,
             &[0, 10, 0, 6, 0, 4, 0, 29, 0, 23],
             &[0, 11, 0, 2, 1, 0],
             &[0x1a, 0x1a, 0, 0],
@@ -247,6 +252,13 @@ mod tests {
             let come: Vec<_> = places.iter().copied().filter(|at| *at < end).collect();
             assert_eq!(ClientHello::places_of_kind(&stream[..end], 11), come, "{end}");
         }
+    }
+
+    #[test]
+    fn only_the_name_of_a_host_is_a_name() {
+        let name =
+            |kind| ClientHello::name(&record(&client_with(&[0, 0, 0, 6, 0, 4, kind, 0, 1, b'a'])));
+        assert_eq!([name(0), name(1)], [Some(b"a".to_vec()), None]);
     }
 
     #[test]
