@@ -60,6 +60,16 @@ fn named(name: &Name<'_>) {
 }
 
 fn handshake(data: &[u8]) {
+    assert!(ClientHello::name(data).is_none() || ClientHello::has_extension(data, 0));
+    for kind in [0, 10, 46] {
+        assert!(ClientHello::place_of_kind(data, kind).is_none_or(|at| data[at] == kind));
+        let mut places = ClientHello::places_of_kind(data, kind);
+        assert!(places.iter().all(|at| data[*at] == kind));
+        // Bytes are changed as they come: a place is known as soon as its byte is there.
+        let half = data.len() / 2;
+        places.retain(|at| *at < half);
+        assert_eq!(ClientHello::places_of_kind(&data[..half], kind), places);
+    }
     if let Some(mut hello) = ClientHello::read(data) {
         // What was found in the beginning stays true when more comes.
         let more = [data, &[23, 3, 3, 0, 1, 0]].concat();
