@@ -164,7 +164,7 @@ impl Session {
             && self.client.await_trailers();
         let [framing, sent] = if has_trailers { [Framing::Chunked; 2] } else { [framing, sent] };
         let mut up = Flow::message(framing);
-        up.body.drop_trailers(back.config.options.drop_request_trailers);
+        up.body.drop_trailers(back.config.options.drop_request_trailers || self.txn.drops_trailers);
         up.brake = self.txn.brakes[0].take();
         match bodiless {
             true => Sieve::nothing(&self.txn, false),

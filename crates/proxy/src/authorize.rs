@@ -102,6 +102,7 @@ impl Session {
             self.letters(b"PR");
             return Err(self.error(400));
         }
+        self.txn.drops_trailers |= !service.taken.is_empty();
         let world = Arc::clone(&self.txn.world);
         // Who only tries a configuration asks nobody.
         let Some(back) = world.backend(&service.backend).filter(|_| !self.txn.leaves_out()) else {

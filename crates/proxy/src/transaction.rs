@@ -83,6 +83,8 @@ pub struct Transaction {
     pub hints: Head,
     /// `auth-request … give`: fields for the response, whoever makes it.
     pub(crate) given: Option<Box<Head>>,
+    /// `auth-request … take`: servers believe some fields, which the client must not bring behind the body.
+    pub(crate) drops_trailers: bool,
     /// What `cache-use` found out.
     pub(crate) visit: Option<Box<Visit>>,
     /// What `filter spoe` did for this request.
@@ -590,6 +592,7 @@ impl SessionState {
             brakes: [None, None],
             hints: Head::default(),
             given: None,
+            drops_trailers: false,
             visit: None,
             engine_runs: Vec::new(),
             payload: Vec::new(),
