@@ -18,7 +18,6 @@ mod visit;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::section::Cache as Settings;
 use http::Head;
 use http::h1::Framing;
@@ -29,6 +28,7 @@ use crate::state::lock;
 use policy::{Key, Life};
 use shelf::Shelf;
 use variant::{Accepts, Variant};
+use visit::Guard;
 
 pub(crate) use visit::{Reader, Visit, store, visit};
 
@@ -91,8 +91,8 @@ pub(crate) struct Object {
     until: Millis,
     /// When it was changed last, in seconds since 1970.
     modified: u64,
-    /// The backend that it came from, if that one asks a service who may have it.
-    guard: Option<Arc<str>>,
+    /// The proxies that it came through and that ask a service who may have it.
+    guards: Vec<Guard>,
     claim: Claim,
 }
 
@@ -157,7 +157,7 @@ impl Cache {
         head.remove(b"age");
         let object = Object {
             modified: policy::modified(&head, now),
-            guard: None,
+            guards: Vec::new(),
             head,
             body: Vec::new(),
             framing: Framing::None,
@@ -202,10 +202,10 @@ impl Copying {
         self.make_room(length);
     }
 
-    /// Only the rules of this backend will find it.
-    fn guarded_by(mut self, backend: Option<&Proxy>) -> Self {
+    /// Only requests that pass all of these will find it.
+    fn guarded_by(mut self, guards: Vec<Guard>) -> Self {
         if let Some(object) = &mut self.object {
-            object.guard = backend.map(|it| Arc::clone(&it.name));
+            object.guards = guards;
         }
         self
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::UNIX_EPOCH;
 
-use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::action::Action;
+use haproxy_cfg::model::proxy::Kind;
 use http::h1::{Framing, write_chunk_size};
 use tokio::io::ReadBuf;
 
@@ -56,10 +56,9 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
             None => &txn.front.front.cache,
         };
         count(lookups);
-        // What a frontend finds goes to the client past all rules of backends, and so past their `auth-request`.
-        let here = &txn.back.as_ref().unwrap_or(&txn.front).config;
-        let is_here = |guard: &Arc<str>| here.kind.is_backend() && here.name == *guard;
-        let object = cache.find(&key, accepts).filter(|it| it.guard.as_ref().is_none_or(is_here));
+        // What is found goes to the client past the `auth-request` of other frontends, and of backends that are not chosen yet.
+        let is_passed = |guard: &Guard| guards(txn).any(|it| it == *guard);
+        let object = cache.find(&key, accepts).filter(|it| it.guards.iter().all(is_passed));
         found = object.map(|object| (Arc::clone(cache), object));
         if found.is_some() {
             count(hits);
@@ -72,6 +71,7 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
 
 /// `cache-store`
 pub(crate) fn store(txn: &mut Transaction, name: &str) {
+    let guards = guards(txn).collect();
     let Some(visit) = txn.visit.as_mut().filter(|_| txn.record.cache.is_none()) else { return };
     let Some(cache) = txn.world.caches.get(name) else { return };
     match visit.purpose {
@@ -79,17 +79,22 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
         // `set-status 200` does not make a page for everybody of a 304, a 401 or a 503.
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
-            let guard = txn.back.as_ref().map(|back| &*back.config).filter(|it| asks_service(it));
             let copy = cache.copy(visit.key, visit.accepts, &txn.response, now);
-            visit.copies.extend(copy.map(|copy| copy.guarded_by(guard)));
+            visit.copies.extend(copy.map(|copy| copy.guarded_by(guards)));
         }
         _ => {}
     }
 }
 
-/// It has `auth-request`. Its condition does not count: it may spare one client and not the next.
-fn asks_service(proxy: &Proxy) -> bool {
-    proxy.request_rules.iter().any(|rule| matches!(rule.action, Action::AskService(_)))
+/// A proxy with `auth-request`. A frontend and a backend may have the same name.
+pub(super) type Guard = (Kind, Arc<str>);
+
+/// Those on the request's way so far. The rule's condition does not count: it may spare one client and not the next.
+fn guards(txn: &Transaction) -> impl Iterator<Item = Guard> {
+    let proxies = [&txn.front].into_iter().chain(&txn.back).map(|it| &it.config);
+    proxies
+        .filter(|it| it.request_rules.iter().any(|it| matches!(it.action, Action::AskService(_))))
+        .map(|it| (it.kind, Arc::clone(&it.name)))
 }
 
 impl Transaction {
