@@ -247,21 +247,30 @@ pub(crate) fn would_reject(rules: &[Rule], txn: &Transaction) -> bool {
 }
 
 /// Likewise, but not by a rule that would have ended it in the `old` list too. That one has let it in: it is a limit for
-/// newcomers, which this connection itself may have filled.
+/// newcomers, which this connection itself may have filled. A list of addresses is none: `add acl` has changed it since.
 pub(crate) fn would_ban(new: &[Rule], old: &[Rule], txn: &Transaction) -> bool {
-    let limits: Vec<_> = rejecting(old, txn).collect();
-    rejecting(new, txn).any(|condition| !limits.contains(&condition))
+    let limits = rejecting(old, txn).filter(|it| !it.is_some_and(is_of_addresses));
+    let limits: Vec<_> = limits.map(|it| it.map(Condition::text)).collect();
+    rejecting(new, txn).any(|it| !limits.contains(&it.map(Condition::text)))
+}
+
+/// It only looks the client's address up, in lists or maps.
+fn is_of_addresses(condition: &Condition) -> bool {
+    condition.tests().all(|(it, _)| it.text() == "src" || it.text().starts_with("src,map"))
 }
 
 /// The conditions of all rules that would end this connection, up to the first `accept` that holds.
-fn rejecting<'a>(rules: &'a [Rule], txn: &'a Transaction) -> impl Iterator<Item = Option<&'a str>> {
+fn rejecting<'a>(
+    rules: &'a [Rule],
+    txn: &'a Transaction,
+) -> impl Iterator<Item = Option<&'a Condition>> {
     let decides = move |rule: &&Rule| {
         matches!(rule.action, Action::Allow | Action::Reject | Action::SilentDrop { .. })
             && holds(rule.condition.as_ref(), txn, Received::default())
     };
     let rules = rules.iter().filter(decides);
     let rules = rules.take_while(|rule| !matches!(rule.action, Action::Allow));
-    rules.map(|rule| rule.condition.as_ref().map(Condition::text))
+    rules.map(|rule| rule.condition.as_ref())
 }
 
 /// Whether these rules would want the header of another proxy from this client: an `accept` before them may exempt it.

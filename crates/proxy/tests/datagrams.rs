@@ -211,30 +211,46 @@ fn the_journal_hears_of_clients_that_are_too_many() {
 
 #[test]
 fn a_reload_does_not_turn_a_limit_against_who_is_in() {
+    reload_bans_one("", "tcp-request connection reject if { src 127.0.0.9 }");
+}
+
+#[test]
+fn a_reloaded_list_bans_whom_add_acl_has_put_in_the_old_one() {
+    let rule = "tcp-request connection reject if { src -f /banned }";
+    reload_bans_one(rule, rule);
+}
+
+/// Two clients have filled their limits, and a reload from one rule to the other bans 127.0.0.9.
+fn reload_bans_one(old: &str, new: &str) {
     let free = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = free.local_addr().expect("an address").port();
     drop(free);
     let at = server("a");
-    let load = |ban: &str| {
+    let load = |ban: &str, list: &str| {
         let text = format!(
             "listen game\n mode udp\n bind 0.0.0.0:{port}\n timeout connect 1s\n timeout client 1h\n \
              timeout server 1h\n stick-table type ip size 9 store conn_cnt\n \
              tcp-request connection reject if {{ src_conn_cnt ge 1 }}\n {ban}\n \
              tcp-request connection track-sc0 src\n server a 127.0.0.1:{at}\n"
         );
-        let files = Memory::new().with("/cfg", text.as_bytes());
+        let files = Memory::new().with("/cfg", text.as_bytes()).with("/banned", list.as_bytes());
         haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files)
             .config
             .expect("a configuration")
     };
-    let listeners = listen::bind(&load("")).expect("the port is free");
+    let listeners = listen::bind(&load(old, "")).expect("the port is free");
     let options = run::Options { maxconn: 100, quiet: true, ..run::Options::default() };
-    let proxy = Proxy::start(load(""), options, listeners.clone()).expect("a proxy");
+    let proxy = Proxy::start(load(old, ""), options, listeners.clone()).expect("a proxy");
     let (stays, banned) = (client("127.0.0.1", port), client("127.0.0.9", port));
     assert_eq!(ask(&stays, 1).0, "a");
     assert_eq!(ask(&banned, 1).0, "a");
-    let ban = load("tcp-request connection reject if { src 127.0.0.9 }");
-    proxy.reload(ban, listeners, None, Cause::Reload).expect("a reload");
+    if !old.is_empty() {
+        let world = proxy.world();
+        let rule = &world.proxies[0].config.connection_rules[1];
+        let (_, patterns) = rule.condition.iter().find_map(|it| it.tests().next()).expect("an ACL");
+        patterns.lists().next().expect("a list").add("127.0.0.9", None).expect("an address");
+    }
+    proxy.reload(load(new, "127.0.0.9\n"), listeners, None, Cause::Reload).expect("a reload");
     let began = Instant::now();
     while proxy.world().proxies[0].back.sessions.load(Ordering::Relaxed) > 1 {
         assert!(began.elapsed() < Duration::from_secs(20), "both are still served");
