@@ -109,7 +109,7 @@ impl Engine {
         if router.pending.is_none()
             && let Some(at) = router.timers.at(Timer::MasterDown)
         {
-            self.arm(id, Timer::MasterDown, Some(at + router.skew() - router.skew_of(before)));
+            self.arm(id, Timer::MasterDown, Some(at + router.skew() - router.skew_at(before)));
         }
     }
 

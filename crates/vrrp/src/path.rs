@@ -152,7 +152,9 @@ impl Router {
     /// The master of a BACKUP, if BFD has lost it and it does not answer.
     pub(crate) fn lost_master(&self) -> Option<LostMaster> {
         let Some(Cause::PathLost { master, priority, .. }) = self.pending else { return None };
-        let missed_at = self.silent_since + self.down_time();
+        // By its own priority also if it is handed over: it must say that before a third router without BFD preempts.
+        let skew = self.skew_of(self.effective);
+        let missed_at = self.silent_since + (self.down_time().saturating_sub(self.skew()) + skew);
         Some(LostMaster { address: master, priority, missed_at, is_spared: false })
     }
 
@@ -213,8 +215,11 @@ impl Router {
         if self.watch.detection.is_none() {
             return skew;
         }
-        // High priorities have less time to give away, and must stay in order.
         let fast = self.fast_skew();
+        if self.handed_over {
+            return (SKEW + fast).min(skew);
+        }
+        // High priorities have less time to give away, and must stay in order.
         fast.saturating_sub(self.head_start()).max(fast / 4).min(skew)
     }
 
@@ -367,7 +372,8 @@ impl Engine {
         if alarm.is_none() && !(is_watched && (resigned || is_question)) {
             return false;
         }
-        let ours = if alarm.is_some() { router.priority_as_master() } else { router.effective };
+        let is_held_low = alarm.is_some() || (resigned && router.handed_over);
+        let ours = if is_held_low { router.priority_as_master() } else { router.effective };
         // Who may not say his priority, since the master's is not higher, may be better or not.
         let asking = router.asking_priority(theirs);
         let is_unsure = advert.priority == asking && asking < ours;

@@ -247,7 +247,9 @@ impl Router {
         let ours = self.effective;
         // Who takes over from a failed master is measured by that one: it may have failed too.
         let has_failed = self.discarding.is_some() || self.preempt_at.is_some();
-        let before = self.best.filter(|best| best.master == from || has_failed);
+        // So is a third router that we have let go first, where checks can be the reason for its priority.
+        let has_weights = self.terms.iter().any(|term| term.weight.is_some());
+        let before = self.best.filter(|best| best.master == from || has_failed || has_weights);
         self.best = self.handed_over.then(|| BestPriorities::after(before, from, theirs, ours));
         let preempts = theirs < ours
             && self.config.preempt
@@ -292,7 +294,17 @@ impl Router {
 
     /// Our Skew_Time.
     pub(crate) fn skew(&self) -> Duration {
-        self.skew_of(self.effective)
+        self.skew_at(self.effective)
+    }
+
+    /// The same with this priority. One that is handed over comes after a third router, and a part of its priority
+    /// keeps it apart from another one that is handed over.
+    pub(crate) fn skew_at(&self, priority: u8) -> Duration {
+        if !self.handed_over {
+            return self.skew_of(priority);
+        }
+        let longest = self.skew_of(0);
+        longest.saturating_sub(longest.saturating_sub(self.skew_of(priority)) / 16)
     }
 
     /// Master_Down_Interval (RFC 3768 §6.1; Active_Down_Interval in RFC 9568 §6.1), with

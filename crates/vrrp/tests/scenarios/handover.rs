@@ -4,6 +4,7 @@ use vrrp::State::{Backup, Master};
 use vrrp::TrackerState::{Down, Up};
 use vrrp::{Announced, Cause, Family, Input, Version};
 
+use crate::path::{routers, watched};
 use crate::support::lan::Lan;
 use crate::support::{ms, router, script, vip};
 use crate::{V, cause, fifo, lan, lines, pair, settled, states, until};
@@ -200,6 +201,55 @@ fn a_healthy_third_node_comes_before_one_that_was_handed_over() {
             lan.track(failed, 1, Down);
             lan.run(ms(15_000));
             assert_eq!((lan.holders(V), &lan.broken), (vec![holder], &None), "{priorities:?}");
+        }
+    }
+}
+
+/// The ways in which the second node leaves the addresses.
+const DEPARTURES: [fn(&mut Lan); 3] = [
+    |lan| lan.input(1, Input::Handover { router: lan.id(1, V) }),
+    |lan| lan.input(1, Input::Stop),
+    |lan| lan.kill(1),
+];
+
+#[test]
+fn a_third_node_follows_a_successor_that_leaves() {
+    for priorities in [[150, 100, 50], [102, 101, 100], [30, 20, 10]] {
+        for prepare in [settled, watched] {
+            for depart in DEPARTURES {
+                let mut lan = prepare(lan(routers(&priorities, Version::V2)));
+                lan.input(0, Input::Handover { router: lan.id(0, V) });
+                lan.run(ms(5000));
+                fifo(&mut lan, 0);
+                depart(&mut lan);
+                lan.run(ms(15_000));
+                assert_eq!((lan.holders(V), &lan.broken), (vec![2], &None), "{priorities:?}");
+                assert_eq!(fifo(&mut lan, 0), Vec::<String>::new(), "{priorities:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_third_node_that_has_failed_does_not_stay_in_the_place_of_a_successor() {
+    for depart in DEPARTURES {
+        let mut lan = handed_over([150, 100, 90], -60, |_| {});
+        lan.track(2, 1, Down);
+        depart(&mut lan);
+        lan.run(ms(15_000));
+        assert_eq!((lan.holders(V), &lan.broken), (vec![0], &None));
+    }
+}
+
+#[test]
+fn the_last_node_hands_over_to_the_best_of_those_before() {
+    for prepare in [settled, watched] {
+        let mut lan = prepare(lan(routers(&[150, 100, 50], Version::V2)));
+        lan.no_gap = vec![V.into()];
+        for node in 0..3 {
+            lan.input(node, Input::Handover { router: lan.id(node, V) });
+            lan.run(ms(5000));
+            assert_eq!((lan.holders(V), &lan.broken), (vec![(node + 1) % 3], &None));
         }
     }
 }
