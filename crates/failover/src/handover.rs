@@ -9,12 +9,42 @@ use vrrp::{Event, EventKind, RouterId, RouterSnapshot, State, TrackKind};
 
 /// Clients that wait for the outcome of a handover.
 #[derive(Debug, Default)]
-pub(crate) struct Handovers(Vec<(RouterId, SyncSender<Reply>)>);
+pub(crate) struct Handovers(Vec<Client>);
+
+#[derive(Debug)]
+struct Client {
+    /// The routers of which no successor was heard yet.
+    awaited: Vec<RouterId>,
+    /// What it is told if all are taken over.
+    success: Option<Reply>,
+    answer: SyncSender<Reply>,
+}
+
+impl Client {
+    /// Notes how it has ended for a router. Returns whether the client goes on waiting.
+    fn note(&mut self, router: Option<RouterId>, reply: &Reply) -> bool {
+        let Some(at) = self.awaited.iter().position(|it| Some(*it) == router) else { return true };
+        self.awaited.remove(at);
+        let reply = match reply {
+            Reply::Done(_) => {
+                let first = self.success.get_or_insert_with(|| reply.clone());
+                if !self.awaited.is_empty() {
+                    return true;
+                }
+                first
+            }
+            failure => failure,
+        };
+        // The client may have disconnected.
+        let _ = self.answer.try_send(reply.clone());
+        false
+    }
+}
 
 impl Handovers {
-    /// Adds a client that waits for this router's handover.
-    pub(crate) fn wait(&mut self, router: RouterId, answer: SyncSender<Reply>) {
-        self.0.push((router, answer));
+    /// Adds a client that waits for the handover of these routers: one, or the members of a sync group.
+    pub(crate) fn wait(&mut self, awaited: Vec<RouterId>, answer: SyncSender<Reply>) {
+        self.0.push(Client { awaited, success: None, answer });
     }
 
     /// Answers the clients if this event ends a handover. `router`: what the event has left of its router.
@@ -29,7 +59,9 @@ impl Handovers {
                 Reply::Done(format!("{successor} took over after {}{doubt}", seconds(*after)))
             }
             EventKind::Yielded { successor: None, after } => Reply::Error(format!(
-                "{name} was given up, but nobody was heard to take over within {}",
+                "{name} was given up, but nobody was heard to take over within {}\n\
+                 the rest of its sync group has gone to a node that may not reach this network\n\
+                 look there; `standfast handover {name} --undo` ends the handover",
                 seconds(*after)
             )),
             EventKind::HandoverFailed { waited } => Reply::Error(format!(
@@ -42,14 +74,7 @@ impl Handovers {
             }
             _ => return,
         };
-        self.0.retain(|(router, answer)| {
-            let meant = event.router == Some(*router);
-            if meant {
-                // The client may have disconnected.
-                let _ = answer.try_send(reply.clone());
-            }
-            !meant
-        });
+        self.0.retain_mut(|client| client.note(event.router, &reply));
     }
 }
 
@@ -109,7 +134,7 @@ mod tests {
             ),
         ] {
             let (answer, answers) = sync_channel(1);
-            handovers.wait(RouterId(1), answer);
+            handovers.wait(vec![RouterId(1)], answer);
             handovers.hear(&event(2, kind.clone()), || None);
             handovers.hear(&event(1, EventKind::HandedOver), || None);
             assert!(answers.try_recv().is_err(), "another router, or not the end");

@@ -338,7 +338,7 @@ impl Role {
                             Reply::Done(format!("{instance} is handed over"))
                         }
                         Ok(router) => {
-                            self.handovers.wait(router, call.answer);
+                            self.handovers.wait(self.engine.yielding_with(router), call.answer);
                             continue;
                         }
                         Err(reason) => Reply::Error(reason),

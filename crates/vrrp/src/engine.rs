@@ -174,6 +174,13 @@ impl Engine {
         self.routers.get(router).is_some_and(|router| router.yielding.is_some())
     }
 
+    /// A router, and the members of its sync group that wait for a successor.
+    pub fn yielding_with(&self, router: RouterId) -> Vec<RouterId> {
+        let mut unit = self.routers.get(router).map_or_else(Vec::new, |_| self.unit(router));
+        unit.retain(|&member| member == router || self.is_yielding(member));
+        unit
+    }
+
     /// Whether a router is BACKUP because it was handed over.
     pub fn is_handed_over(&self, router: RouterId) -> bool {
         self.routers.get(router).is_some_and(|it| it.handed_over && it.state == State::Backup)

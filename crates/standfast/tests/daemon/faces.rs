@@ -22,6 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("status_explain_events", questions),
     ("handover_and_back", handover),
     ("a_handover_to_a_node_whose_check_fails_warns", doubtful_handover),
+    ("a_handover_fails_if_a_member_of_the_group_has_no_successor", partial_handover),
     ("two_masters_are_told", two_masters),
     ("nobody_to_ask", nobody),
     ("a_log_line_of_another_format_is_no_name", other_format),
@@ -368,6 +369,16 @@ fn doubtful_handover(stage: &mut Stage) {
         assert!(stage.lab.daemon(2).wait_exit(LIMIT).is_some());
         stage.wait_line_since("Entering MASTER STATE", since);
     }
+}
+
+fn partial_handover(stage: &mut Stage) {
+    let second = CONFIG.replace(" A ", " B ").replace("id 51", "id 52").replace(".100/", ".101/");
+    stage.start(&format!("{CONFIG}{second}vrrp_sync_group G {{\n group {{\n A\n B\n }}\n}}\n"));
+    stage.start_second(&CONFIG.replace("200", "150"));
+    let result = |_| text(&stage.run("standfast", &["handover", "G"]).stderr);
+    // On a busy machine the other node may be late for both.
+    let told = (0..10).map(result).find(|told| !told.contains("stays MASTER")).unwrap_or_default();
+    assert!(told.contains("B was given up") && told.contains("--undo"), "{told}");
 }
 
 fn two_masters(stage: &mut Stage) {
