@@ -135,3 +135,16 @@ tests:
             exp_annotations:
               summary: "web: no node announces the virtual IP to the routers"
               action: "standfast status, on each node"
+
+  - name: addresses are missing, on one node for a moment and on others for good
+    interval: 5s
+    input_series:
+      - { series: 'standfast_vrrp_addresses_missing{instance="lb1", vrrp_instance="web"}', values: "0x9 1 0x2" }
+      - { series: 'standfast_vrrp_addresses_missing{instance="lb2", vrrp_instance="db"}', values: "1x12" }
+      - { series: 'standfast_announce_addresses_missing{instance="lb3", announce_instance="all"}', values: "2x12" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 50s
+        exp_samples:
+          - { labels: '{alertname="MasterWithoutVirtualIp", instance="lb2"}', value: 1 }
+          - { labels: '{alertname="AnnouncedWithoutVirtualIp", instance="lb3"}', value: 1 }

@@ -30,6 +30,15 @@ groups:
           summary: "{{ $labels.vrrp_instance }}: several nodes have the virtual IP at once"
           action: "standfast status and standfast doctor, on each node; docs/troubleshooting.md, Both nodes have the address"
 
+      # It goes on with its adverts, so that no other node takes over.
+      - alert: MasterWithoutVirtualIp
+        expr: standfast_vrrp_addresses_missing > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.vrrp_instance }}: {{ $labels.instance }} is MASTER, but lacks a virtual IP"
+          action: "standfast explain {{ $labels.vrrp_instance }}"
+
       - alert: VirtualIpChangesOften
         expr: changes(standfast_vrrp_last_transition_seconds[10m]) > 4
         labels: { severity: warning }
@@ -62,6 +71,14 @@ groups:
         annotations:
           summary: "{{ $labels.announce_instance }}: no node announces the virtual IP to the routers"
           action: "standfast status, on each node"
+
+      - alert: AnnouncedWithoutVirtualIp
+        expr: standfast_announce_addresses_missing > 0
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.announce_instance }}: {{ $labels.instance }} is announced, but lacks a virtual IP"
+          action: "standfast explain {{ $labels.announce_instance }}"
 
       - alert: ReloadRefused
         expr: standfast_reload_refused == 1

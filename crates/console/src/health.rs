@@ -1,7 +1,7 @@
 //! Whether this node can do its work, for load balancers and monitoring.
 
 use status::daemon::{Health, RoleState, Status};
-use status::snapshot::{Reach, Snapshot, State};
+use status::snapshot::{Item, Reach, Snapshot, State};
 
 use crate::request::Answer;
 
@@ -32,10 +32,8 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
         if let Some(other) = &instance.second_master {
             problems.push(format!("{}: {} is MASTER as well", instance.name, other.address));
         }
-        for address in instance.addresses.iter().filter(|it| !it.set) {
-            if instance.state == State::Master {
-                problems.push(format!("{} is MASTER without {}", instance.name, address.text));
-            }
+        for address in instance.missing_addresses() {
+            problems.push(format!("{} is MASTER without {}", instance.name, address.text));
         }
         // The other node hears us, and this one is MASTER beside it.
         problems
@@ -51,6 +49,9 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
         }
         if let Some(reason) = &it.unheard {
             problems.push(format!("no router hears of {}: {reason}", it.name));
+        } else {
+            let missing = it.missing_addresses().map(Item::address);
+            problems.extend(missing.map(|ip| format!("{} is announced without {ip}", it.name)));
         }
     }
     if let Some(balancing) = status.balancing.as_ref().filter(|it| !it.ipvs.available) {
@@ -84,7 +85,7 @@ pub(crate) fn of_instance(routers: Option<&Snapshot>, name: &str) -> Vec<String>
 mod tests {
     use status::balancing::{Balancing, Service, VirtualServer};
     use status::daemon::{Daemon, Role};
-    use status::snapshot::{Barrier, Instance, Item};
+    use status::snapshot::{Barrier, Instance};
 
     use super::*;
 

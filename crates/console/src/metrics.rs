@@ -66,6 +66,11 @@ pub(crate) fn text(status: &Status) -> String {
             let is_announced = it.state == Reach::Announced && it.unheard.is_none();
             announced.add(&[("announce_instance", &it.name)], u8::from(is_announced));
         }
+        let mut missing =
+            text.gauge("announce_addresses_missing", "Addresses that an announced instance lacks");
+        for it in &snapshot.announcements {
+            missing.add(&[("announce_instance", &it.name)], it.missing_addresses().count());
+        }
         let mut up = text.gauge("tracker_up", "1 if a tracked script, file or process is up");
         for tracker in &snapshot.trackers {
             let labels = [("kind", &*tracker.kind), ("name", &*tracker.name)];
@@ -123,6 +128,9 @@ fn vrrp(text: &mut Text, instances: &[Instance]) {
         text.gauge("vrrp_split", "1 if two nodes are MASTER or reject each other's adverts"),
         &|i| f64::from(u8::from(i.second_master.is_some() || !i.rejected.is_empty())),
     );
+    each(text.gauge("vrrp_addresses_missing", "Addresses that a MASTER lacks"), &|i| {
+        i.missing_addresses().count() as f64
+    });
     let mut state =
         text.gauge("vrrp_state", "1 for the present state of an instance, 0 for others");
     for instance in instances {

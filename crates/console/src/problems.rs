@@ -181,15 +181,13 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
                 )
             });
         }
-        for item in instance.addresses.iter().filter(|item| !item.set) {
-            if instance.state == State::Master {
-                found.push(Problem {
-                    why: format!("{} could not be added to the interface", item.text),
-                    command: explain.clone(),
-                    since: Some(instance.since),
-                    ..problem(Weight::Outage, &instance.name, "MASTER without its address")
-                });
-            }
+        for item in instance.missing_addresses() {
+            found.push(Problem {
+                why: format!("{} could not be added to the interface", item.text),
+                command: explain.clone(),
+                since: Some(instance.since),
+                ..problem(Weight::Outage, &instance.name, "MASTER without its address")
+            });
         }
         if instance.handed_over {
             found.push(Problem {

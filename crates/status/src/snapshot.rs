@@ -159,6 +159,13 @@ pub struct Instance {
     pub history: Vec<Record>,
 }
 
+impl Instance {
+    /// The addresses that a MASTER lacks.
+    pub fn missing_addresses(&self) -> impl Iterator<Item = &Item> {
+        self.addresses.iter().filter(|it| self.state == State::Master && !it.set)
+    }
+}
+
 /// How a BACKUP notices that its master is dead.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Takeover {
@@ -290,6 +297,13 @@ pub struct Announcement {
     pub addresses: Vec<Item>,
     /// The last events, oldest first.
     pub history: Vec<Record>,
+}
+
+impl Announcement {
+    /// The addresses that the routing daemon does not find, although it is announced.
+    pub fn missing_addresses(&self) -> impl Iterator<Item = &Item> {
+        self.addresses.iter().filter(|it| self.state == Reach::Announced && !it.set)
+    }
 }
 
 /// Whether routers send clients to this node.

@@ -4,12 +4,14 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
+use crate::api::ask;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("interfaces_that_others_switch_off_or_delete", meddled),
     ("a_clean_up_withdraws_before_the_daemon_ends", cleaned_up),
     ("plan_names_the_addresses_that_go", planned),
+    ("addresses_that_the_kernel_refuses_are_measured", refused),
 ];
 
 const WEB: &str =
@@ -25,10 +27,21 @@ fn wait_addresses(stage: &Stage, interface: &str, has: bool) {
     assert!(wait_until(LIMIT, is_so).is_some(), "{interface} has the addresses: {}", !has);
 }
 
+fn has_tun() -> bool {
+    let tun = std::fs::File::options().read(true).write(true).open("/dev/net/tun");
+    tun.inspect_err(|error| eprintln!("skipped: /dev/net/tun: {error}")).is_ok()
+}
+
+/// Waits until the answer of the API has a text.
+fn wait_told(stage: &Stage, target: &str, wanted: &str) {
+    let told = || ask(stage, "GET", target, "").1;
+    let is_told = wait_until(LIMIT, || told().contains(wanted).then_some(()));
+    assert!(is_told.is_some(), "no {wanted}: {}", told());
+}
+
 /// Starts the daemon and waits until it announces. `false`: this user cannot make the interfaces.
 fn start(stage: &mut Stage, config: &str) -> bool {
-    if let Err(error) = std::fs::File::options().read(true).write(true).open("/dev/net/tun") {
-        eprintln!("skipped: /dev/net/tun: {error}");
+    if !has_tun() {
         return false;
     }
     stage.launch(config, &["-D"]);
@@ -83,4 +96,20 @@ fn planned(stage: &mut Stage) {
     assert!(stage.run("standfast", &["handover", "web"]).status.success());
     let told = plan();
     assert!(told.starts_with("- announce_instance web: 203.0.113.80 goes"), "{told}");
+}
+
+fn refused(stage: &mut Stage) {
+    if !has_tun() {
+        return;
+    }
+    for interface in ["default", "eth0"] {
+        let path = format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6");
+        stage.lab.node(1).run(move || std::fs::write(path, "1")).expect("a setting");
+    }
+    let more = "version 3\n virtual_ipaddress_excluded {\n 2001:db8::100\n }";
+    let web = WEB.replace("web {", "web {\n routing_daemon keepalived");
+    stage.start(&format!("{}{web}", CONFIG.replace("version 3", more)));
+    wait_told(stage, "/metrics", r#"vrrp_addresses_missing{vrrp_instance="A"} 1"#);
+    wait_told(stage, "/metrics", r#"announce_addresses_missing{announce_instance="web"} 1"#);
+    wait_told(stage, "/v1/health", "announced without 2001:db8:80::80");
 }

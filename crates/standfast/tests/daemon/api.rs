@@ -77,7 +77,7 @@ pub(crate) fn request(method: &str, target: &str, body: &str) -> String {
     )
 }
 
-fn ask(stage: &Stage, method: &str, target: &str, body: &str) -> (u16, String) {
+pub(crate) fn ask(stage: &Stage, method: &str, target: &str, body: &str) -> (u16, String) {
     exchange(connect(stage), &request(method, target, body))
 }
 
