@@ -5,7 +5,7 @@ use std::fmt::{Display, Write as _};
 
 use status::balancing::{Balancing, Counters, Health, RealServer, VirtualServer};
 use status::daemon::{RoleState, Status};
-use status::snapshot::{Instance, Reach, Session, State, Statistics};
+use status::snapshot::{Instance, Session, State, Statistics};
 
 /// The media type.
 pub(crate) const KIND: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -63,8 +63,7 @@ pub(crate) fn text(status: &Status) -> String {
         let mut announced =
             text.gauge("announced", "1 if the routers are told to send clients to this node");
         for it in &snapshot.announcements {
-            let is_announced = it.state == Reach::Announced && it.unheard.is_none();
-            announced.add(&[("announce_instance", &it.name)], u8::from(is_announced));
+            announced.add(&[("announce_instance", &it.name)], u8::from(it.is_heard()));
         }
         let mut missing =
             text.gauge("announce_addresses_missing", "Addresses that an announced instance lacks");
@@ -288,7 +287,7 @@ mod tests {
     use status::Snapshot;
     use status::balancing::Service;
     use status::daemon::{Daemon, Role};
-    use status::snapshot::{Announcement, Tracker};
+    use status::snapshot::{Announcement, Reach, Tracker};
 
     use super::*;
 

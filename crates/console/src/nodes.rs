@@ -1,9 +1,11 @@
 //! This node in short, as other nodes and the page see it, and what only all nodes together show.
 
+use std::collections::BTreeMap;
+
 use status::daemon::Status;
 use status::journal::Entry;
-use status::overview::{Kind, Node, Period, Problem, Router, Weight};
-use status::snapshot::{Instance, Item, State};
+use status::overview::{Announced, Kind, Node, Period, Problem, Router, Weight};
+use status::snapshot::{Announcement, Instance, Item, State};
 use status::{Record, Timestamp};
 
 use crate::daemon::FAILOVER;
@@ -52,6 +54,7 @@ pub(crate) fn here(status: &Status, past: &[Entry], now: Timestamp) -> Node {
     let instances = || status.failover.iter().flat_map(|snapshot| &snapshot.instances);
     let failover = status.failover.as_ref().map(|snapshot| &snapshot.node.router_id);
     let balancer = status.balancing.as_ref().map(|balancing| &balancing.node.router_id);
+    let announcements = status.failover.iter().flat_map(|snapshot| &snapshot.announcements);
     Node {
         name: failover.or(balancer).cloned().unwrap_or_default(),
         version: status.daemon.version.clone(),
@@ -59,9 +62,19 @@ pub(crate) fn here(status: &Status, past: &[Entry], now: Timestamp) -> Node {
         time: now,
         sources: instances().filter_map(|instance| instance.source).collect(),
         routers: instances().map(|instance| brief(instance, past)).collect(),
+        announcements: Some(announcements.flat_map(announced).collect()),
         problems: problems::of(status, now),
         ..Node::default()
     }
+}
+
+fn announced(of: &Announcement) -> impl Iterator<Item = Announced> {
+    of.addresses.iter().map(|item| Announced {
+        name: of.name.clone(),
+        address: item.address().to_owned(),
+        announced: of.is_heard() && item.set,
+        since: of.since,
+    })
 }
 
 /// An instance with its states, also those before the role started.
@@ -130,9 +143,39 @@ impl<'a> Row<'a> {
 /// Seconds after which two masters are no mere change of hands.
 const LASTING: f64 = 3.0;
 
+/// Addresses that no node announces. Of each single node that may be intended.
+fn unannounced(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
+    // Who asks nobody knows nothing of the others.
+    if !nodes.iter().skip(1).any(|node| node.announcements.is_some() || node.silent.is_some()) {
+        return Vec::new();
+    }
+    let (weight, who) = match nodes.iter().all(|node| node.announcements.is_some()) {
+        true => (Weight::Outage, "no node"),
+        false => (Weight::Degraded, "no node that answers"),
+    };
+    let mut addresses: BTreeMap<&str, Vec<&Announced>> = BTreeMap::new();
+    for it in nodes.iter().flat_map(|node| node.announcements.iter().flatten()) {
+        addresses.entry(&it.address).or_default().push(it);
+    }
+    let problem = |on_nodes: Vec<&Announced>| {
+        let last = on_nodes.iter().max_by_key(|it| it.since)?;
+        let is_out = on_nodes.iter().all(|it| !it.announced) && last.since.until(now) >= LASTING;
+        is_out.then(|| Problem {
+            weight,
+            subject: last.name.clone(),
+            what: format!("{who} announces {}", last.address),
+            remedy: "look on each node why it does not".to_owned(),
+            command: format!("standfast explain {}", last.name),
+            since: Some(last.since),
+            ..Problem::default()
+        })
+    };
+    addresses.into_values().filter_map(problem).collect()
+}
+
 /// What only all nodes together show.
 pub(crate) fn together(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
-    let mut found = Vec::new();
+    let mut found = unannounced(nodes, now);
     for row in Row::all(nodes) {
         let masters: Vec<_> = row
             .cells

@@ -73,7 +73,7 @@ impl Anycast {
             let reply = match standing.map(|it| it.state) {
                 Some(Reach::Draining) => return true,
                 Some(Reach::Withdrawn) => Reply::Done(format!(
-                    "{name} is withdrawn, and its clients are served by other nodes"
+                    "{name} is withdrawn, and only nodes that still announce it get its clients"
                 )),
                 Some(Reach::Announced) => {
                     Reply::Error(format!("the handover of {name} was called off"))

@@ -42,9 +42,25 @@ pub struct Node {
     /// Its virtual routers.
     #[serde(default)]
     pub routers: Vec<Router>,
+    /// The addresses of its `announce_instance` blocks; `None` if it does not answer, or is too old to tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub announcements: Option<Vec<Announced>>,
     /// Everything that is wrong, worst first.
     #[serde(default)]
     pub problems: Vec<Problem>,
+}
+
+/// An address of an `announce_instance` on a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announced {
+    /// The instance's name.
+    pub name: String,
+    /// The address.
+    pub address: String,
+    /// Whether the routers are told to send its clients to this node.
+    pub announced: bool,
+    /// When the instance's state last changed.
+    pub since: Timestamp,
 }
 
 /// A virtual router of a node.

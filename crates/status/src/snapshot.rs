@@ -300,6 +300,11 @@ pub struct Announcement {
 }
 
 impl Announcement {
+    /// Whether the routers are told to send clients to this node.
+    pub fn is_heard(&self) -> bool {
+        self.state == Reach::Announced && self.unheard.is_none()
+    }
+
     /// The addresses that the routing daemon does not find, although it is announced.
     pub fn missing_addresses(&self) -> impl Iterator<Item = &Item> {
         self.addresses.iter().filter(|it| self.state == Reach::Announced && !it.set)

@@ -44,7 +44,9 @@ fn colour(state: Reach) -> &'static str {
 fn order(out: &mut String, of: &Announcement) {
     let (order, text, question) = match (of.withdrawn_by_operator, of.state) {
         (true, _) => ("reclaim", "Announce again", "is announced whenever this node can serve"),
-        (_, Reach::Announced) => ("handover", "Withdraw", "goes on at the other nodes"),
+        (_, Reach::Announced) => {
+            ("handover", "Withdraw", "is served only by other nodes then, if they announce it")
+        }
         _ => return,
     };
     put!(

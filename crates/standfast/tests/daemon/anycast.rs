@@ -1,10 +1,13 @@
 //! `announce_instance`, as far as it needs no routing daemon.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::api::ask;
+use crate::api::{READ_TOKEN, ask};
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
@@ -12,6 +15,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_clean_up_withdraws_before_the_daemon_ends", cleaned_up),
     ("plan_names_the_addresses_that_go", planned),
     ("addresses_that_the_kernel_refuses_are_measured", refused),
+    ("an_address_that_no_node_announces_is_an_outage", deserted),
 ];
 
 const WEB: &str =
@@ -112,4 +116,27 @@ fn refused(stage: &mut Stage) {
     wait_told(stage, "/metrics", r#"vrrp_addresses_missing{vrrp_instance="A"} 1"#);
     wait_told(stage, "/metrics", r#"announce_addresses_missing{announce_instance="web"} 1"#);
     wait_told(stage, "/v1/health", "announced without 2001:db8:80::80");
+}
+
+fn deserted(stage: &mut Stage) {
+    let config = |node: usize, announcement: &str| {
+        let token = stage.lab.node(node).outside("/run/token");
+        std::fs::write(&token, READ_TOKEN).expect("a token");
+        std::fs::set_permissions(token, Permissions::from_mode(0o600)).expect("its mode");
+        format!(
+            "global_defs {{\n api_listen 0.0.0.0 9112\n api_read_token /run/token\n \
+             api_node 198.51.100.1\n api_node 198.51.100.2\n}}\n{announcement}"
+        )
+    };
+    let web = WEB.replace("web {", "web {\n drain_time 0\n routing_daemon keepalived");
+    let (first, second) = (config(1, &web), config(2, &web.replace("113.80", "113.81")));
+    if !start(stage, &first) {
+        return;
+    }
+    stage.start_second(&second);
+    assert!(stage.run("standfast", &["handover", "web"]).status.success());
+    wait_told(stage, "/v1/nodes", "no node announces 203.0.113.80");
+    wait_told(stage, "/", "1 outage");
+    stage.lab.daemon(2).signal(Signal::SIGTERM);
+    wait_told(stage, "/", "no node that answers announces 2001:db8:80::80");
 }
