@@ -42,6 +42,7 @@ fn own(instance: &Instance, snapshot: &Snapshot) -> Vec<Problem> {
     splits(instance, snapshot.time, &mut found);
     silent(instance, snapshot.time, &mut found);
     held_back(instance, &mut found);
+    cut_off(instance, snapshot.time, &mut found);
     taken_away(instance, snapshot.time, &mut found);
     let flaps = |tracker: &&Tracker| {
         let mut terms = instance.priority.terms.iter();
@@ -151,6 +152,28 @@ fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
         why: format!("the master {} has priority {theirs}, ours is {ours}, but not all members would preempt", master.address),
         remedy: "look on the master for a check that fails: a weight moves a sync group only if it counts in each member".to_owned(),
         ..problem(Weight::Degraded, &instance.name, &format!("the sync group {group} holds it back"))
+    });
+}
+
+/// A member of a sync group that hears no master. Alone it would be a second MASTER, which is noticed; so it stays
+/// BACKUP, and its network is missed only when the group takes over.
+fn cut_off(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
+    let (Some(group), State::Backup, State::Master) =
+        (&instance.group, instance.state, instance.wanted)
+    else {
+        return;
+    };
+    let heard_ago = instance.master.as_ref().and_then(|master| master.heard_ago);
+    let silent = heard_ago.unwrap_or_else(|| instance.since.until(now));
+    // Members miss a dead master one after the other. Rejected adverts are told of as such.
+    if silent <= instance.master_down * 2.0 || !instance.rejected.is_empty() {
+        return;
+    }
+    found.push(Problem {
+        why: "the network of this instance may not reach this node, or the master; or the master lacks the instance".to_owned(),
+        remedy: "look at switch port, VLAN and firewall before the group moves".to_owned(),
+        since: before(now, silent),
+        ..problem(Weight::Degraded, &instance.name, &format!("hears no master, and the sync group {group} keeps it BACKUP"))
     });
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
@@ -379,6 +380,9 @@ fn partial_handover(stage: &mut Stage) {
     // On a busy machine the other node may be late for both.
     let told = (0..10).map(result).find(|told| !told.contains("stays MASTER")).unwrap_or_default();
     assert!(told.contains("B was given up") && told.contains("--undo"), "{told}");
+    let status = || text(&stage.run("standfast", &["status"]).stdout);
+    let is_told = || status().contains("B: hears no master").then_some(());
+    assert!(wait_until(LIMIT, is_told).is_some(), "{}", status());
 }
 
 fn two_masters(stage: &mut Stage) {
