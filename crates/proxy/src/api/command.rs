@@ -166,7 +166,7 @@ static COMMANDS: &[Command] = &[
     command("show schema json", User, show::schema, "", "the JSON schema of 'show stat json'"),
     command("show servers conn", User, show::connections, "[<backend>]", "used and idle connections of each server"),
     command("show servers state", User, show::state, "[<backend>]", "the text for a server-state-file"),
-    command("show sess", Operator, sessions::show, "[id]", "who is being served"),
+    command("show sess", Operator, sessions::show, "[id|all] [<filter>]*", "who is being served; by older, frontend, backend or server"),
     command("show ssl providers", User, process::providers, "", "the library that does the cryptography"),
     command("show startup-logs", Operator, show::startup, "", "the warnings of the start"),
     command("show stat", User, show::statistics, "[domain <proxy|resolvers>] [desc|json|no-maint|typed|up]*", "the statistics, as CSV unless another format is named"),

@@ -8,7 +8,7 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 
 use super::command::{Answer, Call};
 use super::order::{self, Order};
-use crate::state::{ProxyState, ServerState, Servers, lock};
+use crate::state::{ProxyState, ServerState, Servers, World, lock};
 
 /// A server that was named.
 pub(super) struct Named {
@@ -22,19 +22,23 @@ pub(super) struct Named {
 
 /// Finds `backend/server`, each by name or `#id`.
 pub(super) fn find(call: &Call<'_>) -> Result<Named, String> {
-    let Some((backend, name)) = call.word(0).split_once('/').filter(|(_, name)| !name.is_empty())
-    else {
+    find_in(&call.world, call.word(0))
+}
+
+/// The same for any word.
+pub(super) fn find_in(world: &World, word: &str) -> Result<Named, String> {
+    let Some((backend, name)) = word.split_once('/').filter(|(_, name)| !name.is_empty()) else {
         return Err("Require 'backend/server'.\n".to_owned());
     };
     let by = |wanted: &str, id: u32, name: &str| match wanted.strip_prefix('#') {
         Some(number) => number.parse() == Ok(id),
         None => wanted == name,
     };
-    let found = call.world.proxies.iter().position(|proxy| {
+    let found = world.proxies.iter().position(|proxy| {
         proxy.config.kind.is_backend() && by(backend, proxy.config.id, &proxy.config.name)
     });
     let at = found.ok_or("No such backend.\n")?;
-    let proxy = &call.world.proxies[at];
+    let proxy = &world.proxies[at];
     let place = proxy.servers.iter().position(|it| by(name, it.config.id, &it.config.name));
     let place = place.ok_or("No such server.\n")?;
     let server = Arc::clone(&proxy.servers[place]);

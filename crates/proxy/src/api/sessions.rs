@@ -3,10 +3,12 @@
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use haproxy_cfg::model::proxy::Mode;
 
 use super::command::{Answer, Call};
+use super::{limit, server};
 use crate::client_list::Served;
 use crate::clock;
 use crate::log::accept_date;
@@ -40,9 +42,67 @@ fn word(mode: Mode) -> &'static str {
     }
 }
 
+/// The words that begin a filter of `show sess`.
+const FILTERS: [&str; 4] = ["older", "frontend", "backend", "server"];
+
+/// What a connection must be like to be shown.
+#[derive(Default)]
+struct Filter<'a> {
+    older: Duration,
+    frontend: Option<&'a str>,
+    backend: Option<&'a str>,
+    server: Option<Arc<ServerState>>,
+}
+
+impl<'a> Filter<'a> {
+    /// A word that is not understood is an error: a script may end all sessions that it is shown.
+    fn read(world: &World, words: &'a [String]) -> Result<Self, String> {
+        let mut filter = Self::default();
+        let named = |name: &'a str| world.proxies.iter().filter(move |it| *it.config.name == *name);
+        for pair in words.chunks(2) {
+            match (pair[0].as_str(), pair.get(1).map(String::as_str)) {
+                ("older", Some(age)) => {
+                    filter.older = limit::time(age, "s").map_err(|_| "Invalid age.\n")?;
+                }
+                ("frontend", Some(name)) => {
+                    let found = named(name).find(|it| it.config.kind.is_frontend());
+                    filter.frontend = Some(found.map(|_| name).ok_or("No such frontend.\n")?);
+                }
+                ("backend", Some(name)) => {
+                    let found = named(name).find(|it| it.config.kind.is_backend());
+                    filter.backend = Some(found.map(|_| name).ok_or("No such backend.\n")?);
+                }
+                ("server", Some(name)) => {
+                    filter.server = Some(server::find_in(world, name)?.server)
+                }
+                _ => {
+                    let known = "older <age>, frontend <name>, backend <name>, server <bk>/<srv>";
+                    return Err(format!("Filters of 'show sess' are: {known}.\n"));
+                }
+            }
+        }
+        Ok(filter)
+    }
+
+    fn takes(
+        &self,
+        served: &Served,
+        age: Duration,
+        back: Option<&ProxyState>,
+        server: Option<&ServerState>,
+    ) -> bool {
+        age >= self.older
+            && self.frontend.is_none_or(|name| *served.front.name == *name)
+            && self.backend.is_none_or(|name| back.is_some_and(|it| *it.config.name == *name))
+            && self.server.as_ref().is_none_or(|wanted| server.is_some_and(|it| it.is(wanted)))
+    }
+}
+
 /// `show sess`: a line for each connection, or some lines for one.
 pub(super) fn show(call: &mut Call<'_>) -> Answer {
-    let whole = !matches!(call.word(0), "" | "all");
+    let names_none = call.words.is_empty() || FILTERS.contains(&call.word(0));
+    let filter = Filter::read(&call.world, &call.words[usize::from(!names_none)..])?;
+    let whole = !names_none && call.word(0) != "all";
     let all = match named(call) {
         Some(served) if whole => vec![served],
         None if whole => return Err("Session not found.\n".to_owned()),
@@ -51,6 +111,10 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let mut out = String::new();
     for served in all {
         let (back, server) = place(&call.world, &served);
+        let age = Duration::from_millis(clock::tick().saturating_sub(served.since));
+        if !filter.takes(&served, age, back, server) {
+            continue;
+        }
         let protocol = match (served.front.mode, served.client().map(|it| it.ip())) {
             (Mode::Udp, Some(IpAddr::V4(_))) => "udp4",
             (Mode::Udp, Some(IpAddr::V6(_))) => "udp6",
@@ -62,7 +126,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
             Some(client) => format!("{}:{}", client.ip(), client.port()),
             None => "unix:1".to_owned(),
         };
-        let age = clock::tick().saturating_sub(served.since) / 1000;
+        let age = age.as_secs();
         let (number, front) = (served.number, &served.front);
         let name = |proxy: &ProxyState| Arc::clone(&proxy.config.name);
         // Writing to a string cannot fail.
