@@ -83,6 +83,8 @@ pub(super) struct Master {
     pub(super) upgrading: Option<Upgrading>,
     /// A reload begins as soon as the one before has ended.
     pub(super) is_reload_due: bool,
+    /// The files are being read for a `hard-reload`.
+    pub(super) is_hard: bool,
     /// How long we took to read the files at the last reload.
     pub(super) reading: u64,
     /// The exit status of a failed program: everything stops.
@@ -173,6 +175,7 @@ pub(super) fn run(
         programs,
         upgrading: None,
         is_reload_due: false,
+        is_hard: false,
         reading: 0,
         failed: None,
         outlives_programs: false,

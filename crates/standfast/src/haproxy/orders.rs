@@ -23,8 +23,8 @@ use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::Signal;
 
-use super::entrance;
 use super::programs::Shown;
+use super::{entrance, say};
 
 /// Message with one end of a socket pair: a client of the worker's runtime API.
 pub(super) const CLIENT: &[u8] = b"a";
@@ -43,11 +43,13 @@ The following commands are valid at this level:
   @@<relative pid>                        : send all commands of the line to that process
   @master                                 : talk to the master
   echo <text>                             : answer with this text
+  hard-reload                             : reload, and end all connections of old workers
   operator                                : go on with the rights of level operator
   reload                                  : read the configuration again
   set severity-output [none|number|string]: have the worker mark its answers with their level
   show cli level                          : the rights of this connection
   show proc                               : master, workers and programs
+  show startup-logs                       : the messages of the start or the last reload
   show version                            : the version that runs
   user                                    : go on with the rights of level user
   help                                    : list all commands
@@ -63,6 +65,10 @@ pub(super) struct Overview {
     pub(super) reloads: (u32, u32),
     /// Clients that have ordered a reload: each waits to hear what came of it.
     pub(super) waiting: Vec<Asker>,
+    /// One of them has said `hard-reload`.
+    pub(super) is_hard: bool,
+    /// The messages of the start or the last reload.
+    said: String,
     /// Those whose reload the master has passed on: the worker may still refuse it.
     pub(super) unconfirmed: Vec<Asker>,
     /// The worker, if there is one.
@@ -81,6 +87,25 @@ impl Overview {
         let since = known.map_or_else(Instant::now, |(it, _)| it.since);
         if let Some(before) = self.worker.replace(Present { pid, since, channel }) {
             self.former.insert(0, (before, self.reloads.0));
+        }
+    }
+
+    /// A reload begins: its messages take the place of those before.
+    pub(super) fn begin_reload(&mut self) {
+        self.said.clear();
+        say::record_anew();
+    }
+
+    /// The start or a reload is over: tells clients what came of it, as HAProxy does since 2.7.
+    pub(super) fn answer(&mut self, clients: Vec<Asker>, result: Result<(), &str>) {
+        self.said.push_str(&say::so_far());
+        let text = match result {
+            Ok(()) => "Success=1\n--\n\n".to_owned(),
+            Err(error) => format!("Success=0\n--\n{error}\n{}\n", self.said),
+        };
+        for client in clients {
+            // It may have stopped waiting.
+            let _ = client.send(text.clone());
         }
     }
 
@@ -107,19 +132,13 @@ impl Overview {
 }
 
 /// A client that has ordered a reload.
-type Asker = Sender<Result<(), String>>;
-
-/// Tells clients what came of their reload.
-pub(super) fn answer(clients: Vec<Asker>, result: Result<(), &str>) {
-    for client in clients {
-        // It may have stopped waiting.
-        let _ = client.send(result.map_err(str::to_owned));
-    }
-}
+type Asker = Sender<String>;
 
 /// The worker has said what came of a reload.
 pub(super) fn confirm(shared: &Shared, result: Result<(), &str>) {
-    answer(std::mem::take(&mut lock(shared).unconfirmed), result);
+    let mut overview = lock(shared);
+    let clients = std::mem::take(&mut overview.unconfirmed);
+    overview.answer(clients, result);
 }
 
 /// The worker.
@@ -142,6 +161,8 @@ pub(super) fn overview() -> Shared {
         started,
         reloads: (0, 0),
         waiting,
+        is_hard: false,
+        said: String::new(),
         unconfirmed,
         worker,
         former: Vec::new(),
@@ -373,7 +394,7 @@ fn obey(
         }
         _ => {
             client.writer().write_all(order(command, session, shared).as_bytes())?;
-            if command == "reload" {
+            if matches!(command, "reload" | "hard-reload") {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -436,12 +457,14 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
             String::new()
         }
         ["echo", ref words @ ..] => format!("{}\n\n", words.join(" ")),
-        ["reload"] if session.level < Level::Operator => DENIED.to_owned(),
-        ["reload"] => match reload(shared) {
-            // As HAProxy answers since 2.7; before that it said nothing.
-            Ok(()) => "Success=1\n--\n\n".to_owned(),
-            Err(error) => format!("Success=0\n--\n{error}\n\n"),
-        },
+        ["reload" | "hard-reload"] | ["show", "startup-logs"]
+            if session.level < Level::Operator =>
+        {
+            DENIED.to_owned()
+        }
+        ["show", "startup-logs"] => format!("{}\n", lock(shared).said),
+        [word @ ("reload" | "hard-reload")] => reload(shared, word == "hard-reload")
+            .unwrap_or_else(|error| format!("Success=0\n--\n{error}\n\n")),
         ["help", ..] => format!("{HELP}\n"),
         _ => format!("Unknown command. {HELP}\n"),
     }
@@ -449,13 +472,17 @@ fn order(command: &str, session: &mut Session, shared: &Shared) -> String {
 
 /// Has the master reload, and waits for that: the client's next `show proc` is to tell what came of it, and its next
 /// command for the worker is to find the new configuration.
-fn reload(shared: &Shared) -> Result<(), String> {
+fn reload(shared: &Shared, is_hard: bool) -> Result<String, String> {
     let (sender, done) = mpsc::channel();
-    lock(shared).waiting.push(sender);
+    {
+        let mut overview = lock(shared);
+        overview.waiting.push(sender);
+        overview.is_hard |= is_hard;
+    }
     sys::process::signal(std::process::id(), Signal::DumpStats)
         .map_err(|error| error.to_string())?;
     // A master that stops does not reload.
-    done.recv_timeout(PATIENCE).map_err(|_| "the reload has not ended")?
+    done.recv_timeout(PATIENCE).map_err(|_| "the reload has not ended".to_owned())
 }
 
 fn processes(overview: &Overview) -> String {

@@ -44,6 +44,8 @@ impl Wait {
 pub(super) struct Relief {
     /// The worker that serves meanwhile: the first of [`Master::former`], as long as it lives.
     pid: u32,
+    /// `hard-reload`: no old worker ends its last requests.
+    is_hard: bool,
     /// Where the new one is to be watched. Who tracks the proxy must hear both, or it takes the old one's end for a stop.
     pub(super) watched: Option<WatchSocket>,
 }
@@ -51,7 +53,7 @@ pub(super) struct Relief {
 impl Master {
     /// Whether this configuration asks for a new worker, or the running one could not load it as we did.
     pub(super) fn needs_relief(&self, config: &Config) -> bool {
-        config.global.renews_worker || self.why_relief(config).is_some()
+        self.is_hard || config.global.renews_worker || self.why_relief(config).is_some()
     }
 
     /// Why the running worker cannot take this configuration.
@@ -123,13 +125,14 @@ impl Master {
         worker.awaited = None;
         let _ = self.events.deregister(&worker.channel);
         let _ = self.events.deregister(&worker.files);
-        self.relief = Some(Relief { pid: worker.child.id(), watched: WatchSocket::hidden() });
+        let (pid, is_hard) = (worker.child.id(), self.is_hard);
+        self.relief = Some(Relief { pid, is_hard, watched: WatchSocket::hidden() });
         self.former.insert(0, worker);
     }
 
     /// The new worker serves: the old one ends its last requests.
     pub(super) fn complete_relief(&mut self) {
-        let Some(Relief { pid, watched }) = self.relief.take() else { return };
+        let Some(Relief { pid, is_hard, watched }) = self.relief.take() else { return };
         if let Some((old, new)) = self.watched.as_mut().zip(watched)
             && let Err(error) = old.replace(new)
         {
@@ -140,6 +143,10 @@ impl Master {
         if let Some(old) = old {
             self.dismiss(old);
             self.former[0].awaited = Some(Wait::begin(self.events.now()));
+        }
+        for old in self.former.iter().filter(|_| is_hard) {
+            log::warn!("hard-reload: the connections of worker {} are ended", old.child.id());
+            let _ = old.child.signal(Signal::Terminate.number());
         }
     }
 

@@ -123,8 +123,17 @@ impl Master {
     /// A reload by this program.
     fn reload_files(&mut self) {
         // Who orders one from now on may have changed a file that is read already.
-        let waiting = std::mem::take(&mut orders::lock(&self.overview).waiting);
+        let waiting = {
+            let mut overview = orders::lock(&self.overview);
+            overview.begin_reload();
+            self.is_hard = std::mem::take(&mut overview.is_hard);
+            std::mem::take(&mut overview.waiting)
+        };
         let renewed = self.renew();
+        self.is_hard = false;
+        if let Err(error) = &renewed {
+            log::error!("{error}; the running configuration stays");
+        }
         // Somebody may have removed the file of a socket.
         if let Err(error) = orders::listen(&self.options.master_api, &mut self.api, &self.overview)
         {
@@ -138,11 +147,10 @@ impl Master {
             *counts = (counts.0 + 1, if renewed.is_ok() { 0 } else { counts.1 + 1 });
             match &renewed {
                 Ok(()) => overview.unconfirmed.extend(waiting),
-                Err(error) => orders::answer(waiting, Err(error)),
+                Err(error) => overview.answer(waiting, Err(error)),
             }
         }
         if let Err(error) = renewed {
-            log::error!("{error}; the running configuration stays");
             self.stays(error);
         }
     }

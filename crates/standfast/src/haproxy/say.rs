@@ -62,6 +62,11 @@ pub(super) fn so_far() -> String {
     SAID.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_default()
 }
 
+/// Records messages again, from now on.
+pub(super) fn record_anew() {
+    *SAID.lock().unwrap_or_else(PoisonError::into_inner) = Some(String::new());
+}
+
 /// Writes a message, and records it for `show startup-logs`.
 fn write(text: &str) {
     if let Some(said) = &mut *SAID.lock().unwrap_or_else(PoisonError::into_inner) {
