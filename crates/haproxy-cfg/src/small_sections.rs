@@ -13,12 +13,12 @@ use crate::model::Config;
 use crate::model::bind::Endpoint;
 use crate::model::log::Sink;
 use crate::model::section::{
-    Hold, LogForward, Mailers, NameServer, Program, Resolvers, Ring, RingServer,
+    Hold, LogForward, Mailers, NameServer, Program, Resolvers, Ring, RingServer, SenderAsHost,
 };
 use crate::model::server::Server;
 use crate::reader::{Prefix, Section};
 use crate::rule::Answer;
-use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, TIME, TIMEOUT, put, range, set};
+use crate::value::{AMOUNT, CHOICE, COUNT, SIZE, SWITCH, TIME, TIMEOUT, put, range, set};
 use crate::{bind, log, reply, server};
 
 /// Words that begin a section.
@@ -301,7 +301,14 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<LogForward>]] = &[&[
     }),
     field("maxconn", AMOUNT, |it| &mut it.connections),
     field("timeout client", TIMEOUT, |it| &mut it.timeout),
-    ignored(&["backlog", "option assume-rfc6587-ntf", "option dont-parse-log", "option host"], ANY),
+    field("option assume-rfc6587-ntf", SWITCH, |it| &mut it.only_lines),
+    field("option dont-parse-log", SWITCH, |it| &mut it.unparsed),
+    key("option host", "replace|fill|keep|append", ANY, |_, it, args| {
+        use SenderAsHost::{Append, Fill, Keep, Replace};
+        let ways = [("replace", Replace), ("fill", Fill), ("keep", Keep), ("append", Append)];
+        put(&mut it.host, args.choice(&ways)?)
+    }),
+    ignored(&["backlog"], ANY),
 ]];
 
 /// `http-errors`

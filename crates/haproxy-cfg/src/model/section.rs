@@ -151,6 +151,26 @@ pub struct LogForward {
     pub connections: u32,
     /// `timeout client`
     pub timeout: Option<Duration>,
+    /// `option dont-parse-log`: a header is a part of the text.
+    pub unparsed: bool,
+    /// `option assume-rfc6587-ntf`: digits at the beginning of a line are not its length.
+    pub only_lines: bool,
+    /// `option host`
+    pub host: SenderAsHost,
+}
+
+/// `option host`: what the address of its sender does to the host that a log line names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SenderAsHost {
+    /// Nothing.
+    #[default]
+    Keep,
+    /// It stands in for a missing one.
+    Fill,
+    /// It takes its place.
+    Replace,
+    /// It follows it, behind a comma.
+    Append,
 }
 
 /// `ring`

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
-use haproxy_cfg::model::log::Target;
 use haproxy_cfg::model::section::LogForward;
 use tokio::net::UdpSocket;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::message::{Message, first};
+use super::message::{Message, first, first_line};
 use super::{Logger, level};
 use crate::api::Running;
 use crate::buffer::Buffer;
@@ -69,8 +68,8 @@ async fn serve(
         let mut room = vec![0; LONGEST];
         loop {
             // An error belongs to one datagram.
-            if let Ok(length) = socket.recv(&mut room).await {
-                process.logger.forward(&section.targets, &room[..length]);
+            if let Ok((length, from)) = socket.recv_from(&mut room).await {
+                process.logger.forward(&section, Some(from.ip()), &room[..length]);
             }
         }
     }
@@ -96,6 +95,7 @@ async fn serve(
             (bind, tls) = (Arc::new(line.clone()), renewed);
         }
         let (running, section, tls) = (Arc::clone(&running), Arc::clone(&section), tls.clone());
+        let sender = from.map(|from| from.ip());
         let from = from.or_else(|| (!is_own(&client)).then_some(NAMELESS));
         let held =
             (permit, alive.clone(), from.map(|from| process.logger.0.forwarding.enter(from)));
@@ -103,7 +103,7 @@ async fn serve(
         tokio::task::spawn_local(async move {
             tokio::select! {
                 // Who has gone has said everything.
-                _ = stream(client, &*running, &section, proxied, tls.as_deref()) => {}
+                _ = stream(client, sender, &*running, &section, proxied, tls.as_deref()) => {}
                 () = shut_out(&*running, generation, &section.name, &bind, &endpoint) => {
                     log::warn!("hard-stop-after: closing a sender of log-forward {}.", section.name);
                 }
@@ -150,6 +150,7 @@ fn is_own(client: &Socket) -> bool {
 
 async fn stream(
     client: Socket,
+    sender: Option<IpAddr>,
     running: &dyn Running,
     section: &LogForward,
     proxied: bool,
@@ -164,9 +165,11 @@ async fn stream(
         // A connection may last for months: its lines go where the file says now.
         let world = running.world();
         let now = world.config.forwards.iter().find(|it| it.name == section.name);
+        let now = now.unwrap_or(section);
+        let next = if now.only_lines { first_line } else { first };
         let mut rest = &input[..];
-        while let Some((message, after)) = first(rest) {
-            world.logger().forward(&now.unwrap_or(section).targets, message);
+        while let Some((message, after)) = next(rest) {
+            world.logger().forward(now, sender, message);
             rest = after;
         }
         input.drain(..input.len() - rest.len());
@@ -190,11 +193,15 @@ async fn greet(mut socket: Socket, proxied: bool, tls: Option<&Acceptor>) -> io:
 
 impl Logger {
     /// Sends a line of somebody else on: as it came, or in the format that a target wants.
-    fn forward(&self, targets: &[Target], line: &[u8]) {
+    fn forward(&self, section: &LogForward, sender: Option<IpAddr>, line: &[u8]) {
         crate::state::count(self.received());
-        let message = Message::read(line);
+        let mut message =
+            if section.unparsed { Message::unparsed(line) } else { Message::read(line) };
+        if let Some(sender) = sender {
+            message.name_sender(section.host, sender.to_canonical());
+        }
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        for target in targets.iter().filter(|target| self.is_sampled(target)) {
+        for target in section.targets.iter().filter(|target| self.is_sampled(target)) {
             let priority = message.priority.unwrap_or(target.facility * 8 + level::INFO);
             if priority % 8 > target.level {
                 continue;

@@ -1,8 +1,10 @@
 //! Log lines of others: their headers in both forms of syslog, and the same line in another format.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use haproxy_cfg::model::log::LineFormat;
+use haproxy_cfg::model::section::SenderAsHost;
 use sys::logging::Local;
 
 use super::line::{iso, stamp};
@@ -18,6 +20,11 @@ pub fn first(input: &[u8]) -> Option<(&[u8], &[u8])> {
         let length: usize = std::str::from_utf8(&input[..space]).ok()?.parse().ok()?;
         return input[space + 1..].split_at_checked(length);
     }
+    first_line(input)
+}
+
+/// The same for a stream that has no lengths.
+pub fn first_line(input: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = input.iter().position(|&byte| byte == b'\n')?;
     Some((&input[..end], &input[end + 1..]))
 }
@@ -32,6 +39,8 @@ pub struct Message<'a> {
     header: Header<'a>,
     /// What follows the header. What is not understood as one belongs to this.
     text: &'a [u8],
+    /// What stands in the place of the header's host.
+    other_host: Option<String>,
 }
 
 /// What it does not say is empty.
@@ -58,26 +67,51 @@ enum Time<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Any bytes are a message.
-    pub fn read(mut line: &'a [u8]) -> Self {
+    /// A message that is all text, whatever it begins with.
+    pub fn unparsed(mut line: &'a [u8]) -> Self {
         while let [rest @ .., b'\n' | b'\r' | 0] = line {
             line = rest;
         }
+        Self { priority: None, rest: line, header: Header::default(), text: line, other_host: None }
+    }
+
+    /// Any bytes are a message.
+    pub fn read(line: &'a [u8]) -> Self {
+        let whole = Self::unparsed(line);
+        let line = whole.text;
         // The text may be in any encoding.
         let start = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let from = |rest: &str| &line[start.len() - rest.len()..];
         let found = start.strip_prefix('<').and_then(|it| it.split_once('>'));
         let Some((Ok(priority), rest)) = found.map(|(number, rest)| (number.parse(), rest)) else {
-            return Self { priority: None, rest: line, header: Header::default(), text: line };
+            return whole;
         };
         let found = Header::rfc5424(rest).or_else(|| Header::rfc3164(rest));
         let (header, text) = found.unwrap_or((Header::default(), rest));
-        Self { priority: Some(priority), rest: from(rest), header, text: from(text) }
+        Self { priority: Some(priority), rest: from(rest), header, text: from(text), ..whole }
+    }
+
+    /// `option host`
+    pub fn name_sender(&mut self, way: SenderAsHost, sender: IpAddr) {
+        self.other_host = match (way, self.header.host) {
+            (SenderAsHost::Replace, _) | (SenderAsHost::Fill | SenderAsHost::Append, "") => {
+                Some(sender.to_string())
+            }
+            (SenderAsHost::Append, host) => Some(format!("{host},{sender}")),
+            (SenderAsHost::Keep | SenderAsHost::Fill, _) => None,
+        };
     }
 
     /// The line in this format. `now` is for one that tells no time.
     pub fn write(&self, format: LineFormat, priority: u8, now: Duration) -> Vec<u8> {
         let Header { time, host, tag, process, kind, data } = self.header;
+        let host = self.other_host.as_deref().unwrap_or(host);
+        // A line with another host cannot go on as it came, but it keeps its form.
+        let format = match (format, time, &self.other_host) {
+            (LineFormat::Usual, Time::Iso(_), Some(_)) => LineFormat::Rfc5424,
+            (LineFormat::Usual, Time::Old(..), Some(_)) => LineFormat::Rfc3164,
+            _ => format,
+        };
         let old = |host: &str| {
             let space = if host.is_empty() { "" } else { " " };
             let name = match (tag, process) {
