@@ -138,6 +138,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("httpclient.resolvers.id", "<section>", ANY, |_, it, args| {
         set(&mut it.own_resolvers, args.text("a 'resolvers' section").map(|it| (it, args.place)))
     }),
+    key("httpclient.resolvers.prefer", "ipv4|ipv6", ANY, |_, it, args| {
+        set(&mut it.own_ipv4_first, args.choice(&[("ipv4", true), ("ipv6", false)]))
+    }),
     field("httpclient.ssl.ca-file", FILE, |it| &mut it.tls.authorities_of_scripts),
     key("tune.ssl.maxrecord", "<bytes>", ANY, |context, _: &mut Global, args| {
         put(&mut context.bind_tls.record, args.amount(16384)? as usize)
@@ -605,7 +608,6 @@ const IDLE: &[&str] = &[
     "force-cfg-parser-pause",
     "h1-do-not-close-on-insecure-transfer-encoding",
     "httpclient.resolvers.disabled",
-    "httpclient.resolvers.prefer",
     "httpclient.retries",
     "httpclient.timeout.connect",
     "profiling.memory",

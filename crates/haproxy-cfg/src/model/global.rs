@@ -135,6 +135,8 @@ pub struct Global {
     pub variables: Vec<(Name, super::action::Set, Conditions)>,
     /// `httpclient.resolvers.id`, and where it stands.
     pub own_resolvers: Option<(String, Span)>,
+    /// `httpclient.resolvers.prefer`
+    pub own_ipv4_first: Option<bool>,
     /// `tune.lua.*` and `lua-prepend-path`
     pub lua: lua::Settings,
     /// `tune.lua.bool-sample-conversion normal`: scripts get `true` and `false` from expressions, not 1 and 0.

@@ -396,7 +396,11 @@ impl Question {
             Some(proxy) => (vec![proxy], &*self.url),
             None => {
                 let resolvers = config.resolvers_of_own_requests();
-                (names::look_up_anywhere(resolvers, url.host, url.port).await, url.target)
+                let ipv4_first = config.global.own_ipv4_first;
+                (
+                    names::look_up_anywhere(resolvers, ipv4_first, url.host, url.port).await,
+                    url.target,
+                )
             }
         };
         let mut reached = Err(io::Error::other("its name has no address"));

@@ -544,8 +544,10 @@ pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &s
 
 /// The addresses of a host. After `chroot` the system finds no names any more; the name servers of the configuration do.
 /// Where it does, its `/etc/hosts` goes first. A section that was chosen for this is asked alone.
+/// Without `ipv4_first` the system has its own order, and name servers are asked for IPv4 first.
 pub(crate) async fn look_up_anywhere(
     section: Option<&Resolvers>,
+    ipv4_first: Option<bool>,
     host: &str,
     port: u16,
 ) -> Vec<SocketAddr> {
@@ -556,9 +558,10 @@ pub(crate) async fn look_up_anywhere(
         false => sys::blocking::look_up(host, port).await.unwrap_or_default(),
     };
     if let Some(section) = section.filter(|_| addresses.is_empty()) {
-        let found = look_up_host(section, true, host).await;
+        let found = look_up_host(section, ipv4_first.unwrap_or(true), host).await;
         addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, port)));
     }
+    addresses.sort_by_key(|it| ipv4_first == Some(it.is_ipv6()));
     addresses
 }
 

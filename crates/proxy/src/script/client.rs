@@ -46,6 +46,8 @@ pub(super) async fn ask(args: &[Datum]) -> Vec<Datum> {
 static TLS: RwLock<Option<Arc<tls::Connector>>> = RwLock::new(None);
 /// Who knows the addresses of servers: `httpclient.resolvers.id`, or `resolvers default`.
 static RESOLVERS: RwLock<Option<Arc<Resolvers>>> = RwLock::new(None);
+/// `httpclient.resolvers.prefer`
+static IPV4_FIRST: RwLock<Option<bool>> = RwLock::new(None);
 
 /// Takes over what the configuration says.
 pub(crate) fn configure(config: &Config) {
@@ -53,6 +55,7 @@ pub(crate) fn configure(config: &Config) {
     let section = config.resolvers_of_own_requests();
     *RESOLVERS.write().unwrap_or_else(PoisonError::into_inner) =
         section.filter(|_| global.scripts.is_some()).cloned().map(Arc::new);
+    *IPV4_FIRST.write().unwrap_or_else(PoisonError::into_inner) = global.own_ipv4_first;
     let (trusting, authorities) = (global.tls.trusting_scripts, &global.tls.authorities_of_scripts);
     let settings = ClientTls {
         traffic: true,
@@ -153,7 +156,8 @@ async fn reach(
     tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
 ) -> io::Result<Stream> {
     let resolvers = RESOLVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
-    let addresses = look_up_anywhere(resolvers.as_deref(), host, port).await;
+    let ipv4_first = *IPV4_FIRST.read().unwrap_or_else(PoisonError::into_inner);
+    let addresses = look_up_anywhere(resolvers.as_deref(), ipv4_first, host, port).await;
     let mut reached = Err(io::ErrorKind::NotFound.into());
     for address in addresses {
         reached = connect(&address.to_string(), None, tls).await;
