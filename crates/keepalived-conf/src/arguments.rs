@@ -1,6 +1,8 @@
 //! Passwords in the arguments of scripts: where the usual programs take them.
 
+use std::borrow::Cow;
 use std::ops::Range;
+use std::path::Path;
 
 use findings::render::{names_secret, tokens_of_url};
 
@@ -25,6 +27,11 @@ pub fn masked(line: &str) -> String {
         out.replace_range(secret.clone(), &"*".repeat(secret.len()));
     }
     out
+}
+
+/// The name of a file with a secret, as it may be shown: what is no absolute path may be the secret itself.
+pub fn file_of_secret(path: &Path) -> Cow<'_, str> {
+    if path.is_absolute() { path.to_string_lossy() } else { "****** (no absolute path)".into() }
 }
 
 /// Where the passwords of a command line are.

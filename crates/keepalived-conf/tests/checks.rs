@@ -397,6 +397,19 @@ fn mail_secrets_and_strictness() {
 }
 
 #[test]
+fn a_token_in_place_of_its_file_is_not_shown() {
+    struct NoFiles;
+    impl Environment for NoFiles {
+        fn token(&self, _: &Path) -> Option<String> {
+            Some("it is missing".to_owned())
+        }
+    }
+    let (found, sources) = check("global_defs {\n api_token geheim/geheim=\n}\n", &NoFiles);
+    let told: String = found.iter().map(|it| text(it, &sources, Style::default())).collect();
+    assert!(told.contains("into a file") && !told.contains("geheim"), "{told}");
+}
+
+#[test]
 fn strict_mode_is_told_with_what_seems_to_help() {
     let said = |globals: &str, lines: &str| {
         let input = format!("global_defs {{\n vrrp_strict\n {globals}\n}}\n{}", instance(lines));

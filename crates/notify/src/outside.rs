@@ -14,6 +14,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use keepalived_conf::arguments::file_of_secret;
 use keepalived_conf::model::checker::CheckerKind;
 use keepalived_conf::model::command::{Command, Fifo};
 use keepalived_conf::model::outside::{Absence, Kind, Metadata, UserEntry};
@@ -174,16 +175,18 @@ impl Queries {
         let mut outside = recorder.found.into_inner();
         let mut kept = lasting.kept.into_inner();
         for path in &self.keys {
+            let is_token = self.tokens.contains(path);
+            let name = if is_token { file_of_secret(path) } else { path.to_string_lossy() };
             let key = match (now.key(path), before.key(path)) {
                 (Err(reason), Ok(last)) => {
-                    kept.push(format!("key {}: {reason}; the last one stays", path.display()));
+                    kept.push(format!("key {name}: {reason}; the last one stays"));
                     Ok(last.clone())
                 }
                 (found, _) => found.cloned().map_err(str::to_owned),
             };
             if let Err(reason) = &key {
-                lacks.insert(format!("key {}: {reason}", path.display()));
-                unusable.push((format!("key {}", path.display()), reason.clone()));
+                lacks.insert(format!("key {name}: {reason}"));
+                unusable.push((format!("key {name}"), reason.clone()));
             }
             outside.keys.insert(path.clone(), key);
         }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use findings::source::Span;
 
 use super::Subject;
+use crate::arguments::file_of_secret;
 use crate::diagnostic::{Diagnostic, IntoDiagnostic, Setup};
 use crate::model::Family;
 use crate::model::vrrp::{Auth, HmacMode, Version};
@@ -138,10 +139,14 @@ fn tokens(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         if let Some(why) = subject.environment.token(path)
             && let Some(item) = first(&subject.tree.items, keyword)
         {
+            let help = match path.is_absolute() {
+                true => format!("(umask 077; openssl rand -hex 32 > {})", path.display()),
+                false => format!("put the token into a file: `{keyword} /etc/keepalived/FILE`"),
+            };
             Setup::UnusableToken
-                .warning(format!("{} holds no token: {why}", path.display()))
+                .warning(format!("{} holds no token: {why}", file_of_secret(path)))
                 .at(item.arg(0).map_or(item.keyword.span, |word| word.span), "")
-                .help(format!("(umask 077; openssl rand -hex 32 > {})", path.display()))
+                .help(help)
                 .report_to(found);
         }
     }

@@ -18,7 +18,16 @@ const BEFORE_COMMANDS: [&str; 4] = ["script", "notify", "misc_path", "quorum_"];
 const OF_ARGUMENTS: [&str; 4] = ["$", "\"", "?", "://"];
 
 /// The keywords that a secret stands behind.
-const BEFORE_SECRETS: [&str; 5] = ["auth_pass", "password", "key", "smtp_login", "webhook"];
+const BEFORE_SECRETS: [&str; 8] = [
+    "auth_pass",
+    "password",
+    "key",
+    "smtp_login",
+    "webhook",
+    "webhook_secret",
+    "api_token",
+    "api_read_token",
+];
 
 /// What a line begins with that is commented out.
 const BEFORE_COMMENTED: [char; 4] = [' ', '\t', '#', '!'];
@@ -186,6 +195,12 @@ fn secret_of_setting(text: &str) -> Option<usize> {
         ["key", _, secret] if !secret.starts_with("file:") => Some(position(secret)),
         // Its number was forgotten; in `SSL` it is a path.
         ["key", secret] if !secret.starts_with(['/', '"']) => Some(position(secret)),
+        // The secret itself, in place of its file.
+        ["api_token" | "api_read_token" | "webhook_secret", file, ..]
+            if !file.trim_start_matches('"').starts_with(['/', '$']) =>
+        {
+            Some(position(file))
+        }
         // Many services put a token into the path or the query.
         ["webhook", url, ..] if url.starts_with('$') => Some(position(url)),
         ["webhook", url, ..] if written == "webhook" || url.contains("://") => {
@@ -210,7 +225,7 @@ fn meant(word: &str) -> Option<&'static str> {
     }
     // What other programs call them: `webhook_url`, `smtp_password`.
     if word.contains("webhook") {
-        return Some("webhook");
+        return closest(word, ["webhook_secret"]).or(Some("webhook"));
     }
     if ["smtp", "auth"].iter().any(|it| word.starts_with(it)) && names_secret(word) {
         return Some("password");

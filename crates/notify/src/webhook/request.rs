@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::time::Duration;
 
+use keepalived_conf::arguments::file_of_secret;
 use keepalived_conf::model::webhook::{Url, Webhooks};
 use probe::{Target, tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -83,7 +84,7 @@ fn request(settings: &Webhooks, url: &Url, post: &Post) -> Result<Vec<u8>, Failu
     );
     if let Some(path) = &settings.secret {
         let named = |why: &dyn std::fmt::Display| {
-            later(format!("webhook_secret {}: {why}", path.display()))
+            later(format!("webhook_secret {}: {why}", file_of_secret(path)))
         };
         let secret = sys::fsafe::open(path)
             .and_then(std::io::read_to_string)
