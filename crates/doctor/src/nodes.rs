@@ -8,7 +8,7 @@ use haproxy_cfg::model::bind::Bind;
 use haproxy_cfg::model::proxy::{Kind, Mode};
 use haproxy_cfg::model::server::{Address, Host, Server};
 use haproxy_cfg::model::{Config, Proxy as Section};
-use keepalived_conf::model::{Instance, Model};
+use keepalived_conf::model::Model;
 
 use crate::codes::{Finding, Group};
 use crate::node::{Proxy, Told, endpoints};
@@ -24,8 +24,7 @@ pub fn compare(proxies: &[Proxy<'_>], failover: &[&Model]) -> Told {
         .collect();
     let virtual_ips: Vec<IpAddr> = failover
         .iter()
-        .flat_map(|model| &model.vrrp)
-        .flat_map(Instance::all_addresses)
+        .flat_map(|model| model.virtual_addresses())
         .map(keepalived_conf::model::Address::ip)
         .collect();
     let mut found = Vec::new();

@@ -191,6 +191,15 @@ fn compared(one: &str, other: &str) -> Vec<String> {
 }
 
 #[test]
+fn the_proxies_behind_an_announced_address_listen_alike() {
+    let (_, model) = failover("announce_instance A {\n virtual_ipaddress {\n 192.0.2.100\n }\n}\n");
+    let ((a, one), (b, other)) = (proxy(PROXY), proxy(&PROXY.replace("100:80", "100:81")));
+    let sides = [Proxy { sources: &a, config: &one }, Proxy { sources: &b, config: &other }];
+    let found = doctor::compare(&sides, &[&model]).findings;
+    assert_eq!(found.iter().map(|it| it.code.name()).collect::<Vec<_>>(), ["pair-listens"; 2]);
+}
+
+#[test]
 fn the_proxies_of_a_group_serve_the_same() {
     assert!(compared(PROXY, PROXY).is_empty());
     let with = |from: &str, to: &str| {

@@ -50,7 +50,30 @@ pub fn check(nodes: &[Node<'_>]) -> Paired {
         compare(group, &sides, &mut found);
     }
     sync_groups(&groups, &sides, &mut found);
+    announcements(&sides, &mut found);
     Paired { sources, diagnostics: found }
+}
+
+/// Each announced address needs a second node. Not all need have it: a node may serve some of them only.
+fn announcements(sides: &[Side<'_>], found: &mut Vec<Diagnostic>) {
+    if sides.len() < 2 {
+        return;
+    }
+    let announced = sides.iter().enumerate().flat_map(|(index, side)| {
+        let addresses = side.node.model.announcements.iter().flat_map(|it| &it.addresses);
+        addresses.map(move |address| (index, address))
+    });
+    let known: HashSet<_> = announced.clone().map(|(index, it)| (index, it.ip())).collect();
+    for (index, address) in announced {
+        let ip = address.ip();
+        if !(0..sides.len()).any(|other| other != index && known.contains(&(other, ip))) {
+            Pair::OnlyHere
+                .warning(format!("{ip} is announced by one node only"))
+                .at(sides[index].shift.span(address.span), "no other node announces it")
+                .help("nobody serves it while this node is withdrawn")
+                .report_to(found);
+        }
+    }
 }
 
 struct Side<'a> {

@@ -198,3 +198,12 @@ error[SF1001]: router ids 7 and 8 for the same addresses
   = help: both become MASTER; write the same id on all nodes";
     assert_eq!(lines.join("\n"), expected);
 }
+
+#[test]
+fn an_announced_address_needs_a_second_node() {
+    let with =
+        |ip: &str| format!("announce_instance A {{\n virtual_ipaddress {{\n {ip}\n }}\n}}\n");
+    let (one, other) = (with("203.0.113.80"), with("203.0.113.8"));
+    assert!(found(&[&one, &one]).is_empty());
+    assert_eq!(found(&[&one, &other, &one]), ["pair-only-here /b.conf: 203.0.113.8"]);
+}

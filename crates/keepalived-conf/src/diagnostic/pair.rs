@@ -26,7 +26,7 @@ findings::family! {
         Preemption = "SF1011" "pair-preemption":
             "One node preempts and the other does not. What happens after a repair depends on which of them was repaired.";
         OnlyHere = "SF1012" "pair-only-here":
-            "A virtual router exists on one node only, so nobody takes over from it.";
+            "A virtual router or an announced address exists on one node only, so nobody takes over from it.";
         SyncGroup = "SF1013" "pair-sync-group":
             "Virtual routers that move together on one node do not on the other, so after a failover they can be on different nodes.";
         SameRouterId = "SF1014" "pair-shared-router-id":
