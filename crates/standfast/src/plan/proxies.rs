@@ -74,15 +74,20 @@ fn lines(files: &[ConfigurationFile]) -> Vec<Line> {
     all
 }
 
-/// The words of a line before its comment. From one with a quote or an escape on, all is one word: spaces and `#` may count there.
+/// The words of a line before its comment, as they are written. Spaces and `#` count in quotes and behind a backslash.
 fn words(line: &str) -> Vec<&str> {
-    let (mut words, mut rest) = (Vec::new(), line.trim());
-    while let Some(word) = rest.split_whitespace().next().filter(|it| !it.starts_with('#')) {
-        let word = if word.contains(['"', '\'', '\\']) { rest } else { word };
-        words.push(word);
-        rest = rest[word.len()..].trim_start();
-    }
-    words
+    let (mut quote, mut escaped) = (None, false);
+    let parts = line.split(|c: char| {
+        let is_plain = !std::mem::take(&mut escaped);
+        match c {
+            '\\' if is_plain && quote != Some('\'') => escaped = true,
+            '"' | '\'' if is_plain && quote.is_none() => quote = Some(c),
+            _ if is_plain && quote == Some(c) => quote = None,
+            _ => {}
+        }
+        is_plain && quote.is_none() && c.is_whitespace()
+    });
+    parts.filter(|it| !it.is_empty()).take_while(|it| !it.starts_with('#')).collect()
 }
 
 /// Sections by their first line.

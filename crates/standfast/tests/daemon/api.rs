@@ -558,6 +558,9 @@ fn planned_lines(stage: &mut Stage) {
         let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
         assert!(told.starts_with("~ listen web: settings change"), "{to}: {told}");
     }
+    stage.write("/run/web.cfg", &before.replace("\" }", "\"   } # it's new"));
+    let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
+    assert!(told.contains("nothing would change"), "{told}");
 }
 
 fn two_proxies(stage: &mut Stage) {
