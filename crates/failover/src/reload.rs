@@ -37,10 +37,11 @@ impl Role {
             log::warn!("{notice}");
         }
         let engine_config = std::mem::take(&mut plan.engine);
-        let worker_config = plan.worker.clone();
+        let mut worker_config = plan.worker.clone();
         sys::fsafe::set_umask(model.global.umask);
         self.tuning.apply(&model.global);
         self.trackers.follow_renamed([&self.plan.worker, &plan.worker], [&self.model, &model]);
+        worker_config.succeeded = self.trackers.succeeded_scripts();
         self.model = model;
         self.notifications.keep_scripts(&self.plan);
         let names: Vec<String> = self.plan.routers.iter().map(|it| it.name.clone()).collect();

@@ -187,6 +187,14 @@ impl Trackers {
             .then(|| all.map(|((kind, name), fact)| (*kind, name.clone(), fact.clone())).collect())
     }
 
+    /// The names of the scripts that count as succeeded.
+    pub(crate) fn succeeded_scripts(&self) -> HashSet<String> {
+        self.iter()
+            .filter(|(kind, _, fact)| *kind == TrackKind::Script && fact.state == TrackerState::Up)
+            .map(|(_, name, _)| name.to_owned())
+            .collect()
+    }
+
     /// The states that the worker starts with.
     pub(crate) fn known_to_the_worker(&self) -> KnownTrackers {
         use TrackKind::{File, Process, Proxy, Script};

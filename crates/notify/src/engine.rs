@@ -225,8 +225,7 @@ impl Engine {
 
     fn configure(&mut self, config: WorkerConfig, known: &KnownTrackers, now: Instant) {
         self.channels.configure(&config.channels, &mut self.jobs, now);
-        let (scripts, occasion) = (&config.scripts, config.occasion);
-        self.scripts.configure(scripts, occasion, known, &mut self.jobs, &mut self.outbox, now);
+        self.scripts.configure(&config, known, &mut self.jobs, &mut self.outbox, now);
         self.trackers.configure(&config, known, &mut self.outbox, now);
         self.config = config;
     }

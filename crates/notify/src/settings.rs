@@ -1,5 +1,6 @@
 //! The worker's settings, from a role's checked model.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ pub struct WorkerConfig {
     pub channels: ChannelConfig,
     /// `vrrp_script` blocks.
     pub scripts: Vec<ScriptTrackerConfig>,
+    /// At a reload: the scripts that count as succeeded, also those that have this from a former name.
+    pub succeeded: HashSet<String>,
     /// `track_file` blocks, without weights.
     pub files: Vec<TrackFile>,
     /// `vrrp_track_process` blocks, without weights.

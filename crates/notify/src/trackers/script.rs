@@ -10,7 +10,7 @@ use crate::event::{
     TrackerState,
 };
 use crate::jobs::{JobId, Jobs, Limits};
-use crate::settings::{Occasion, ScriptTrackerConfig};
+use crate::settings::{Occasion, ScriptTrackerConfig, WorkerConfig};
 use crate::trackers::{Trackers, known_of};
 
 /// With at least this many scripts, their second runs are spread over the interval, so that they do
@@ -38,6 +38,8 @@ const RESTART: Duration = Duration::from_millis(500);
 pub(crate) struct ScriptTracker {
     config: ScriptTrackerConfig,
     up: Option<bool>,
+    /// Until it has a state: what it had under its former name.
+    presumed: Option<bool>,
     /// The last result and its number of consecutive occurrences.
     last: Option<bool>,
     in_a_row: u32,
@@ -73,6 +75,7 @@ impl ScriptTracker {
         Self {
             config,
             up: None,
+            presumed: None,
             last: None,
             in_a_row: 0,
             one_is_enough,
@@ -184,11 +187,11 @@ impl ScriptTracker {
         if error.obstacle == Obstacle::Shortage {
             return None;
         }
-        let is_off = error.obstacle == Obstacle::Unrunnable && self.up == Some(true);
+        let up = self.up.or(self.presumed);
+        let is_off = error.obstacle == Obstacle::Unrunnable && up == Some(true);
         // Before its first run it is what an earlier process or definition has found.
-        let may_pass = is_off
-            || error.obstacle == Obstacle::BeingWritten
-            || self.last.or(self.up) == Some(true);
+        let may_pass =
+            is_off || error.obstacle == Obstacle::BeingWritten || self.last.or(up) == Some(true);
         if may_pass && self.unstartable_since.is_none() {
             log::warn!("check {} has no result and stays as it is: {error}", self.config.name);
         }
@@ -270,13 +273,13 @@ impl ScriptTrackers {
     /// Applies new definitions: equal ones are kept, changed ones restart with their current state.
     pub(crate) fn configure(
         &mut self,
-        configs: &[ScriptTrackerConfig],
-        occasion: Occasion,
+        worker: &WorkerConfig,
         earlier: &KnownTrackers,
         jobs: &mut Jobs<Purpose>,
         outbox: &mut Outbox,
         now: Instant,
     ) {
+        let configs = &worker.scripts;
         let mut old = std::mem::take(&mut self.slots);
         for (index, config) in configs.iter().enumerate() {
             let known = old.iter().position(|slot| slot.tracker.config.name == config.name);
@@ -289,7 +292,8 @@ impl ScriptTrackers {
                 known => {
                     let mut tracker = ScriptTracker::new(config.clone(), now, index, configs.len());
                     // `init_fail` is for the start: later it would take the addresses from a healthy MASTER.
-                    tracker.one_is_enough |= occasion != Occasion::Start;
+                    tracker.one_is_enough |= worker.occasion != Occasion::Start;
+                    tracker.presumed = worker.succeeded.contains(&config.name).then_some(true);
                     if let Some(state) = known_of(earlier, TrackKind::Script, &config.name) {
                         tracker.recall(state == TrackerState::Up);
                     }

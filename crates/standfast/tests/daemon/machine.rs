@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("status_tells_of_a_script_that_may_not_be_executed", unrunnable_script),
     ("a_script_that_its_user_cannot_reach_has_not_failed", unreachable_script),
     ("a_script_that_is_removed_has_not_failed", removed_script),
+    ("a_script_that_is_removed_and_renamed_has_not_failed", removed_and_renamed_script),
     ("a_search_for_a_missing_script_drops_no_check", search),
     ("a_search_for_a_missing_script_is_no_reload", search_in_vain),
     ("a_new_default_user_waits_for_a_reload", new_default_user),
@@ -125,6 +126,23 @@ fn removed_script(stage: &mut Stage) {
     assert_eq!(stage.removals(), 0);
     stage.write("/run/check.sh", "#!/bin/sh\nexit 1\n");
     wait_unrunnable(stage, false);
+    stage.wait_no_vip();
+}
+
+fn removed_and_renamed_script(stage: &mut Stage) {
+    let config = |name: &str| {
+        let script =
+            format!("vrrp_script {name} {{\n script /run/check.sh\n user root\n timeout 20\n}}\n");
+        script + &CONFIG.replace("priority", &format!("track_script {{\n {name}\n }}\n priority"))
+    };
+    stage.write("/run/check.sh", "#!/bin/sh\n");
+    stage.start(&config("former"));
+    std::fs::remove_file(stage.lab.node(1).outside("/run/check.sh")).expect("it is there");
+    let since = stage.reload(&config("check"));
+    stage.wait_line_since("check check has no result and stays as it is", since);
+    wait_unrunnable(stage, true);
+    assert_eq!(stage.removals(), 0);
+    stage.write("/run/check.sh", "#!/bin/sh\nexit 1\n");
     stage.wait_no_vip();
 }
 
