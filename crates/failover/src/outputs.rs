@@ -1,14 +1,16 @@
 //! Carries out the engine's outputs: adverts first, then kernel changes, announcements, and the
 //! rest.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use role::log_record;
 use status::Severity;
 use vrrp::{Announced, Cause, Event, EventKind, Notify, Output, RouterId, State, Time, Transmit};
 
-use crate::announce::{Forwarding, InterfaceAddress};
+use crate::announce::{self, Forwarding, InterfaceAddress};
 use crate::kernel::Owner;
+use crate::pacing::Kind;
 use crate::records;
 use crate::role::Role;
 
@@ -21,6 +23,8 @@ const LINGER_EACH: Duration = Duration::from_millis(2);
 const LINGER_MOST: Duration = Duration::from_secs(1);
 /// So long after the last transition nothing of it is under way any more.
 const QUIET: Duration = Duration::from_millis(500);
+/// The log names the announcements of so many addresses of a router: thousands of lines would push out others.
+const ANNOUNCEMENTS_TOLD: usize = 8;
 
 impl Role {
     /// Carries out all outputs of the engine.
@@ -32,6 +36,7 @@ impl Role {
         let mut removed = Vec::new();
         let mut withdrawn = Vec::new();
         let mut details = Vec::new();
+        let mut taken = HashSet::new();
         let mut begun = std::mem::take(&mut self.begun).into_iter();
         while let Some(output) = begun.next().or_else(|| self.engine.poll_output()) {
             match output {
@@ -42,6 +47,7 @@ impl Role {
                     self.kernel.hold(Owner::Router(router));
                     self.begin_extra(router);
                     details.push((router, "setting"));
+                    taken.insert(router);
                 }
                 Output::Withdraw { router } => withdrawn.push(router),
                 Output::Announce { router, what, repeat } => {
@@ -74,7 +80,7 @@ impl Role {
         self.flush_kernel();
         self.devices.hear_announcements(|router| self.engine.is_yielding(router));
         let mut forwarding = Forwarding::default();
-        for (router, what, repeat) in announcements {
+        for &(router, what, repeat) in &announcements {
             self.announce(router, what, repeat, &mut forwarding);
         }
         self.announcements.send_due(self.now().mono);
@@ -87,6 +93,11 @@ impl Role {
         self.carry_out_sessions();
         for (router, doing) in details {
             self.detail(router, doing);
+        }
+        for (router, what, _) in announcements {
+            if what == Announced::All && taken.remove(&router) {
+                self.detail_announcements(router);
+            }
         }
         if !notifications.is_empty() {
             self.timers.trim = Some(self.now().mono + QUIET);
@@ -140,6 +151,22 @@ impl Role {
             if count > 0 {
                 log::info!("({}) {doing} {what}", plan.name);
             }
+        }
+    }
+
+    /// Keepalived's words for the announcements of a new MASTER. Repetitions are not told: they would fill the log.
+    fn detail_announcements(&self, router: RouterId) {
+        if self.frame.launch.options.detail == 0 {
+            return;
+        }
+        for address in self.kernel.held_addresses(Owner::Router(router)).take(ANNOUNCEMENTS_TOLD) {
+            let Some(link) = self.kernel.link_at(address.ifindex) else { continue };
+            let what = match announce::frame(link, address.ip, false) {
+                Some((Kind::Garp, _)) => "gratuitous ARP",
+                Some((Kind::Na, _)) => "unsolicited Neighbour Advert",
+                None => continue,
+            };
+            log::info!("Sending {what} on {} for {}", link.name, address.ip);
         }
     }
 

@@ -13,6 +13,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, send, text, w
 pub(crate) const TESTS: &[Test] = &[
     ("start_and_stop_leave_nothing", start_and_stop),
     ("interrupt_stops_too", interrupt),
+    ("a_new_master_logs_its_announcements_once", announcements),
     ("dont_release_vrrp_leaves_an_address_on_its_vmac", dont_release),
     ("a_second_daemon_is_told_and_ends_with_0", already_running),
     ("a_stale_pid_file_is_taken_over", stale_pid_file),
@@ -54,6 +55,15 @@ fn start_and_stop(stage: &mut Stage) {
     }
     let last = stage.lab.adverts(1, std::time::Duration::ZERO).pop();
     assert_eq!(last.map(|(_, advert)| advert.priority), Some(0));
+}
+
+fn announcements(stage: &mut Stage) {
+    let more = "virtual_ipaddress_excluded {\n 2001:db8::100/64\n }\n priority";
+    stage.start(&CONFIG.replace("priority", more));
+    stage.wait_line("Sending unsolicited Neighbour Advert on eth0 for 2001:db8::100");
+    assert_eq!(stage.stop(), 0);
+    stage.wait_line("Stopped");
+    assert_eq!(stage.lines("Sending gratuitous ARP on eth0 for 198.51.100.100"), 1);
 }
 
 fn interrupt(stage: &mut Stage) {
