@@ -123,8 +123,15 @@ impl Balancer {
         }
         let is_by_name = ServerPattern::of(server).address.is_none();
         for (service, real) in meant {
+            let Some(key) = self.key_of(service) else { continue };
             let Some(address) = real.address else {
-                refused.push(format!("{} has no address", real.name));
+                if matches!(order, ServerOrder::Enable)
+                    && self.core.enable_name(&key, &real.name, now())
+                {
+                    done.push(format!("{} of {}", real.name, service.name));
+                } else {
+                    refused.push(format!("{} has no address", real.name));
+                }
                 continue;
             };
             let order = match core_order(order, real, server.trim() == ALL) {
@@ -138,7 +145,6 @@ impl Balancer {
                     continue;
                 }
             };
-            let Some(key) = self.key_of(service) else { continue };
             match self.core.order(&key, address, order, now()) {
                 Ok(()) => done.push(format!("{} of {}", real.name, service.name)),
                 Err(error) => refused.push(error.to_string()),

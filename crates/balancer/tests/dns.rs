@@ -190,6 +190,52 @@ fn an_order_for_a_name_stays_with_the_name() {
     }
 }
 
+/// A stopped container keeps its last answer, and a name that comes earlier in the file gets that address.
+#[test]
+fn the_order_of_a_name_without_an_address_is_shown_and_can_be_ended() {
+    let zone = Zone::default();
+    zone.addresses("a.example.com.", &["203.0.113.1"]);
+    zone.addresses("b.example.com.", &["203.0.113.2"]);
+    let names = "real_server a.example.com 80 {\n }\n real_server b.example.com 80 {\n }";
+    let stage = scene(&zone, "4", names);
+    let [first, second, third] = [1, 2, 3].map(|n| (at(&format!("203.0.113.{n}:80")), 1));
+    stage.await_table(VIP, &[first, second]);
+    stage.server(ServerOrder::Disable, "all", "b.example.com");
+    zone.addresses("a.example.com.", &["203.0.113.2"]);
+    stage.await_table(VIP, &[second]);
+    let shown = || {
+        let real = &stage.status().virtual_servers[0].real_servers[1];
+        (real.address, real.order)
+    };
+    assert_eq!(shown(), (None, Some(status::balancing::Order::Disable)));
+    let reply = stage.server(ServerOrder::Enable, "all", "b.example.com");
+    assert!(matches!(reply, status::api::Reply::Done(_)), "{reply:?}");
+    assert_eq!(shown(), (None, None));
+    zone.addresses("b.example.com.", &["203.0.113.3"]);
+    stage.await_table(VIP, &[second, third]);
+}
+
+#[test]
+fn a_reload_tells_that_it_drops_the_order_of_a_name_without_an_address() {
+    let zone = Zone::default();
+    zone.addresses("a.example.com.", &["203.0.113.1"]);
+    let fixed = "real_server 203.0.113.2 80 {\n }";
+    let stage = scene(&zone, "4", &format!("{fixed}\n real_server a.example.com 80 {{\n }}"));
+    let [first, second] = [1, 2].map(|n| (at(&format!("203.0.113.{n}:80")), 1));
+    stage.await_table(VIP, &[first, second]);
+    stage.server(ServerOrder::Disable, "all", "a.example.com");
+    zone.addresses("a.example.com.", &["203.0.113.2"]);
+    eventually("the name has no address of its own", || {
+        stage.status().virtual_servers[0].real_servers[1].address.is_none().then_some(())
+    });
+    stage.reload(&format!("virtual_server 198.51.100.1 80 {{\n protocol TCP\n {fixed}\n}}\n"), 2);
+    let history = &stage.status().virtual_servers[0].history;
+    assert!(
+        history.iter().any(|record| record.message.contains("gone from the file")),
+        "{history:?}"
+    );
+}
+
 fn keeps_the_last_good_answer(break_it: fn(&Zone), wanted: &str) {
     let zone = Zone::default();
     zone.addresses("web.example.com.", &["203.0.113.1"]);

@@ -175,6 +175,18 @@ pub enum EventKind {
         /// The override, as text.
         order: String,
     },
+    /// An operator has enabled a DNS name that has no address.
+    NameEnabled {
+        /// The name, with its port.
+        name: String,
+    },
+    /// [`Self::OverrideDropped`] for a DNS name that has no address.
+    NameOverrideDropped {
+        /// The name, with its port.
+        name: String,
+        /// The override, as text.
+        order: String,
+    },
     /// A DNS name resolves to other addresses.
     NameChanged {
         /// Which name.

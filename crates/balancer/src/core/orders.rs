@@ -92,6 +92,23 @@ impl Core {
         }
     }
 
+    /// Ends the override of a DNS name that has no address. Returns whether it had one.
+    pub fn enable_name(&mut self, service: &VsKey, name: &str, now: Now) -> bool {
+        self.now = now;
+        let mut found = false;
+        for v in self.places(service) {
+            let names_out = &mut self.virtual_servers[v].names_out;
+            let before = names_out.len();
+            names_out.retain(|key, _| key.to_string() != name);
+            if names_out.len() < before {
+                self.event(v, None, EventKind::NameEnabled { name: name.to_owned() }, None);
+                self.unsaved.insert(v);
+                found = true;
+            }
+        }
+        found
+    }
+
     /// The addresses that have an override, and that no name of the virtual server stands for at present.
     pub fn parked(&self, service: &VsKey) -> Vec<SocketAddr> {
         let parked = |v: usize| self.virtual_servers[v].parked.keys().copied();

@@ -103,6 +103,7 @@ impl Core {
     /// Removes a virtual server and its real servers. `is_repeated`: an earlier block has its key, and stays.
     fn remove_virtual_server(&mut self, v: usize, is_repeated: bool) {
         self.event(v, None, EventKind::VirtualServerRemoved, None);
+        self.drop_names_out(v, &HashSet::new());
         while !self.virtual_servers[v].servers.is_empty() {
             self.tell_dropped(v, 0);
             self.remove_server(v, 0, false);
@@ -120,6 +121,7 @@ impl Core {
     fn remove_servers(&mut self, v: usize, new: &VsPlan) {
         let old = self.virtual_servers[v].plan.clone();
         let kept: HashSet<&RsKey> = new.servers.iter().map(|server| &server.key).collect();
+        self.drop_names_out(v, &kept);
         let mut s = 0;
         while let Some(server) = self.virtual_servers[v].servers.get(s) {
             if kept.contains(&old.servers[server.block()].key) {
@@ -152,7 +154,6 @@ impl Core {
                 server.plan = *p;
             }
         }
-        vs.names_out.retain(|name, _| places.contains_key(name));
         vs.plan = new.clone();
         self.suspend_or_resume(v);
         for (s, (weight, configured)) in before.into_iter().enumerate() {
@@ -225,6 +226,19 @@ impl Core {
         let Some(order) = order else { return };
         let order = order.words();
         self.event(v, Some(s), EventKind::OverrideConflict { order, before, now }, None);
+    }
+
+    /// Ends the overrides of DNS names that are not `kept`, and reports those that no server reports.
+    fn drop_names_out(&mut self, v: usize, kept: &HashSet<&RsKey>) {
+        for (key, order) in std::mem::take(&mut self.virtual_servers[v].names_out) {
+            let vs = &mut self.virtual_servers[v];
+            if kept.contains(&key) {
+                vs.names_out.insert(key, order);
+            } else if vs.servers.iter().all(|server| vs.plan_of(server).key != key) {
+                let (name, order) = (key.to_string(), order.words());
+                self.event(v, None, EventKind::NameOverrideDropped { name, order }, None);
+            }
+        }
     }
 
     /// Reports that a removed server had an override.

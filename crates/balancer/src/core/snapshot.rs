@@ -104,11 +104,14 @@ impl Core {
         for (p, plan) in vs.plan.servers.iter().enumerate() {
             let mut found = vs.servers.iter().filter(|server| server.block() == p).peekable();
             if found.peek().is_none() && plan.lookup.is_some() {
+                let order = vs.names_out.get(&plan.key);
                 list.push(out::RealServer {
                     name: plan.key.to_string(),
                     found_by: Some(plan.key.to_string()),
                     since: stamp(vs.since),
                     cause: "the name has no address".to_owned(),
+                    order: order.map(|it| shown_order(it.order, now)),
+                    ordered: order.map(|it| stamp(it.since)),
                     ..block(vs, p)
                 });
             }
@@ -179,15 +182,7 @@ fn real_server(
             checks: server.added(plan),
             effective: wanted.map_or(0, |wanted| wanted.weight),
         },
-        order: server.ordered().map(|order| match order {
-            Ordered::Weight(weight) => out::Order::Weight { weight },
-            Ordered::Draining { deadline, .. } => out::Order::Drain {
-                deadline_in: deadline.map(|at| at.saturating_sub(now.mono).as_secs_f64()),
-                finished: false,
-            },
-            Ordered::Drained => out::Order::Drain { deadline_in: None, finished: true },
-            Ordered::Disabled => out::Order::Disable,
-        }),
+        order: server.ordered().map(|order| shown_order(order, now)),
         ordered: server.order.as_ref().map(|order| stamp(order.since)),
         set: wanted.is_some(),
         checks: server.checks.iter().map(|ck| check(vs, ck, details)).collect(),
@@ -195,6 +190,18 @@ fn real_server(
     };
     details.server(&places(&vs.plan, server.address, plan.settings.model.forwarding), &mut shown);
     shown
+}
+
+fn shown_order(order: Ordered, now: Now) -> out::Order {
+    match order {
+        Ordered::Weight(weight) => out::Order::Weight { weight },
+        Ordered::Draining { deadline, .. } => out::Order::Drain {
+            deadline_in: deadline.map(|at| at.saturating_sub(now.mono).as_secs_f64()),
+            finished: false,
+        },
+        Ordered::Drained => out::Order::Drain { deadline_in: None, finished: true },
+        Ordered::Disabled => out::Order::Disable,
+    }
 }
 
 fn check(vs: &VirtualServer, check: &Check, details: &mut impl Details) -> out::Check {

@@ -7,6 +7,8 @@ use status::{Record, Severity};
 use super::event::{DownCause, Event, EventKind, Quorum, UpCause, WeightCause};
 use super::snapshot::stamp;
 
+const GONE: &str = "is gone from the file, and with it what an operator ordered";
+
 impl Event {
     /// The severity of the event.
     #[must_use]
@@ -19,6 +21,7 @@ impl Event {
             | EventKind::SorryServerIn { .. }
             | EventKind::OverrideConflict { .. }
             | EventKind::OverrideDropped { .. }
+            | EventKind::NameOverrideDropped { .. }
             | EventKind::NameFailed { .. } => Severity::Warning,
             EventKind::VirtualServerDown { stopping: false, .. } => Severity::Warning,
             EventKind::DrainFinished { left } if *left > 0 => Severity::Warning,
@@ -52,9 +55,11 @@ impl Event {
             EventKind::DrainBegan { .. } => "drain-began",
             EventKind::DrainFinished { .. } => "drain-finished",
             EventKind::Disabled => "disabled",
-            EventKind::Enabled => "enabled",
+            EventKind::Enabled | EventKind::NameEnabled { .. } => "enabled",
             EventKind::OverrideConflict { .. } => "override-conflict",
-            EventKind::OverrideDropped { .. } => "override-dropped",
+            EventKind::OverrideDropped { .. } | EventKind::NameOverrideDropped { .. } => {
+                "override-dropped"
+            }
             EventKind::NameChanged { .. } => "name-changed",
             EventKind::NameFailed { .. } => "name-failed",
             EventKind::NameFound { .. } => "name-found",
@@ -250,11 +255,13 @@ impl fmt::Display for Event {
                     false => write!(f, "the file says weight {now} now, {before} before"),
                 }
             }
-            EventKind::OverrideDropped { order } => write!(
-                f,
-                "service {rs} of VS {vs} is gone from the file, and with it what an operator ordered \
-                 ({order})"
-            ),
+            EventKind::OverrideDropped { order } => {
+                write!(f, "service {rs} of VS {vs} {GONE} ({order})")
+            }
+            EventKind::NameEnabled { name } => write!(f, "An operator enables {name} of VS {vs}"),
+            EventKind::NameOverrideDropped { name, order } => {
+                write!(f, "{name} of VS {vs} {GONE} ({order})")
+            }
             EventKind::NameChanged { name, added, removed } => {
                 write!(f, "{name} of VS {vs} changed:")?;
                 added.iter().try_for_each(|address| write!(f, " +{address}"))?;
