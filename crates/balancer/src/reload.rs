@@ -121,7 +121,6 @@ impl Balancer {
                 }
             }
         }
-        let is_by_name = ServerPattern::of(server).address.is_none();
         for (service, real) in meant {
             let Some(key) = self.key_of(service) else { continue };
             let Some(address) = real.address else {
@@ -149,6 +148,9 @@ impl Balancer {
                 Ok(()) => done.push(format!("{} of {}", real.name, service.name)),
                 Err(error) => refused.push(error.to_string()),
             }
+            // The name of a server without a protocol, `[203.0.113.1]:none:80`, is no pattern.
+            let is_by_name =
+                ServerPattern::of(server).address.is_none() && real.name != server.trim();
             if matches!(order, Order::Drain { .. } | Order::Disable) && is_by_name {
                 self.core.extend_to_name(&key, address);
             }

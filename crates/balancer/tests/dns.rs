@@ -236,6 +236,27 @@ fn a_reload_tells_that_it_drops_the_order_of_a_name_without_an_address() {
     );
 }
 
+#[test]
+fn an_order_for_one_server_of_a_firewall_mark_is_not_for_its_name() {
+    let zone = Zone::default();
+    zone.addresses("web.example.com.", &["203.0.113.1"]);
+    let mut scene = Scene::new(
+        "virtual_server fwmark 3 {\n ip_family inet\n real_server web.example.com 80 {\n }\n}\n",
+    );
+    scene.names = Some(zone.source());
+    let stage = scene.start();
+    let shown = |address| {
+        eventually("the address is known", || {
+            let servers = &stage.status().virtual_servers[0].real_servers;
+            servers.iter().find(|real| real.address == Some(at(address))).cloned()
+        })
+    };
+    assert_eq!(shown("203.0.113.1:80").name, "[203.0.113.1]:none:80");
+    stage.server(ServerOrder::Disable, "all", "[203.0.113.1]:none:80");
+    zone.addresses("web.example.com.", &["203.0.113.1", "203.0.113.2"]);
+    assert_eq!(shown("203.0.113.2:80").order, None);
+}
+
 fn keeps_the_last_good_answer(break_it: fn(&Zone), wanted: &str) {
     let zone = Zone::default();
     zone.addresses("web.example.com.", &["203.0.113.1"]);
