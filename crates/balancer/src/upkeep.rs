@@ -232,9 +232,12 @@ impl Balancer {
         if !outcome.strays.is_empty() {
             let strays: Vec<String> =
                 outcome.strays.iter().map(|(key, at)| format!("{at} of {key}")).collect();
-            let text =
-                format!("IPVS: servers that somebody else had added stay: {}", strays.join(", "));
-            self.frame.note(Severity::Info, None, "strays", text, None);
+            let text = format!(
+                "IPVS: servers that the file does not have stay in the table, unchecked: {}",
+                strays.join(", ")
+            );
+            let hint = "if a killed daemon has left them, remove them with `ipvsadm -d`".to_owned();
+            self.frame.note(Severity::Warning, None, "strays", text, Some(hint));
         }
         if let Some(error) = outcome.lost {
             self.lose_ipvs(&error);
