@@ -107,9 +107,13 @@ impl<'a> Message<'a> {
         let Header { time, host, tag, process, kind, data } = self.header;
         let host = self.other_host.as_deref().unwrap_or(host);
         // A line with another host cannot go on as it came, but it keeps its form.
-        let format = match (format, time, &self.other_host) {
-            (LineFormat::Usual, Time::Iso(_), Some(_)) => LineFormat::Rfc5424,
-            (LineFormat::Usual, Time::Old(..), Some(_)) => LineFormat::Rfc3164,
+        let is_rewritten = self.other_host.is_some() && self.priority.is_some();
+        let has_header = self.text.len() < self.rest.len();
+        let format = match (format, time) {
+            (LineFormat::Usual, Time::Iso(_) | Time::Unknown) if is_rewritten && has_header => {
+                LineFormat::Rfc5424
+            }
+            (LineFormat::Usual, _) if is_rewritten => LineFormat::Rfc3164,
             _ => format,
         };
         let old = |host: &str| {
