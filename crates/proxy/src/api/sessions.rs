@@ -17,8 +17,11 @@ use crate::stats::object::address;
 
 /// The connection that a call names: `0x1f`, as `show sess` gives it.
 fn named(call: &Call<'_>) -> Option<Arc<Served>> {
-    let number = u64::from_str_radix(call.word(0).trim_start_matches("0x"), 16).ok()?;
-    call.world.process.clients.get(number)
+    call.world.process.clients.get(number(call.word(0))?)
+}
+
+fn number(word: &str) -> Option<u64> {
+    u64::from_str_radix(word.trim_start_matches("0x"), 16).ok()
 }
 
 /// Its backend and its server.
@@ -42,9 +45,6 @@ fn word(mode: Mode) -> &'static str {
     }
 }
 
-/// The words that begin a filter of `show sess`.
-const FILTERS: [&str; 4] = ["older", "frontend", "backend", "server"];
-
 /// What a connection must be like to be shown.
 #[derive(Default)]
 struct Filter<'a> {
@@ -59,8 +59,10 @@ impl<'a> Filter<'a> {
     fn read(world: &World, words: &'a [String]) -> Result<Self, String> {
         let mut filter = Self::default();
         let named = |name: &'a str| world.proxies.iter().filter(move |it| *it.config.name == *name);
-        for pair in words.chunks(2) {
-            match (pair[0].as_str(), pair.get(1).map(String::as_str)) {
+        let mut words = words.iter().map(String::as_str);
+        // These two choose no sessions.
+        while let Some(word) = words.find(|word| !matches!(*word, "all" | "show-uri")) {
+            match (word, words.next()) {
                 ("older", Some(age)) => {
                     filter.older = limit::time(age, "s").map_err(|_| "Invalid age.\n")?;
                 }
@@ -73,7 +75,7 @@ impl<'a> Filter<'a> {
                     filter.backend = Some(found.map(|_| name).ok_or("No such backend.\n")?);
                 }
                 ("server", Some(name)) => {
-                    filter.server = Some(server::find_in(world, name)?.server)
+                    filter.server = Some(server::find_in(world, name)?.server);
                 }
                 _ => {
                     let known = "older <age>, frontend <name>, backend <name>, server <bk>/<srv>";
@@ -100,9 +102,8 @@ impl<'a> Filter<'a> {
 
 /// `show sess`: a line for each connection, or some lines for one.
 pub(super) fn show(call: &mut Call<'_>) -> Answer {
-    let names_none = call.words.is_empty() || FILTERS.contains(&call.word(0));
-    let filter = Filter::read(&call.world, &call.words[usize::from(!names_none)..])?;
-    let whole = !names_none && call.word(0) != "all";
+    let whole = number(call.word(0)).is_some();
+    let filter = if whole { Filter::default() } else { Filter::read(&call.world, &call.words)? };
     let all = match named(call) {
         Some(served) if whole => vec![served],
         None if whole => return Err("Session not found.\n".to_owned()),
