@@ -216,7 +216,7 @@ impl Router {
             return skew;
         }
         let fast = self.fast_skew();
-        if self.handed_over {
+        if self.lets_third_go_first() {
             return (SKEW + fast).min(skew);
         }
         // High priorities have less time to give away, and must stay in order.

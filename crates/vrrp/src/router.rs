@@ -300,11 +300,22 @@ impl Router {
     /// The same with this priority. One that is handed over comes after a third router, and a part of its priority
     /// keeps it apart from another one that is handed over.
     pub(crate) fn skew_at(&self, priority: u8) -> Duration {
-        if !self.handed_over {
+        if !self.lets_third_go_first() {
             return self.skew_of(priority);
         }
         let longest = self.skew_of(0);
         longest.saturating_sub(longest.saturating_sub(self.skew_of(priority)) / 16)
+    }
+
+    /// Whether it is handed over, and there may be a third router. Only a list of peers rules that out: backups are silent.
+    pub(crate) fn lets_third_go_first(&self) -> bool {
+        self.handed_over
+            && match &self.config.transport {
+                Transport::Unicast { peers } => {
+                    peers.iter().filter(|peer| Some(peer.address) != self.source).count() > 1
+                }
+                Transport::Multicast { .. } => true,
+            }
     }
 
     /// Master_Down_Interval (RFC 3768 §6.1; Active_Down_Interval in RFC 9568 §6.1), with

@@ -6,7 +6,7 @@ use vrrp::{Announced, Cause, Family, Input, Version};
 
 use crate::path::{routers, watched};
 use crate::support::lan::Lan;
-use crate::support::{ms, router, script, vip};
+use crate::support::{ms, router, script, unicast, vip};
 use crate::{V, cause, fifo, lan, lines, pair, settled, states, until};
 
 #[test]
@@ -226,6 +226,30 @@ fn a_third_node_follows_a_successor_that_leaves() {
                 assert_eq!((lan.holders(V), &lan.broken), (vec![2], &None), "{priorities:?}");
                 assert_eq!(fifo(&mut lan, 0), Vec::<String>::new(), "{priorities:?}");
             }
+        }
+    }
+}
+
+/// Nodes that have each other as unicast peers.
+fn peers(priorities: &[u8]) -> Lan {
+    let mut routers = routers(priorities, Version::V2);
+    for (node, router) in routers.iter_mut().enumerate() {
+        unicast(router, node, 0, priorities.len());
+    }
+    lan(routers)
+}
+
+#[test]
+fn only_a_node_with_several_peers_waits_for_a_third() {
+    for (prepare, longest) in [(settled as fn(Lan) -> Lan, 415.0), (watched, 15.0)] {
+        for (priorities, holder) in [(&[150, 100][..], 0), (&[150, 100, 50], 2)] {
+            let mut lan = prepare(peers(priorities));
+            lan.input(0, Input::Handover { router: lan.id(0, V) });
+            lan.run(ms(5000));
+            lan.input(1, Input::Release);
+            let gap = until(&mut lan, |lan| !lan.holders(V).is_empty());
+            assert_eq!(lan.holders(V), [holder]);
+            assert!(holder == 2 || gap < longest, "{gap}");
         }
     }
 }
