@@ -42,7 +42,7 @@ fn own(instance: &Instance, snapshot: &Snapshot) -> Vec<Problem> {
     splits(instance, snapshot.time, &mut found);
     silent(instance, snapshot.time, &mut found);
     held_back(instance, &mut found);
-    cut_off(instance, snapshot.time, &mut found);
+    cut_off(instance, snapshot, &mut found);
     taken_away(instance, snapshot.time, &mut found);
     let flaps = |tracker: &&Tracker| {
         let mut terms = instance.priority.terms.iter();
@@ -157,16 +157,20 @@ fn held_back(instance: &Instance, found: &mut Vec<Problem>) {
 
 /// A member of a sync group that hears no master. Alone it would be a second MASTER, which is noticed; so it stays
 /// BACKUP, and its network is missed only when the group takes over.
-fn cut_off(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
+fn cut_off(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
     let (Some(group), State::Backup, State::Master) =
         (&instance.group, instance.state, instance.wanted)
     else {
         return;
     };
+    let now = snapshot.time;
     let heard_ago = instance.master.as_ref().and_then(|master| master.heard_ago);
     let silent = heard_ago.unwrap_or_else(|| instance.since.until(now));
-    // Members miss a dead master one after the other. Rejected adverts are told of as such.
-    if silent <= instance.master_down * 2.0 || !instance.rejected.is_empty() {
+    // Members miss a master one after the other, and the group waits for the slowest.
+    let members = snapshot.instances.iter().filter(|it| it.group == instance.group);
+    let slowest = members.map(|it| it.master_down).fold(instance.master_down, f64::max);
+    // Rejected adverts are told of as such.
+    if silent <= slowest * 2.0 || !instance.rejected.is_empty() {
         return;
     }
     found.push(Problem {
@@ -246,4 +250,27 @@ fn equals(instance: &Instance, snapshot: &Snapshot, found: &mut Vec<Problem>) {
             &format!("{} has the same priority {own}", peer.address),
         )
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_waits_for_a_slower_one_is_not_cut_off() {
+        let member = |wanted, master_down| Instance {
+            group: Some("G".to_owned()),
+            state: State::Backup,
+            wanted,
+            master_down,
+            ..Instance::default()
+        };
+        let instances = vec![member(State::Master, 3.6), member(State::Backup, 9.6)];
+        let mut snapshot = Snapshot { instances, ..Snapshot::default() };
+        for (seconds, is_told) in [(9, false), (20, true)] {
+            snapshot.time = Timestamp::from_micros(seconds * 1_000_000);
+            let told = all(&snapshot).iter().any(|it| it.what.starts_with("hears no master"));
+            assert_eq!(told, is_told, "after {seconds} s");
+        }
+    }
 }
