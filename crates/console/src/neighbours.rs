@@ -157,7 +157,7 @@ impl Neighbours {
             }
         }
         let nodes = self.nodes(status, way).await;
-        let answering = nodes.iter().filter(|it| it.silent.is_none() && !it.version.is_empty());
+        let answering = nodes.iter().filter(|it| crate::nodes::has_answered(it));
         let addresses: Vec<_> = answering.filter_map(|node| node.address).collect();
         // With the scope of an address, which a node does not have.
         let known: Vec<SocketAddr> = self.0.borrow().keys().copied().collect();

@@ -143,10 +143,19 @@ impl<'a> Row<'a> {
 /// Seconds after which two masters are no mere change of hands.
 const LASTING: f64 = 3.0;
 
+/// Whether what is known of a node comes from itself.
+pub(crate) fn has_answered(node: &Node) -> bool {
+    node.silent.is_none() && !node.version.is_empty()
+}
+
 /// Addresses that no node announces. Of each single node that may be intended.
 fn unannounced(nodes: &[Node], now: Timestamp) -> Vec<Problem> {
     // Who asks nobody knows nothing of the others.
     if !nodes.iter().skip(1).any(|node| node.announcements.is_some() || node.silent.is_some()) {
+        return Vec::new();
+    }
+    // A node of an earlier version answers, but does not tell what it announces.
+    if nodes.iter().any(|node| has_answered(node) && node.announcements.is_none()) {
         return Vec::new();
     }
     let (weight, who) = match nodes.iter().all(|node| node.announcements.is_some()) {
@@ -261,6 +270,15 @@ mod tests {
 
     fn found(nodes: &[Node]) -> Vec<String> {
         together(nodes, NOW).into_iter().map(|problem| problem.what).collect()
+    }
+
+    #[test]
+    fn a_node_of_an_earlier_version_may_announce_what_the_others_do_not() {
+        let announcements = Some(vec![Announced::default()]);
+        let withdrawn = Node { version: "2".into(), announcements, ..Node::default() };
+        let earlier = Node { version: "1".into(), ..Node::default() };
+        let nodes = [withdrawn.clone(), withdrawn, earlier];
+        assert_eq!((found(&nodes[..2]).len(), found(&nodes).len()), (1, 0));
     }
 
     #[test]
