@@ -372,7 +372,7 @@ impl Engine {
         if alarm.is_none() && !(is_watched && (resigned || is_question)) {
             return false;
         }
-        let is_held_low = alarm.is_some() || (resigned && router.handed_over);
+        let is_held_low = alarm.is_some() || (resigned && router.lets_third_go_first());
         let ours = if is_held_low { router.priority_as_master() } else { router.effective };
         // Who may not say his priority, since the master's is not higher, may be better or not.
         let asking = router.asking_priority(theirs);

@@ -247,9 +247,7 @@ impl Router {
         let ours = self.effective;
         // Who takes over from a failed master is measured by that one: it may have failed too.
         let has_failed = self.discarding.is_some() || self.preempt_at.is_some();
-        // So is a third router that we have let go first, where checks can be the reason for its priority.
-        let has_weights = self.terms.iter().any(|term| term.weight.is_some());
-        let before = self.best.filter(|best| best.master == from || has_failed || has_weights);
+        let before = self.best.filter(|best| best.master == from || has_failed);
         self.best = self.handed_over.then(|| BestPriorities::after(before, from, theirs, ours));
         let preempts = theirs < ours
             && self.config.preempt
@@ -308,8 +306,10 @@ impl Router {
     }
 
     /// Whether it is handed over, and there may be a third router. Only a list of peers rules that out: backups are silent.
+    /// Not where checks have weights: a lower priority may then mean that the third router has failed.
     pub(crate) fn lets_third_go_first(&self) -> bool {
         self.handed_over
+            && self.terms.iter().all(|term| term.weight.is_none())
             && match &self.config.transport {
                 Transport::Unicast { peers } => {
                     peers.iter().filter(|peer| Some(peer.address) != self.source).count() > 1

@@ -266,6 +266,17 @@ fn a_third_node_that_has_failed_does_not_stay_in_the_place_of_a_successor() {
 }
 
 #[test]
+fn with_weights_the_addresses_do_not_come_back_by_way_of_a_third_node() {
+    for depart in DEPARTURES {
+        let mut lan = handed_over([150, 140, 100], -60, |_| {});
+        fifo(&mut lan, 2);
+        depart(&mut lan);
+        lan.run(ms(15_000));
+        assert_eq!((lan.holders(V), fifo(&mut lan, 2)), (vec![0], Vec::new()));
+    }
+}
+
+#[test]
 fn the_last_node_hands_over_to_the_best_of_those_before() {
     for prepare in [settled, watched] {
         let mut lan = prepare(lan(routers(&[150, 100, 50], Version::V2)));
