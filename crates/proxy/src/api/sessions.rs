@@ -103,7 +103,7 @@ impl<'a> Filter<'a> {
 /// `show sess`: a line for each connection, or some lines for one.
 pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let whole = number(call.word(0)).is_some();
-    let filter = if whole { Filter::default() } else { Filter::read(&call.world, &call.words)? };
+    let filter = if whole { Filter::default() } else { Filter::read(&call.world, call.words)? };
     let all = match named(call) {
         Some(served) if whole => vec![served],
         None if whole => return Err("Session not found.\n".to_owned()),
