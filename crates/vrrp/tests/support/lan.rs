@@ -325,9 +325,9 @@ impl Lan {
             engine.record();
         }
         machine.engine = Some(engine);
-        self.resuming = true;
+        let died_while_resuming = std::mem::replace(&mut self.resuming, true);
         self.drain(node);
-        self.resuming = false;
+        self.resuming = died_while_resuming;
         let engine = self.nodes[node].engine.as_ref();
         // A configuration that keeps it in FAULT may have come since.
         let broken = self.nodes[node].config.routers.iter().any(|router| router.broken.is_some());
@@ -346,6 +346,10 @@ impl Lan {
             if matches!(expected, State::Backup | State::Master) && !went_on && !gave_way {
                 self.broken = Some(format!("node {node} was {expected}, resumes as {state:?}"));
             }
+        }
+        // The resume that was interrupted checks the state too, and only then tells of trackers.
+        if died_while_resuming {
+            return;
         }
         // The new worker finds out anew.
         for (id, state) in self.nodes[node].trackers.clone() {
