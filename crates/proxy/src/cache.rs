@@ -149,8 +149,9 @@ impl Cache {
         response: &Head,
         now: u64,
     ) -> Option<Copying> {
-        let Life { age, left } = policy::life(response, self.settings.longest.as_secs(), now)?;
-        let variant = Variant::of(response, accepts)?;
+        let (longest, keeps_more) = (self.settings.longest.as_secs(), self.settings.keeps_more);
+        let Life { age, left } = policy::life(response, longest, now, keeps_more)?;
+        let variant = Variant::of(response, accepts).filter(|it| keeps_more || !it.has_origin())?;
         let came = clock::passed();
         let number = lock(&self.shelf).expect(key, variant, came, self.settings.variants)?;
         let mut head = response.clone();

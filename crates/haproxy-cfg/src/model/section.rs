@@ -24,6 +24,9 @@ pub struct Cache {
     pub varies: bool,
     /// `max-secondary-entries`: responses with `Vary` for one URL.
     pub variants: usize,
+    /// The file is for HAProxy 3, which also keeps what depends on `Origin`, and lets `s-maxage` overrule `max-age=0`.
+    /// One for 2.6 may count on it that such responses go to one client only.
+    pub keeps_more: bool,
 }
 
 /// `resolvers`

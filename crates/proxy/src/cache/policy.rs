@@ -86,12 +86,12 @@ pub(super) struct Life {
 }
 
 /// Whether a response may be kept, and how long, but no longer than `longest` seconds. `now`: seconds since
-/// 1970.
-pub(super) fn life(response: &Head, longest: u64, now: u64) -> Option<Life> {
+/// 1970. `overrules`: an `s-maxage` behind `max-age=0` does so.
+pub(super) fn life(response: &Head, longest: u64, now: u64, overrules: bool) -> Option<Life> {
     if response.status() != 200 || has_pragma(response) {
         return None;
     }
-    let (mut shared, mut private) = (None, None);
+    let (mut shared, mut private, mut is_forbidden) = (None, None, false);
     for directive in directives(response) {
         match directive {
             // Also where only some fields are meant: the others are not worth a second look.
@@ -99,11 +99,17 @@ pub(super) fn life(response: &Head, longest: u64, now: u64) -> Option<Life> {
             | Directive::NoCache(_)
             | Directive::Private(_)
             | Directive::Garbled => return None,
-            // 0 forbids it, whatever the other one says.
-            Directive::SharedMaxAge(told) => shared = Some(told.filter(|seconds| *seconds > 0)?),
-            Directive::MaxAge(told) => private = Some(told.filter(|seconds| *seconds > 0)?),
+            Directive::SharedMaxAge(told) => {
+                shared = Some(told.filter(|seconds| *seconds > 0)?);
+                is_forbidden &= !overrules;
+            }
+            Directive::MaxAge(Some(0)) => is_forbidden = true,
+            Directive::MaxAge(told) => private = Some(told?),
             _ => {}
         }
+    }
+    if is_forbidden {
+        return None;
     }
     let told = match (shared.or(private), response.get(b"expires")) {
         (Some(told), _) => Some(told),
@@ -157,7 +163,7 @@ mod tests {
     #[test]
     fn what_is_kept_and_how_long() {
         let kept = |fields: &[(&str, &str)]| {
-            life(&response(fields), 60, NOW).map(|life| (life.age, life.left))
+            life(&response(fields), 60, NOW, false).map(|life| (life.age, life.left))
         };
         let told = |value: &str| kept(&[("cache-control", value)]);
         for (value, left) in [
@@ -192,7 +198,7 @@ mod tests {
         for (age, kept_as) in [("5", Some((5, 10))), ("0", None), ("11", None), ("x", None)] {
             assert_eq!(kept(&[("cache-control", "max-age=10"), ("age", age)]), kept_as, "{age}");
         }
-        assert_eq!(life(&Head::response(404, b"", Version::Http11), 60, NOW), None);
+        assert_eq!(life(&Head::response(404, b"", Version::Http11), 60, NOW, false), None);
     }
 
     #[test]

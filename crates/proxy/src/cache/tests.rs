@@ -21,6 +21,7 @@ fn cache(blocks: usize, varies: bool) -> Arc<Cache> {
         longest: Duration::from_secs(60),
         varies,
         variants: 2,
+        keeps_more: false,
     })))
 }
 

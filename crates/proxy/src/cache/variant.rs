@@ -30,17 +30,20 @@ fn coding(name: &[u8]) -> Option<u16> {
 pub(super) struct Accepts {
     codings: u16,
     referer: Key,
+    origin: Key,
+}
+
+/// The key of all fields of a name: nobody knows which one the server goes by. An empty one is not the same as none.
+fn fields(request: &Head, name: &[u8]) -> Key {
+    request.all(name).fold(Key::default(), |before, next| digest(&[&before, next]))
 }
 
 impl Accepts {
     /// Of this request.
     pub(super) fn of(request: &Head) -> Self {
-        // All of them: nobody knows which one the server goes by.
-        let mut referers = request.all(b"referer");
-        let first = digest(&[referers.next().unwrap_or_default()]);
-        let referer = referers.fold(first, |before, next| digest(&[&before, next]));
+        let (referer, origin) = (fields(request, b"referer"), fields(request, b"origin"));
         if !request.has(b"accept-encoding") {
-            return Self { codings: ALL, referer };
+            return Self { codings: ALL, referer, origin };
         }
         let (mut named, mut taken, mut others) = (0, 0, None);
         for word in request.all(b"accept-encoding").flat_map(list::words) {
@@ -62,7 +65,7 @@ impl Accepts {
             Some(false) => 0,
             None => PLAIN,
         };
-        Self { codings: taken | unnamed & !named, referer }
+        Self { codings: taken | unnamed & !named, referer, origin }
     }
 }
 
@@ -72,6 +75,7 @@ pub(super) struct Variant {
     /// The codings of its body: the client must know them all.
     codings: Option<u16>,
     referer: Option<Key>,
+    origin: Option<Key>,
 }
 
 impl Variant {
@@ -90,6 +94,8 @@ impl Variant {
                 variant.codings = Some(if all == 0 { PLAIN } else { all });
             } else if name.eq_ignore_ascii_case(b"referer") {
                 variant.referer = Some(accepts.referer);
+            } else if name.eq_ignore_ascii_case(b"origin") {
+                variant.origin = Some(accepts.origin);
             } else {
                 return None;
             }
@@ -102,17 +108,24 @@ impl Variant {
         self == Self::default()
     }
 
+    /// It depends on `Origin`.
+    pub(super) fn has_origin(self) -> bool {
+        self.origin.is_some()
+    }
+
     /// Whether it is for this client.
     pub(super) fn fits(self, accepts: Option<Accepts>) -> bool {
         let Some(accepts) = accepts else { return self.is_for_all() };
         self.codings.is_none_or(|codings| codings & !accepts.codings == 0)
             && self.referer.is_none_or(|referer| referer == accepts.referer)
+            && self.origin.is_none_or(|origin| origin == accepts.origin)
     }
 
     /// As `show cache` tells it.
     pub(super) fn number(self) -> u64 {
-        let referer = self.referer.map_or([0; 4], |it| [it[0], it[1], it[2], it[3]]);
-        u64::from(self.codings.unwrap_or(0)) << 32 | u64::from(u32::from_be_bytes(referer))
+        let [referer, origin] = [self.referer, self.origin]
+            .map(|key| key.map_or(0, |it| u32::from_be_bytes([it[0], it[1], it[2], it[3]])));
+        u64::from(self.codings.unwrap_or(0)) << 32 | u64::from(referer ^ origin.rotate_left(1))
     }
 }
 
