@@ -141,6 +141,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("httpclient.resolvers.prefer", "ipv4|ipv6", ANY, |_, it, args| {
         set(&mut it.own_ipv4_first, args.choice(&[("ipv4", true), ("ipv6", false)]))
     }),
+    field("httpclient.retries", UNSIGNED, |it| &mut it.own_retries),
+    field("httpclient.timeout.connect", TIME, |it| &mut it.own_connect_timeout),
     field("httpclient.ssl.ca-file", FILE, |it| &mut it.tls.authorities_of_scripts),
     key("tune.ssl.maxrecord", "<bytes>", ANY, |context, _: &mut Global, args| {
         put(&mut context.bind_tls.record, args.amount(16384)? as usize)
@@ -608,8 +610,6 @@ const IDLE: &[&str] = &[
     "force-cfg-parser-pause",
     "h1-do-not-close-on-insecure-transfer-encoding",
     "httpclient.resolvers.disabled",
-    "httpclient.retries",
-    "httpclient.timeout.connect",
     "profiling.memory",
     "shm-stats-file",
     "shm-stats-file-max-objects",

@@ -137,6 +137,10 @@ pub struct Global {
     pub own_resolvers: Option<(String, Span)>,
     /// `httpclient.resolvers.prefer`
     pub own_ipv4_first: Option<bool>,
+    /// `httpclient.retries`
+    pub own_retries: Option<u32>,
+    /// `httpclient.timeout.connect`; zero: no limit.
+    pub own_connect_timeout: Option<Duration>,
     /// `tune.lua.*` and `lua-prepend-path`
     pub lua: lua::Settings,
     /// `tune.lua.bool-sample-conversion normal`: scripts get `true` and `false` from expressions, not 1 and 0.

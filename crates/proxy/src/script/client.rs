@@ -12,24 +12,53 @@ use haproxy_cfg::model::server::ClientTls;
 use http::h1;
 use http::{Head, Version};
 use lua::Datum;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::host::headers;
-use super::wait::{FOREVER, LARGEST, connect};
+use super::wait::{CONNECT, FOREVER, LARGEST, connect};
 use crate::ask;
 use crate::flow::Side;
 use crate::health::names::look_up_anywhere;
 use crate::stream::Stream;
 use crate::tls;
 
+/// So often a request is tried again, unless the file says so.
+const RETRIES: u32 = 3;
+/// The longest pause before another try to connect.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// An address in HAProxy's words, and the port if that has none.
+type Address = (String, Option<u16>);
+/// How TLS is spoken, and the name of the server.
+type Tls<'a> = Option<(&'a Arc<tls::Connector>, Option<&'a str>)>;
+
+/// Why there is no answer.
+#[derive(Clone, Copy, Debug)]
+enum Failure {
+    /// The request has not left.
+    Unsent,
+    /// The server has closed, or its answer cannot be understood.
+    Broken,
+    /// It was silent for the script's `timeout`.
+    Silent,
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::TimedOut { Self::Silent } else { Self::Broken }
+    }
+}
+
 /// Sends a request; the arguments are its method and the table that says the rest. Without an answer there
-/// is a 503, or a 504 from a server that was silent for `timeout`, as HAProxy has it.
+/// is one of our own, as HAProxy has it.
 pub(super) async fn ask(args: &[Datum]) -> Vec<Datum> {
     let [method, about, ..] = args else { return vec![Datum::Nil] };
-    let time = about.get("timeout").and_then(Datum::int).filter(|it| *it > 0);
-    let silence = time.map_or(FOREVER, |time| Duration::from_millis(time as u64));
-    let (head, body) = exchange(method, about, silence).await.unwrap_or_else(|error| {
-        let status = if error.kind() == io::ErrorKind::TimedOut { 504 } else { 503 };
+    let (head, body) = exchange(method, about).await.unwrap_or_else(|failure| {
+        let status = match failure {
+            Failure::Unsent => 503,
+            Failure::Broken => 502,
+            Failure::Silent => 504,
+        };
         let mut head = Head::default();
         let page = crate::answer::page(&mut head, status);
         (head, page)
@@ -48,6 +77,8 @@ static TLS: RwLock<Option<Arc<tls::Connector>>> = RwLock::new(None);
 static RESOLVERS: RwLock<Option<Arc<Resolvers>>> = RwLock::new(None);
 /// `httpclient.resolvers.prefer`
 static IPV4_FIRST: RwLock<Option<bool>> = RwLock::new(None);
+/// `httpclient.retries` and `httpclient.timeout.connect`
+static TRIES: RwLock<(u32, Duration)> = RwLock::new((RETRIES, CONNECT));
 
 /// Takes over what the configuration says.
 pub(crate) fn configure(config: &Config) {
@@ -56,6 +87,9 @@ pub(crate) fn configure(config: &Config) {
     *RESOLVERS.write().unwrap_or_else(PoisonError::into_inner) =
         section.filter(|_| global.scripts.is_some()).cloned().map(Arc::new);
     *IPV4_FIRST.write().unwrap_or_else(PoisonError::into_inner) = global.own_ipv4_first;
+    let limit = global.own_connect_timeout.unwrap_or(CONNECT);
+    *TRIES.write().unwrap_or_else(PoisonError::into_inner) =
+        (global.own_retries.unwrap_or(RETRIES), if limit.is_zero() { FOREVER } else { limit });
     let (trusting, authorities) = (global.tls.trusting_scripts, &global.tls.authorities_of_scripts);
     let settings = ClientTls {
         traffic: true,
@@ -67,44 +101,45 @@ pub(crate) fn configure(config: &Config) {
     *TLS.write().unwrap_or_else(PoisonError::into_inner) = wanted;
 }
 
-fn client_tls() -> io::Result<Arc<tls::Connector>> {
-    let known = TLS.read().unwrap_or_else(PoisonError::into_inner).clone();
-    known.ok_or_else(|| io::Error::other("no authorities are known to judge servers by"))
+/// `None`: no authorities are known to judge servers by.
+fn client_tls() -> Option<Arc<tls::Connector>> {
+    TLS.read().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-async fn exchange(method: &Datum, about: &Datum, silence: Duration) -> io::Result<(Head, Vec<u8>)> {
-    let wrong = || io::Error::from(io::ErrorKind::InvalidInput);
+async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Failure> {
     let text = |name: &str| {
         let text = about.get(name).and_then(Datum::text);
         text.map(|text| String::from_utf8_lossy(&text).into_owned())
     };
-    let url = text("url").ok_or_else(wrong)?;
-    let (scheme, rest) = url.split_once("://").ok_or_else(wrong)?;
+    let url = text("url").ok_or(Failure::Unsent)?;
+    let (scheme, rest) = url.split_once("://").ok_or(Failure::Unsent)?;
     let (host, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     // As in HAProxy, user and password are not used.
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
     let method = method.text().unwrap_or_default();
     let mut request = request(&method, host, path, about);
     let secured = scheme.eq_ignore_ascii_case("https");
-    let tls = if secured { Some(client_tls()?) } else { None };
+    let tls = if secured { Some(client_tls().ok_or(Failure::Unsent)?) } else { None };
     // The URL says where the server is, `Host` who it has to be.
-    let name = request.get(b"host").map(String::from_utf8_lossy).unwrap_or_default();
+    let name = String::from_utf8_lossy(request.get(b"host").unwrap_or_default()).into_owned();
     let name = name.split(':').next();
     let tls = tls.as_ref().map(|tls| (tls, name));
     let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     let usual = if secured { 443 } else { 80 };
-    let stream = match text("dst") {
+    let addresses = match text("dst") {
         Some(address) => {
             let has_port = address.contains(['/', '@']) || address.parse::<SocketAddr>().is_ok();
-            let port = if has_port { None } else { port.or(Some(usual)) };
-            timeout(silence, connect(&address, port, tls)).await
+            vec![(address, if has_port { None } else { port.or(Some(usual)) })]
         }
         None => {
             let name = host.strip_suffix(&format!(":{}", port.unwrap_or_default())).unwrap_or(host);
-            timeout(silence, reach(name.trim_matches(['[', ']']), port.unwrap_or(usual), tls)).await
+            let found = look_up(name.trim_matches(['[', ']']), port.unwrap_or(usual)).await;
+            found.iter().map(|address| (address.to_string(), None)).collect()
         }
     };
-    let stream = stream.ok().and_then(Result::ok).ok_or(io::ErrorKind::NotConnected)?;
+    if addresses.is_empty() {
+        return Err(Failure::Unsent);
+    }
     let body = about.get("body").and_then(Datum::text);
     // A script that passes a request on may copy its fields too.
     request.remove(b"content-length");
@@ -113,18 +148,66 @@ async fn exchange(method: &Datum, about: &Datum, silence: Duration) -> io::Resul
         request.add(b"content-length", body.len().to_string().as_bytes());
     }
     request.set(b"connection", b"close");
-    let mut side = Side::new(stream);
     let mut out = Vec::new();
     h1::write_head(&request, &mut out);
     out.extend_from_slice(&body.unwrap_or_default());
-    // If the request is given up, the system must not deliver it later.
-    side.stream.reset_on_drop();
-    timeout(silence, side.stream.send(&out)).await??;
+    let time = about.get("timeout").and_then(Datum::int).filter(|it| *it > 0);
+    let silence = time.map_or(FOREVER, |time| Duration::from_millis(time as u64));
+    let mut side = deliver(&addresses, tls, &method, &out, silence).await?;
     let answer = ask::answer(&mut side, &method, LARGEST, Some(silence)).await?;
     if let Some(options) = side.stream.options() {
         sys::closing::in_order(&*options);
     }
     Ok(answer)
+}
+
+/// Sends a request until an answer begins to come, or no try is left.
+async fn deliver(
+    addresses: &[Address],
+    tls: Tls<'_>,
+    method: &[u8],
+    request: &[u8],
+    silence: Duration,
+) -> Result<Side, Failure> {
+    let (mut retries, limit) = *TRIES.read().unwrap_or_else(PoisonError::into_inner);
+    loop {
+        let next = Instant::now() + limit.min(PAUSE);
+        let failure = match reach(addresses, tls, limit).await {
+            None => Failure::Unsent,
+            Some(stream) => match send(stream, request, silence).await {
+                Ok(side) => return Ok(side),
+                // The server may have carried it out.
+                Err(error) if method == b"POST" => return Err(error.into()),
+                Err(error) => error.into(),
+            },
+        };
+        retries = retries.checked_sub(1).ok_or(failure)?;
+        if matches!(failure, Failure::Unsent) {
+            sleep_until(next).await;
+        }
+    }
+}
+
+/// Connects to the first address that takes it; each has this time.
+async fn reach(addresses: &[Address], tls: Tls<'_>, limit: Duration) -> Option<Stream> {
+    for (address, port) in addresses {
+        if let Ok(Ok(stream)) = timeout(limit, connect(address, *port, tls)).await {
+            return Some(stream);
+        }
+    }
+    None
+}
+
+/// Sends a request, and waits for the first bytes of the answer.
+async fn send(stream: Stream, request: &[u8], silence: Duration) -> io::Result<Side> {
+    let mut side = Side::new(stream);
+    // If the request is given up, the system must not deliver it later.
+    side.stream.reset_on_drop();
+    timeout(silence, side.stream.send(request)).await??;
+    match timeout(silence, side.input.fill(&mut side.stream)).await?? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        _ => Ok(side),
+    }
 }
 
 /// A head with the script's fields, and the usual ones that it has left out.
@@ -149,21 +232,9 @@ fn request(method: &[u8], host: &str, path: &str, about: &Datum) -> Head {
     request
 }
 
-/// Connects to a host.
-async fn reach(
-    host: &str,
-    port: u16,
-    tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
-) -> io::Result<Stream> {
+/// The addresses of a host.
+async fn look_up(host: &str, port: u16) -> Vec<SocketAddr> {
     let resolvers = RESOLVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
     let ipv4_first = *IPV4_FIRST.read().unwrap_or_else(PoisonError::into_inner);
-    let addresses = look_up_anywhere(resolvers.as_deref(), ipv4_first, host, port).await;
-    let mut reached = Err(io::ErrorKind::NotFound.into());
-    for address in addresses {
-        reached = connect(&address.to_string(), None, tls).await;
-        if reached.is_ok() {
-            break;
-        }
-    }
-    reached
+    look_up_anywhere(resolvers.as_deref(), ipv4_first, host, port).await
 }

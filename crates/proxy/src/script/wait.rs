@@ -16,7 +16,7 @@ use crate::stream::{Socket, Stream};
 use crate::tls;
 
 /// How long a connection may take to be made, unless the script says so.
-const CONNECT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT: Duration = Duration::from_secs(5);
 /// The most that a script reads at once.
 pub(super) const LARGEST: usize = 64 << 20;
 
