@@ -163,7 +163,6 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("ca-sign-pass", "<password>"),
     ignored_option("ca-sign-use-chain", ""),
     ignored_option("cc", "<algorithm>"),
-    ignored_option("client-sigalgs", "<list>"),
     ignored_option("ech", "<folder>"),
     ignored_option("guid-prefix", "<prefix>"),
     ignored_option("idle-ping", "<time>"),
@@ -172,7 +171,6 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("nbconn", "<number>"),
     ignored_option("ocsp-update", "<on>"),
     ignored_option("quic-socket", "<mode>"),
-    ignored_option("sigalgs", "<list>"),
     ignored_option("tcp-md5sig", "<key>"),
     ignored_option("tcp-ss", "<number>"),
 ];

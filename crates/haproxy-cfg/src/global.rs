@@ -285,6 +285,12 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("ssl-default-bind-curves", "<curves>", ANY, |context, _, args| {
         set(&mut context.bind_tls.versions.curves, args.text("a curves suite"))
     }),
+    key("ssl-default-bind-sigalgs", "<list>", ANY, |context, _, args| {
+        set(&mut context.bind_tls.versions.signatures, args.text(tls::SIGNATURES))
+    }),
+    key("ssl-default-bind-client-sigalgs", "<list>", ANY, |context, _, args| {
+        set(&mut context.bind_tls.versions.client_signatures, args.text(tls::SIGNATURES))
+    }),
     key("ssl-default-bind-options", "<option>…", ANY, |context, _, args| {
         let mut all = std::mem::take(&mut context.bind_tls);
         let result = tls_options(context, &mut all.versions, args, |option| match option {
@@ -314,6 +320,12 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     key("ssl-default-server-curves", "<curves>", ANY, |context, _, args| {
         set(&mut context.server_versions.curves, args.text("a curves suite"))
+    }),
+    key("ssl-default-server-sigalgs", "<list>", ANY, |context, _, args| {
+        set(&mut context.server_versions.signatures, args.text(tls::SIGNATURES))
+    }),
+    key("ssl-default-server-client-sigalgs", "<list>", ANY, |context, _, args| {
+        set(&mut context.server_versions.client_signatures, args.text(tls::SIGNATURES))
     }),
     key("ssl-default-server-options", "<option>…", ANY, |context, _, args| {
         let mut versions = std::mem::take(&mut context.server_versions);
@@ -613,10 +625,6 @@ const IDLE: &[&str] = &[
     "profiling.memory",
     "shm-stats-file",
     "shm-stats-file-max-objects",
-    "ssl-default-bind-client-sigalgs",
-    "ssl-default-bind-sigalgs",
-    "ssl-default-server-client-sigalgs",
-    "ssl-default-server-sigalgs",
     "ssl-engine",
     "ssl-passphrase-cmd",
     "ssl-propquery",

@@ -18,6 +18,9 @@ use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
 use crate::reader::Prefix;
 use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set, text};
 
+/// What follows `sigalgs` and its siblings.
+pub(crate) const SIGNATURES: &str = "a list of signature algorithms";
+
 /// A line that may allow only some versions, ciphers and curves.
 pub(crate) trait HasVersions {
     /// What it allows.
@@ -25,7 +28,7 @@ pub(crate) trait HasVersions {
 }
 
 /// The options for that: `bind` and `server` lines have them, and the lines of a `crt-list`.
-pub(crate) const fn limits<T: HasVersions>() -> [Keyword<T>; 5] {
+pub(crate) const fn limits<T: HasVersions>() -> [Keyword<T>; 7] {
     [
         field("ciphers", text("<ciphers>", "a cipher suite"), |it: &mut T| {
             &mut it.limits().ciphers
@@ -34,6 +37,10 @@ pub(crate) const fn limits<T: HasVersions>() -> [Keyword<T>; 5] {
             &mut it.limits().suites
         }),
         field("curves", text("<curves>", "a curve suite"), |it: &mut T| &mut it.limits().curves),
+        field("sigalgs", text("<list>", SIGNATURES), |it: &mut T| &mut it.limits().signatures),
+        field("client-sigalgs", text("<list>", SIGNATURES), |it: &mut T| {
+            &mut it.limits().client_signatures
+        }),
         option("ssl-min-ver", "<version>", |_, it, args| {
             set(&mut it.limits().least, version(args))
         }),
@@ -85,10 +92,8 @@ static OPTIONS: &[Keyword<OwnTls>] = &[
     ignored_option("allow-0rtt", ""),
     field("ca-verify-file", FILE, |it| &mut it.unnamed_authorities),
     field("no-ca-names", ON, |it| &mut it.no_names),
-    ignored_option("client-sigalgs", "<list>"),
     ignored_option("npn", "<protocols>"),
     field("ocsp-update", ON_OFF, |it| &mut it.ocsp_update),
-    ignored_option("sigalgs", "<list>"),
 ];
 
 /// Endings of files that lie beside a certificate and are none.

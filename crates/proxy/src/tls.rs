@@ -13,6 +13,7 @@ mod odd_name;
 pub(crate) mod quic;
 pub(crate) mod read;
 pub(crate) mod sessions;
+pub(crate) mod signature;
 mod turn;
 mod unfinished;
 mod watch;
@@ -48,6 +49,7 @@ pub use choice::Acceptor;
 pub(crate) use choice::only;
 use judge::Judge;
 pub(crate) use judge::{has_answered, has_signed};
+use signature::Allowed;
 use watch::Secrets;
 
 use crate::acme;
@@ -416,6 +418,7 @@ pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
         Some(own) => {
             let key = held(own);
             let key = key.map_err(|error| format!("{}: {error}", own.path.display()))?;
+            let key = Allowed::client(&tls.versions)?.limit(key);
             builder.with_client_cert_resolver(Arc::new(Only(key)))
         }
     };
@@ -531,25 +534,16 @@ struct Verifier {
     trusted: Option<Arc<Trusted>>,
     /// `verifyhost`
     host: Option<String>,
+    signatures: Allowed,
 }
 
 impl Verifier {
     fn new(tls: &ClientTls) -> Result<Self, String> {
         let trusted = (tls.verify != Verify::None).then(|| Trusted::of(tls)).transpose()?;
-        Ok(Self { trusted, host: tls.host.clone() })
+        let signatures = Allowed::server(&tls.versions, trusted.is_none())?;
+        Ok(Self { trusted, host: tls.host.clone(), signatures })
     }
-}
 
-/// Schemes of old servers and of RSA-PSS keys, which the library cannot verify: `verify none` does not.
-const UNVERIFIED_SCHEMES: [SignatureScheme; 5] = [
-    SignatureScheme::Unknown(0x0809),
-    SignatureScheme::Unknown(0x080a),
-    SignatureScheme::Unknown(0x080b),
-    SignatureScheme::RSA_PKCS1_SHA1,
-    SignatureScheme::ECDSA_SHA1_Legacy,
-];
-
-impl Verifier {
     /// What the server signed. With `verify none` anybody may be there: the key, which the library may not know
     /// (1,024 bits of RSA), proves nothing.
     fn signature(
@@ -559,6 +553,7 @@ impl Verifier {
         signed: &DigitallySignedStruct,
         tls13: bool,
     ) -> Result<HandshakeSignatureValid, Error> {
+        self.signatures.check(signed.scheme)?;
         match &self.trusted {
             Some(_) => judge::handshake(message, certificate, signed, tls13),
             None => Ok(HandshakeSignatureValid::assertion()),
@@ -623,11 +618,7 @@ impl ServerCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let mut all = PROVIDER.signature_verification_algorithms.supported_schemes();
-        if self.trusted.is_none() {
-            all.extend(UNVERIFIED_SCHEMES);
-        }
-        all
+        self.signatures.offer()
     }
 }
 

@@ -17,6 +17,12 @@ fn missing(versions: &Versions) -> Option<String> {
     (!names.is_empty()).then(text)
 }
 
+/// The same of `sigalgs` and `client-sigalgs`.
+fn missing_signatures(versions: &Versions) -> Option<String> {
+    let names = crate::tls::signature::missing(versions).join(", ");
+    (!names.is_empty()).then(|| format!("sigalgs that the TLS library does not have: {names}"))
+}
+
 /// One thing, and where.
 pub fn list(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
@@ -28,14 +34,14 @@ pub fn list(config: &Config) -> Vec<String> {
         };
         for bind in &proxy.binds {
             if let Some(tls) = &bind.tls {
-                let missing = missing(&tls.versions);
-                say(missing.is_some(), missing.as_deref().unwrap_or_default());
+                let all = [missing(&tls.versions), missing_signatures(&tls.versions)];
+                all.iter().flatten().for_each(|what| say(true, what));
             }
         }
         for server in &proxy.servers {
             if let Some(tls) = &server.tls {
-                let missing = missing(&tls.versions);
-                say(missing.is_some(), missing.as_deref().unwrap_or_default());
+                let all = [missing(&tls.versions), missing_signatures(&tls.versions)];
+                all.iter().flatten().for_each(|what| say(true, what));
             }
             let other = |it: &str| !matches!(it, "h1" | "h2" | "fcgi" | "none");
             say(

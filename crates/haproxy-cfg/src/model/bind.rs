@@ -433,6 +433,10 @@ pub struct Versions {
     pub suites: Option<String>,
     /// `curves`, `ecdhe`
     pub curves: Option<String>,
+    /// `sigalgs`: how servers may sign, and clients unless they have a list of their own.
+    pub signatures: Option<String>,
+    /// `client-sigalgs`
+    pub client_signatures: Option<String>,
 }
 
 impl Versions {
@@ -444,6 +448,8 @@ impl Versions {
             (&mut self.ciphers, &others.ciphers),
             (&mut self.suites, &others.suites),
             (&mut self.curves, &others.curves),
+            (&mut self.signatures, &others.signatures),
+            (&mut self.client_signatures, &others.client_signatures),
         ] {
             if own.is_none() {
                 own.clone_from(other);

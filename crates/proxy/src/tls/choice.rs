@@ -15,6 +15,7 @@ use sample::{inputs, ocsp, x509};
 
 use super::issue::Issuer;
 use super::judge::Clients;
+use super::signature::Allowed;
 use super::{certified, cipher, held, sessions};
 use crate::state::lock;
 
@@ -82,18 +83,18 @@ impl ResolvesServerCert for Only {
     }
 }
 
-/// Judges in use, by the rules that they follow and whether they name authorities. A revocation list is large, and a
-/// `crt-list` may have thousands of lines with the same one.
+/// Judges in use, by the rules that they follow, whether they name authorities, and how clients may sign. A revocation
+/// list is large, and a `crt-list` may have thousands of lines with the same one.
 static JUDGES: LazyLock<Judges> = LazyLock::new(Mutex::default);
-type Judges = Mutex<HashMap<(Vec<u8>, bool), Weak<Clients>>>;
+type Judges = Mutex<HashMap<(Vec<u8>, bool, Vec<u16>), Weak<Clients>>>;
 
 /// Forgets judges that are not in use any more.
 pub(super) fn forget_unused() {
     lock(&JUDGES).retain(|_, it| it.strong_count() > 0);
 }
 
-/// Settings without a certificate yet, and the judge of clients.
-type Base = (ServerConfig, Option<Arc<Clients>>);
+/// Settings without a certificate yet, the judge of clients, and how keys may sign.
+type Base = (ServerConfig, Option<Arc<Clients>>, Allowed);
 
 /// Who judges certificates of clients on a line with these [`sessions::rules`].
 fn judge(tls: &ServerTls, rules: &[u8]) -> Result<Arc<Clients>, String> {
@@ -101,13 +102,16 @@ fn judge(tls: &ServerTls, rules: &[u8]) -> Result<Arc<Clients>, String> {
     if authorities == [None, None] {
         return Err("verify needs a ca-file".to_owned());
     }
-    let name = (rules.to_vec(), tls.no_names);
+    let signatures = Allowed::client(&tls.versions)?;
+    let schemes = signatures.offer().into_iter().map(u16::from).collect();
+    let name = (rules.to_vec(), tls.no_names, schemes);
     if let Some(known) = lock(&JUDGES).get(&name).and_then(Weak::upgrade) {
         return Ok(known);
     }
     let ignored = [&tls.ignored_errors, &tls.ignored_ca_errors].map(Clone::clone);
     let required = tls.verify == Verify::Required;
     let clients = Clients::new(authorities, tls.revoked.as_deref(), required, ignored)?;
+    let clients = clients.signing(signatures);
     let clients = Arc::new(if tls.no_names { clients.unnamed() } else { clients });
     lock(&JUDGES).insert(name, Arc::downgrade(&clients));
     Ok(clients)
@@ -141,7 +145,7 @@ fn base(tls: &ServerTls) -> Result<Base, String> {
     {
         config.ticketer = tickets;
     }
-    Ok((config, clients))
+    Ok((config, clients, Allowed::server(&tls.versions, false)?))
 }
 
 /// Everybody gets this certificate: PEM, with its key.
@@ -149,7 +153,7 @@ fn base(tls: &ServerTls) -> Result<Base, String> {
 /// # Errors
 /// It cannot be used.
 pub(crate) fn only(tls: &ServerTls, pem: &[u8]) -> Result<Arc<ServerConfig>, String> {
-    let (mut config, _) = base(tls)?;
+    let (mut config, ..) = base(tls)?;
     config.cert_resolver = Arc::new(Only::new(&Arc::new(certified(pem)?), None));
     Ok(Arc::new(config))
 }
@@ -160,8 +164,8 @@ impl Acceptor {
     /// # Errors
     /// A certificate, key or list cannot be used; the text says which.
     pub fn new(tls: &ServerTls) -> Result<Self, String> {
-        let (common, clients) = base(tls)?;
-        let nobody = Arc::new(common.clone());
+        let common = base(tls)?;
+        let nobody = Arc::new(common.0.clone());
         let captured = tls.captured;
         let issuer = tls
             .issuer
@@ -176,8 +180,8 @@ impl Acceptor {
         let mut bases = HashMap::<_, (&Arc<OwnTls>, Base)>::new();
         for certificate in &tls.certificates {
             let named = |error: String| format!("{}: {error}", certificate.path.display());
-            let (config, clients) = match &certificate.settings {
-                None => (common.clone(), clients.clone()),
+            let settings = match &certificate.settings {
+                None => common.clone(),
                 Some(own) => {
                     let words = certificate.listed.as_ref().map(|it| &it.options);
                     if bases.get(&words).is_none_or(|(known, _)| *known != own) {
@@ -186,7 +190,7 @@ impl Acceptor {
                     bases[&words].1.clone()
                 }
             };
-            all.add(certificate, config, clients).map_err(named)?;
+            all.add(certificate, settings).map_err(named)?;
         }
         if tls.certificates.is_empty() && !strict {
             return Err("no certificate: write 'crt'".to_owned());
@@ -194,13 +198,9 @@ impl Acceptor {
         Ok(all)
     }
 
-    fn add(
-        &mut self,
-        certificate: &Certificate,
-        mut config: ServerConfig,
-        clients: Option<Arc<Clients>>,
-    ) -> Result<(), String> {
-        let key = held(certificate)?;
+    fn add(&mut self, certificate: &Certificate, settings: Base) -> Result<(), String> {
+        let (mut config, clients, signatures) = settings;
+        let key = signatures.limit(held(certificate)?);
         let own: Arc<[u8]> = key.cert.first().map_or(&[][..], |der| der).into();
         let (excluded, mut names): (Vec<_>, Vec<_>) =
             certificate.names.iter().cloned().partition(|name| name.starts_with('!'));

@@ -23,6 +23,7 @@ use sample::x509::{
     Certificate, NETSCAPE_KIND, Purpose, RevocationList, Signed, Violation, is_trusted_for, seconds,
 };
 
+use super::signature::Allowed;
 use super::{PROVIDER, bare, certificates, listed, with_trust_marks};
 
 /// Numbers of OpenSSL's `X509_V_ERR_…`.
@@ -530,6 +531,7 @@ pub(super) struct Clients {
     judge: Judge,
     /// `crt-ignore-err` and `ca-ignore-err`: `None`: no error; empty: any.
     ignored: [Option<Vec<u32>>; 2],
+    signatures: Allowed,
 }
 
 impl Clients {
@@ -547,7 +549,12 @@ impl Clients {
         // A folder may have each one several times, and Java takes no message of more than 32 kB.
         let mut seen = HashSet::new();
         names.retain(|name| seen.insert(name.as_ref().to_vec()));
-        Ok(Self { is_required: required, names, judge, ignored })
+        Ok(Self { is_required: required, names, judge, ignored, signatures: Allowed::default() })
+    }
+
+    /// Clients may sign only so.
+    pub(super) fn signing(self, signatures: Allowed) -> Self {
+        Self { signatures, ..self }
     }
 
     /// Clients hear of no authority.
@@ -617,6 +624,7 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        self.signatures.check(signed.scheme)?;
         handshake(&super::odd_name::as_sent(message), certificate, signed, false)
     }
 
@@ -626,10 +634,11 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        self.signatures.check(signed.scheme)?;
         handshake(message, certificate, signed, true)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        PROVIDER.signature_verification_algorithms.supported_schemes()
+        self.signatures.offer()
     }
 }

@@ -1,0 +1,136 @@
+//! `sigalgs` and `client-sigalgs`: how each side may sign its part of a handshake.
+
+use std::sync::Arc;
+
+use haproxy_cfg::model::bind::Versions;
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+use rustls::sign::{CertifiedKey, Signer, SigningKey};
+use rustls::{Error, PeerMisbehaved, SignatureAlgorithm, SignatureScheme as Scheme};
+
+use super::PROVIDER;
+
+/// Schemes, and what OpenSSL calls them.
+const NAMES: &[(Scheme, &str)] = &[
+    (Scheme::ECDSA_NISTP256_SHA256, "ECDSA+SHA256 ecdsa_secp256r1_sha256"),
+    (Scheme::ECDSA_NISTP384_SHA384, "ECDSA+SHA384 ecdsa_secp384r1_sha384"),
+    (Scheme::ECDSA_NISTP521_SHA512, "ECDSA+SHA512 ecdsa_secp521r1_sha512"),
+    (Scheme::ED25519, "ed25519"),
+    (Scheme::RSA_PSS_SHA256, "RSA-PSS+SHA256 PSS+SHA256 rsa_pss_rsae_sha256"),
+    (Scheme::RSA_PSS_SHA384, "RSA-PSS+SHA384 PSS+SHA384 rsa_pss_rsae_sha384"),
+    (Scheme::RSA_PSS_SHA512, "RSA-PSS+SHA512 PSS+SHA512 rsa_pss_rsae_sha512"),
+    (Scheme::RSA_PKCS1_SHA256, "RSA+SHA256 rsa_pkcs1_sha256"),
+    (Scheme::RSA_PKCS1_SHA384, "RSA+SHA384 rsa_pkcs1_sha384"),
+    (Scheme::RSA_PKCS1_SHA512, "RSA+SHA512 rsa_pkcs1_sha512"),
+];
+
+/// Those of old servers and of RSA-PSS keys, which the library cannot verify: `verify none` does not.
+const UNVERIFIED: &[(Scheme, &str)] = &[
+    (Scheme::Unknown(0x0809), "rsa_pss_pss_sha256"),
+    (Scheme::Unknown(0x080a), "rsa_pss_pss_sha384"),
+    (Scheme::Unknown(0x080b), "rsa_pss_pss_sha512"),
+    (Scheme::RSA_PKCS1_SHA1, "RSA+SHA1 rsa_pkcs1_sha1"),
+    (Scheme::ECDSA_SHA1_Legacy, "ECDSA+SHA1 ecdsa_sha1"),
+];
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(':').map(|word| word.trim().trim_start_matches('?')).filter(|word| !word.is_empty())
+}
+
+fn find(names: &[(Scheme, &str)], word: &str) -> Option<Scheme> {
+    let is_called = |names: &str| names.split(' ').any(|name| name.eq_ignore_ascii_case(word));
+    names.iter().find(|(_, names)| is_called(names)).map(|(scheme, _)| *scheme)
+}
+
+/// Words of a line that the library has nothing for.
+pub(crate) fn missing(versions: &Versions) -> Vec<&str> {
+    let lists = [&versions.signatures, &versions.client_signatures].into_iter().flatten();
+    lists.flat_map(|text| words(text)).filter(|word| find(NAMES, word).is_none()).collect()
+}
+
+/// How one side may sign, the best first.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Allowed {
+    /// `None`: the line does not say.
+    named: Option<Vec<Scheme>>,
+    /// Nobody verifies it.
+    is_unverified: bool,
+}
+
+impl Allowed {
+    /// For a server.
+    pub(super) fn server(versions: &Versions, is_unverified: bool) -> Result<Self, String> {
+        Self::new(versions.signatures.as_deref(), is_unverified)
+    }
+
+    /// For a client with a certificate.
+    pub(super) fn client(versions: &Versions) -> Result<Self, String> {
+        Self::new(versions.client_signatures.as_deref().or(versions.signatures.as_deref()), false)
+    }
+
+    fn new(text: Option<&str>, is_unverified: bool) -> Result<Self, String> {
+        let Some(text) = text else { return Ok(Self { named: None, is_unverified }) };
+        let others = if is_unverified { UNVERIFIED } else { &[] };
+        let scheme = |word| find(NAMES, word).or_else(|| find(others, word));
+        let named: Vec<_> = words(text).filter_map(scheme).collect();
+        if named.is_empty() {
+            let has = "Ed25519, and ECDSA, RSA and RSA-PSS with SHA256, SHA384 and SHA512";
+            return Err(format!("sigalgs '{text}': the TLS library has none of them, only {has}"));
+        }
+        Ok(Self { named: Some(named), is_unverified })
+    }
+
+    /// What the other side is told.
+    pub(super) fn offer(&self) -> Vec<Scheme> {
+        self.named.clone().unwrap_or_else(|| {
+            let mut all = PROVIDER.signature_verification_algorithms.supported_schemes();
+            if self.is_unverified {
+                all.extend(UNVERIFIED.iter().map(|(scheme, _)| *scheme));
+            }
+            all
+        })
+    }
+
+    /// Whether the other side has kept to that: the library does not look.
+    pub(super) fn check(&self, scheme: Scheme) -> Result<(), Error> {
+        match self.named.as_ref().is_none_or(|named| named.contains(&scheme)) {
+            true => Ok(()),
+            false => Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into()),
+        }
+    }
+
+    /// A certificate whose key signs in no other way.
+    pub(super) fn limit(&self, whole: Arc<CertifiedKey>) -> Arc<CertifiedKey> {
+        let Some(schemes) = self.named.clone() else { return whole };
+        // With TLS 1.2 OpenSSL lets each curve sign with each hash. Here a curve has one, which must do then.
+        let is_ecdsa = |(scheme, names): &(Scheme, &str)| {
+            names.starts_with("ECDSA") && schemes.contains(scheme)
+        };
+        if whole.key.algorithm() == SignatureAlgorithm::ECDSA && NAMES.iter().any(is_ecdsa) {
+            return whole;
+        }
+        let chain = whole.cert.clone();
+        Arc::new(CertifiedKey::new(chain, Arc::new(Limited { whole, schemes })))
+    }
+}
+
+#[derive(Debug)]
+struct Limited {
+    /// Not the key alone: a certificate that is held is not checked again.
+    whole: Arc<CertifiedKey>,
+    schemes: Vec<Scheme>,
+}
+
+impl SigningKey for Limited {
+    fn choose_scheme(&self, offered: &[Scheme]) -> Option<Box<dyn Signer>> {
+        let mut shared = self.schemes.iter().filter(|scheme| offered.contains(scheme));
+        shared.find_map(|scheme| self.whole.key.choose_scheme(&[*scheme]))
+    }
+
+    fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
+        self.whole.key.public_key()
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        self.whole.key.algorithm()
+    }
+}
