@@ -8,7 +8,7 @@
 //! | `limit`, `table`, `pattern`, `variable`, `sessions` | what they do to other things |
 //! | `wait` | a pause between commands |
 //! | `acme` | certificates that authorities make |
-//! | `show`, `process` | what they only look at |
+//! | `show`, `process`, `sni` | what they only look at |
 //! | `order` | what operators may do to a server, here and on the statistics page |
 //! | `handover` | listening sockets for the process that comes after us (`haproxy -x`) |
 
@@ -29,6 +29,7 @@ mod process;
 mod server;
 mod sessions;
 mod show;
+mod sni;
 mod table;
 mod talk;
 mod ticket_keys;

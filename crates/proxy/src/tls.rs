@@ -46,7 +46,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
 
 pub use choice::Acceptor;
-pub(crate) use choice::only;
+pub(crate) use choice::{is_default, only, served_names};
 use judge::Judge;
 pub(crate) use judge::{has_answered, has_signed};
 use signature::Allowed;

@@ -9,7 +9,7 @@ use haproxy_cfg::model::bind::Level;
 use super::talk::{Session, Severity};
 use super::{
     Running, acme, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files, pem_texts,
-    process, server, sessions, show, table, ticket_keys, variable, wait,
+    process, server, sessions, show, sni, table, ticket_keys, variable, wait,
 };
 use crate::state::World;
 use pem_files::Kind;
@@ -168,6 +168,7 @@ static COMMANDS: &[Command] = &[
     command("show servers state", User, show::state, "[<backend>]", "the text for a server-state-file"),
     command("show sess", Operator, sessions::show, "[id|all] [<filter>]*", "who is being served; by older, frontend, backend or server"),
     command("show ssl providers", User, process::providers, "", "the library that does the cryptography"),
+    command("show ssl sni", User, sni::show, "[-f <frontend>] [-A] [-t <offset>]", "the certificate for each name, and when it expires"),
     command("show startup-logs", Operator, show::startup, "", "the warnings of the start"),
     command("show stat", User, show::statistics, "[domain <proxy|resolvers>] [desc|json|no-maint|typed|up]*", "the statistics, as CSV unless another format is named"),
     command("show table", User, table::show, "<table> [<filter>]*", "the stick tables, or the entries of one"),

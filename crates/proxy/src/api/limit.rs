@@ -10,17 +10,18 @@ use super::command::{Answer, Call, DENIED};
 use crate::accept;
 use crate::state::{Counters, NOBODY, ProxyState};
 
+/// Whether a word means the proxy or server with this number (`#3`) or name.
+pub(super) fn is_named(word: &str, id: u32, name: &str) -> bool {
+    word.strip_prefix('#').map_or(word == name, |number| number.parse() == Ok(id))
+}
+
 /// The frontend that a call names; the error is the answer.
 fn frontend(call: &Call<'_>) -> Result<Arc<ProxyState>, String> {
     match call.word(0) {
         "" => Err("A frontend name is expected.\n".to_owned()),
         name => {
-            let id = name.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
-            let is_named = |it: &&Arc<ProxyState>| {
-                it.config.kind.is_frontend()
-                    && (*it.config.name == *name || id == Some(it.config.id))
-            };
-            let found = call.world.proxies.iter().find(is_named);
+            let mut fronts = call.world.proxies.iter().filter(|it| it.config.kind.is_frontend());
+            let found = fronts.find(|it| is_named(name, it.config.id, &it.config.name));
             found.cloned().ok_or_else(|| "No such frontend.\n".to_owned())
         }
     }

@@ -7,6 +7,7 @@ use balance::health::{Event, Order as HealthOrder, parse_weight};
 use haproxy_cfg::model::server::{Host, Port, Server};
 
 use super::command::{Answer, Call};
+use super::limit::is_named;
 use super::order::{self, Order};
 use crate::state::{ProxyState, ServerState, Servers, World, lock};
 
@@ -30,16 +31,12 @@ pub(super) fn find_in(world: &World, word: &str) -> Result<Named, String> {
     let Some((backend, name)) = word.split_once('/').filter(|(_, name)| !name.is_empty()) else {
         return Err("Require 'backend/server'.\n".to_owned());
     };
-    let by = |wanted: &str, id: u32, name: &str| match wanted.strip_prefix('#') {
-        Some(number) => number.parse() == Ok(id),
-        None => wanted == name,
-    };
     let found = world.proxies.iter().position(|proxy| {
-        proxy.config.kind.is_backend() && by(backend, proxy.config.id, &proxy.config.name)
+        proxy.config.kind.is_backend() && is_named(backend, proxy.config.id, &proxy.config.name)
     });
     let at = found.ok_or("No such backend.\n")?;
     let proxy = &world.proxies[at];
-    let place = proxy.servers.iter().position(|it| by(name, it.config.id, &it.config.name));
+    let place = proxy.servers.iter().position(|it| is_named(name, it.config.id, &it.config.name));
     let place = place.ok_or("No such server.\n")?;
     let server = Arc::clone(&proxy.servers[place]);
     Ok(Named { at, proxy: Arc::clone(proxy), place, server })

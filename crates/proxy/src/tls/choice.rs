@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use haproxy_cfg::model::bind::{Certificate, OwnTls, ServerTls, Verify};
@@ -26,8 +26,6 @@ pub struct Acceptor {
     names: HashMap<String, Vec<Arc<Choice>>>,
     /// For everybody else; none with `strict-sni`.
     default: Vec<Arc<Choice>>,
-    /// The default's path without its kind of key, if there may be others.
-    bundle: Option<PathBuf>,
     /// `strict-sni`: the default is for nobody, but new certificates are made with its settings.
     strict: bool,
     /// For whom there is no certificate: the library tells them.
@@ -158,6 +156,30 @@ pub(crate) fn only(tls: &ServerTls, pem: &[u8]) -> Result<Arc<ServerConfig>, Str
     Ok(Arc::new(config))
 }
 
+/// The names that a certificate of a line is for, and those that it is not for, in lower case. `own`: it, as DER.
+pub(crate) fn served_names(certificate: &Certificate, own: &[u8]) -> (Vec<String>, Vec<String>) {
+    let mut names = match certificate.names.is_empty() {
+        true => x509::Certificate::parse(own).map(|it| it.hosts()).unwrap_or_default(),
+        false => certificate.names.iter().filter(|it| !it.starts_with('!')).cloned().collect(),
+    };
+    names.iter_mut().for_each(|name| name.make_ascii_lowercase());
+    let excluded = certificate.names.iter().filter_map(|name| name.strip_prefix('!'));
+    (names, excluded.map(str::to_ascii_lowercase).collect())
+}
+
+/// Whether the certificate at this place of a line is for clients that ask for no known name, but for `strict-sni`.
+pub(crate) fn is_default(tls: &ServerTls, place: usize) -> bool {
+    // With `site.pem.rsa` comes `site.pem.ecdsa`.
+    let bundle = |path: &Path| {
+        let kind = path.extension()?.to_str()?;
+        matches!(kind, "rsa" | "ecdsa" | "dsa").then(|| path.with_extension(""))
+    };
+    let (first, it) = (&tls.certificates[0], &tls.certificates[place]);
+    place == 0
+        || it.is_default
+        || bundle(&it.path).is_some_and(|own| Some(own) == bundle(&first.path))
+}
+
 impl Acceptor {
     /// From the settings of a `bind` line.
     ///
@@ -174,11 +196,11 @@ impl Acceptor {
         let issuer = issuer.transpose()?;
         let (names, default) = (HashMap::new(), Vec::new());
         let strict = tls.strict_sni;
-        let mut all = Self { names, default, bundle: None, strict, nobody, issuer, captured };
+        let mut all = Self { names, default, strict, nobody, issuer, captured };
         // Each line with options copies this. A list may have thousands, most of them with the same ones.
         let line = ServerTls { certificates: Vec::new(), ..tls.clone() };
         let mut bases = HashMap::<_, (&Arc<OwnTls>, Base)>::new();
-        for certificate in &tls.certificates {
+        for (place, certificate) in tls.certificates.iter().enumerate() {
             let named = |error: String| format!("{}: {error}", certificate.path.display());
             let settings = match &certificate.settings {
                 None => common.clone(),
@@ -190,7 +212,7 @@ impl Acceptor {
                     bases[&words].1.clone()
                 }
             };
-            all.add(certificate, settings).map_err(named)?;
+            all.add(certificate, settings, is_default(tls, place)).map_err(named)?;
         }
         if tls.certificates.is_empty() && !strict {
             return Err("no certificate: write 'crt'".to_owned());
@@ -198,32 +220,23 @@ impl Acceptor {
         Ok(all)
     }
 
-    fn add(&mut self, certificate: &Certificate, settings: Base) -> Result<(), String> {
+    fn add(
+        &mut self,
+        certificate: &Certificate,
+        settings: Base,
+        is_default: bool,
+    ) -> Result<(), String> {
         let (mut config, clients, signatures) = settings;
         let key = signatures.limit(held(certificate)?);
         let own: Arc<[u8]> = key.cert.first().map_or(&[][..], |der| der).into();
-        let (excluded, mut names): (Vec<_>, Vec<_>) =
-            certificate.names.iter().cloned().partition(|name| name.starts_with('!'));
-        if certificate.names.is_empty() {
-            names = x509::Certificate::parse(&own).map(|it| it.hosts()).unwrap_or_default();
-        }
+        let (names, excluded) = served_names(certificate, &own);
         config.cert_resolver = Arc::new(Only::new(&key, certificate.response.as_deref()));
-        let excluded = excluded.iter().map(|name| name[1..].to_ascii_lowercase()).collect();
         let (config, is_temporary) = (Arc::new(config), certificate.pem.is_empty());
         let choice = Arc::new(Choice { config, clients, own, key, excluded, is_temporary });
         for name in names {
-            self.names.entry(name.to_ascii_lowercase()).or_default().push(Arc::clone(&choice));
+            self.names.entry(name).or_default().push(Arc::clone(&choice));
         }
-        // With `site.pem.rsa` comes `site.pem.ecdsa`.
-        let bundle = |path: &Path| {
-            let kind = path.extension()?.to_str()?;
-            matches!(kind, "rsa" | "ecdsa" | "dsa").then(|| path.with_extension(""))
-        };
-        let bundle = bundle(&certificate.path);
-        if self.default.is_empty() || bundle.is_some() && bundle == self.bundle {
-            self.default.push(choice);
-            self.bundle = bundle;
-        } else if certificate.is_default {
+        if is_default {
             self.default.push(choice);
         }
         Ok(())
