@@ -56,9 +56,11 @@ struct Filter<'a> {
 
 impl<'a> Filter<'a> {
     /// A word that is not understood is an error: a script may end all sessions that it is shown.
-    fn read(world: &World, words: &'a [String]) -> Result<Self, String> {
+    fn read(world: &'a World, words: &'a [String]) -> Result<Self, String> {
         let mut filter = Self::default();
-        let named = |name: &'a str| world.proxies.iter().filter(move |it| *it.config.name == *name);
+        let proxies = || world.proxies.iter().map(|it| &*it.config);
+        let named =
+            |name: &'a str| proxies().filter(move |it| limit::is_named(name, it.id, &it.name));
         let mut words = words.iter().map(String::as_str);
         // These two choose no sessions.
         while let Some(word) = words.find(|word| !matches!(*word, "all" | "show-uri")) {
@@ -67,12 +69,12 @@ impl<'a> Filter<'a> {
                     filter.older = limit::time(age, "s").map_err(|_| "Invalid age.\n")?;
                 }
                 ("frontend", Some(name)) => {
-                    let found = named(name).find(|it| it.config.kind.is_frontend());
-                    filter.frontend = Some(found.map(|_| name).ok_or("No such frontend.\n")?);
+                    let found = named(name).find(|it| it.kind.is_frontend());
+                    filter.frontend = Some(found.map(|it| &*it.name).ok_or("No such frontend.\n")?);
                 }
                 ("backend", Some(name)) => {
-                    let found = named(name).find(|it| it.config.kind.is_backend());
-                    filter.backend = Some(found.map(|_| name).ok_or("No such backend.\n")?);
+                    let found = named(name).find(|it| it.kind.is_backend());
+                    filter.backend = Some(found.map(|it| &*it.name).ok_or("No such backend.\n")?);
                 }
                 ("server", Some(name)) => {
                     filter.server = Some(server::find_in(world, name)?.server);
