@@ -65,7 +65,7 @@ impl Position {
 pub enum Event {
     /// It wants everything, and gets it.
     Asked,
-    /// It has told everything that it knows; `true`: and knows all.
+    /// It has told everything that it knows or is going to tell; `true`: and knows all.
     Taught(bool),
     /// It has everything that we know.
     Learned,
@@ -92,6 +92,8 @@ pub struct Session {
     asks: bool,
     /// The other side was asked and has not told everything yet.
     learns: bool,
+    /// When it was asked, or has told an entry since.
+    progress: Time,
     /// See [`Self::hold_back`].
     holds_back: bool,
     /// See [`Self::has_caught_up`].
@@ -148,6 +150,7 @@ impl Session {
             teaching: Teaching::No,
             asks: false,
             learns: false,
+            progress: now,
             holds_back: false,
             has_caught_up: false,
             confirms: 0,
@@ -209,6 +212,11 @@ impl Session {
         let read = input.len() - rest.len();
         input.drain(..read);
         self.input = input;
+        // A program that only listens to tables may never answer, and nobody hears our changes while we wait.
+        if self.learns && !self.asks && now >= self.progress + PATIENCE {
+            self.learns = false;
+            self.events.push_back(Event::Taught(false));
+        }
         Ok(())
     }
 
@@ -278,6 +286,7 @@ impl Session {
     }
 
     fn learn(&mut self, counted: bool, timed: bool, body: &[u8], now: Time) -> Result<(), Fault> {
+        self.progress = now;
         let theirs = self.current.and_then(|number| self.theirs.get_mut(&number));
         let theirs = theirs.ok_or(Fault::Protocol("an entry of no table"))?;
         // Who shares another table under this name is left alone with it.
@@ -327,6 +336,7 @@ impl Session {
         let before = out.len();
         if std::mem::take(&mut self.asks) {
             Message::Ask.put(out);
+            self.progress = now;
         }
         for (number, theirs) in &mut self.theirs {
             if theirs.last != theirs.acknowledged.unwrap_or(0) {

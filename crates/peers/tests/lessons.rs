@@ -1,0 +1,55 @@
+//! How long a session waits for the other side to tell everything.
+
+use std::sync::Arc;
+
+use balance::Time;
+use balance::stick::{Key, KeyType, Settings, Table};
+use standfast_peers::{Event, Session, Shared};
+
+const HEARTBEAT: &[u8] = &[0, 4];
+
+fn at(seconds: u64) -> Time {
+    Time::from_millis(1000 * seconds)
+}
+
+/// A session about a table with so many entries.
+fn session(entries: u32) -> (Session, Arc<Table>) {
+    let table = Arc::new(Table::new(Settings::new(KeyType::Integer, 4000)));
+    table.share(std::task::Waker::noop());
+    for number in 0..entries {
+        table.touch(&Key::Integer(number), at(0));
+    }
+    let shared = Shared { name: "t".into(), table: Arc::clone(&table) };
+    (Session::new([shared].into(), &[], true, at(0)), table)
+}
+
+fn output(session: &mut Session, now: Time) -> Vec<u8> {
+    let mut out = Vec::new();
+    session.poll_output(true, now, &mut out);
+    out
+}
+
+#[test]
+fn who_only_listens_is_not_waited_for_and_hears_changes() {
+    let ((mut ours, _), (mut listener, heard)) = (session(1), session(0));
+    ours.ask();
+    listener.handle(&output(&mut ours, at(0)), at(0)).unwrap();
+    ours.handle(HEARTBEAT, at(3)).unwrap();
+    assert_eq!(ours.poll_event(), None);
+    ours.handle(HEARTBEAT, at(6)).unwrap();
+    assert_eq!(ours.poll_event(), Some(Event::Taught(false)));
+    listener.handle(&output(&mut ours, at(6)), at(6)).unwrap();
+    assert_eq!(heard.len(at(6)), 1);
+}
+
+#[test]
+fn a_slow_lesson_has_all_the_time_that_it_needs() {
+    let ((mut ours, learned), (mut teacher, _)) = (session(0), session(2000));
+    ours.ask();
+    teacher.handle(&output(&mut ours, at(0)), at(0)).unwrap();
+    let end = (1..100).map(|step| at(4 * step)).find_map(|now| {
+        ours.handle(&output(&mut teacher, now), now).unwrap();
+        ours.poll_event()
+    });
+    assert_eq!((end, learned.len(at(400))), (Some(Event::Taught(true)), 2000));
+}
