@@ -195,6 +195,8 @@ pub struct Process {
     pub servers_are_known: AtomicBool,
     /// Rings when a script has registered a task.
     pub new_tasks: tokio::sync::Notify,
+    /// Scripts for which nobody waits for that any more.
+    pub(crate) ended_tasks: crate::script::task::Ended,
     /// What it did in the last second.
     pub activity: crate::activity::Activity,
     /// Who is being served.

@@ -105,6 +105,10 @@ impl Host for Stage<'_> {
             "log" => self.log(&args),
             "task" => {
                 self.world.process.new_tasks.notify_waiters();
+                // Tasks that register each other would never end.
+                if !matches!(self.about, About::Nothing) {
+                    super::task::resume(self.world);
+                }
                 Ok(Vec::new())
             }
             "wake time" => {

@@ -1,18 +1,55 @@
 //! `core.register_task`: scripts that belong to no connection. They have a thread of their own, which ends
-//! with their configuration.
+//! with their configuration, and begins again for a task of a request that still goes by that.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use lua::{Datum, Driven, Scripts, Step};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::host::{About, Stage};
 use super::wait::Waits;
 use super::{complain, have_same_scripts, socket};
-use crate::state::World;
+use crate::state::{World, lock};
+
+/// How long tasks that were registered while the proxy ran may outlive their configuration. Most of them finish the
+/// work of a request, but some never end.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Former configurations whose thread takes no more tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Ended(Mutex<Vec<(Weak<Scripts>, Weak<World>)>>);
+
+impl Ended {
+    fn add(&self, scripts: &Arc<Scripts>, world: &Arc<World>) {
+        let mut all = lock(&self.0);
+        all.retain(|(_, world)| world.strong_count() > 0);
+        all.push((Arc::downgrade(scripts), Arc::downgrade(world)));
+    }
+
+    fn take(&self, scripts: &Arc<Scripts>) -> Option<Arc<World>> {
+        let mut all = lock(&self.0);
+        let place = all.iter().position(|(it, _)| it.as_ptr() == Arc::as_ptr(scripts))?;
+        all.swap_remove(place).1.upgrade()
+    }
+}
 
 /// Begins the tasks of a configuration.
 pub(crate) fn begin(world: &Arc<World>) {
+    start(world, true);
+}
+
+/// A request has registered a task. If it is from before a reload, nobody may be there to run that.
+pub(super) fn resume(world: &World) {
+    let scripts = world.config.global.scripts.as_ref();
+    if let Some(world) = scripts.and_then(|scripts| world.process.ended_tasks.take(scripts)) {
+        start(&world, false);
+    }
+}
+
+/// `is_first`: the tasks that wait are those of the files.
+fn start(world: &Arc<World>, is_first: bool) {
     let Some(scripts) = world.config.global.scripts.clone() else { return };
     let world = Arc::clone(world);
     let thread = std::thread::Builder::new().name("lua".to_owned());
@@ -20,7 +57,7 @@ pub(crate) fn begin(world: &Arc<World>) {
         Ok(runtime) => {
             runtime.block_on(async {
                 tokio::select! {
-                    () = tasks(world, &scripts) => {}
+                    () = tasks(world, &scripts, is_first) => {}
                     () = socket::end_forgotten(&scripts) => {}
                 }
             });
@@ -36,20 +73,35 @@ pub(crate) fn begin(world: &Arc<World>) {
 }
 
 /// Runs tasks until other scripts are in force, and no request can be waiting for these.
-async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>) {
+async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>, is_first: bool) {
     let process = Arc::clone(&world.process);
+    let (mut of_files, mut later) = (JoinSet::new(), JoinSet::new());
+    if is_first {
+        spawn(&world, scripts, &mut of_files);
+    }
     loop {
         let registered = process.new_tasks.notified();
-        for run in scripts.tasks() {
-            let world = Arc::clone(&world);
-            tokio::task::spawn_local(run.drive(async |run| task(run, world).await));
-        }
-        let _ = tokio::time::timeout(Duration::from_secs(1), registered).await;
+        spawn(&world, scripts, &mut later);
+        let _ = timeout(Duration::from_secs(1), registered).await;
         match process.newer(&world) {
             Some(now) if have_same_scripts(&world, &now) => world = now,
-            Some(_) if !scripts.are_called() => return,
+            Some(_) if !scripts.are_called() => break,
             _ => {}
         }
+    }
+    drop(of_files);
+    // In this order no task of a request is left without a thread.
+    process.ended_tasks.add(scripts, &world);
+    spawn(&world, scripts, &mut later);
+    let _ = timeout(GRACE, later.join_all()).await;
+}
+
+/// Adds the tasks that wait to those that run.
+fn spawn(world: &Arc<World>, scripts: &Scripts, running: &mut JoinSet<()>) {
+    while running.try_join_next().is_some() {}
+    for run in scripts.tasks() {
+        let world = Arc::clone(world);
+        running.spawn_local(run.drive(async |run| task(run, world).await));
     }
 }
 
