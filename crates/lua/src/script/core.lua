@@ -161,6 +161,7 @@ function core.tokenize(text, separators, noblank)
 end
 
 function core.get_info() return call("info") end
+function core.get_var(name) return call("process variable", name) end
 
 -- Events ------------------------------------------------------------------------------------------
 

@@ -116,6 +116,12 @@ impl Host for Stage<'_> {
                 Ok(Vec::new())
             }
             "environment" => Ok(vec![self.world.variable(&args.text(0)?).into()]),
+            "process variable" => {
+                let name = Name::parse(&args.text(0)?).filter(|it| it.scope == Scope::Process);
+                let value =
+                    name.and_then(|it| lock(&self.world.process.variables).get(&it).cloned());
+                Ok(vec![value.map_or(Datum::Nil, |value| as_configured(self.world, value))])
+            }
             // Files are read while the configuration is: here there may be none.
             "file" => Ok(vec![Datum::Nil]),
             "info" => Ok(vec![figures(stats::output::txn(self.world))]),
@@ -342,6 +348,14 @@ pub(crate) fn forget_former(world: &World) {
         .with_borrow_mut(|all| all.retain(|(generation, ..), _| *generation >= world.generation));
 }
 
+/// A value for scripts, by `tune.lua.bool-sample-conversion`.
+fn as_configured(world: &World, value: Value<'_>) -> Datum {
+    match value {
+        Value::Bool(yes) if world.config.global.lua_booleans => Datum::Bool(yes),
+        value => datum(value),
+    }
+}
+
 /// Questions about a connection.
 fn look(
     world: &World,
@@ -353,8 +367,7 @@ fn look(
     let proxy = proxy.or(inputs.backend).unwrap_or(inputs.frontend);
     let found = |found: Option<Value<'_>>, as_text: bool| match found {
         Some(value) if as_text => Datum::Text(value.into_bytes().into_owned()),
-        Some(Value::Bool(yes)) if world.config.global.lua_booleans => Datum::Bool(yes),
-        Some(value) => datum(value),
+        Some(value) => as_configured(world, value),
         None if as_text => "".into(),
         None => Datum::Nil,
     };
