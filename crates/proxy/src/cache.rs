@@ -93,6 +93,8 @@ pub(crate) struct Object {
     modified: u64,
     /// The proxies that it came through and that ask a service who may have it.
     guards: Vec<Guard>,
+    /// If there are any: a digest of the names by which its request called the site.
+    site: Option<Key>,
     claim: Claim,
 }
 
@@ -159,6 +161,7 @@ impl Cache {
         let object = Object {
             modified: policy::modified(&head, now),
             guards: Vec::new(),
+            site: None,
             head,
             body: Vec::new(),
             framing: Framing::None,
@@ -203,10 +206,10 @@ impl Copying {
         self.make_room(length);
     }
 
-    /// Only requests that pass all of these will find it.
-    fn guarded_by(mut self, guards: Vec<Guard>) -> Self {
+    /// Only requests that pass all of these, and call the site alike, will find it.
+    fn guarded_by(mut self, guards: Vec<Guard>, site: Option<Key>) -> Self {
         if let Some(object) = &mut self.object {
-            object.guards = guards;
+            (object.guards, object.site) = (guards, site);
         }
         self
     }

@@ -27,6 +27,8 @@ use crate::transaction::Transaction;
 #[derive(Debug)]
 pub(crate) struct Visit {
     key: Key,
+    /// See [`site`].
+    site: Option<Key>,
     accepts: Option<Accepts>,
     purpose: Purpose,
     /// The answer, and the cache that had it.
@@ -47,7 +49,7 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
         return;
     };
     let request = &txn.request;
-    let key = policy::key(request);
+    let (key, site) = (policy::key(request), site(txn));
     let accepts = cache.settings.varies.then(|| Accepts::of(request));
     let mut found = None;
     if matches!(purpose, Purpose::Read { answer: true, .. }) {
@@ -58,7 +60,10 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
         count(lookups);
         // What is found goes to the client past the `auth-request` of other frontends, and of backends that are not chosen yet.
         let is_passed = |guard: &Guard| guards(txn).any(|it| it == *guard);
-        let object = cache.find(&key, accepts).filter(|it| it.guards.iter().all(is_passed));
+        let is_open = |it: &Arc<Object>| {
+            it.guards.is_empty() || it.site == site && it.guards.iter().all(is_passed)
+        };
+        let object = cache.find(&key, accepts).filter(is_open);
         found = object.map(|object| (Arc::clone(cache), object));
         if found.is_some() {
             count(hits);
@@ -66,7 +71,7 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
         // What another cache has for the same request still counts.
         found = found.or_else(|| before.filter(|it| it.key == key)?.found);
     }
-    txn.visit = Some(Box::new(Visit { key, accepts, purpose, found, copies: Vec::new() }));
+    txn.visit = Some(Box::new(Visit { key, site, accepts, purpose, found, copies: Vec::new() }));
 }
 
 /// `cache-store`
@@ -80,7 +85,7 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
             let copy = cache.copy(visit.key, visit.accepts, &txn.response, now);
-            visit.copies.extend(copy.map(|copy| copy.guarded_by(guards)));
+            visit.copies.extend(copy.map(|copy| copy.guarded_by(guards, visit.site)));
         }
         _ => {}
     }
@@ -95,6 +100,15 @@ fn guards(txn: &Transaction) -> impl Iterator<Item = Guard> {
     proxies
         .filter(|it| it.request_rules.iter().any(|it| matches!(it.action, Action::AskService(_))))
         .map(|it| (it.kind, Arc::clone(&it.name)))
+}
+
+/// Behind a guard: a digest of `Host` and SNI. The rule's condition may go by them, and the key does not hold them: who
+/// asks for the same URL by other names would be spared the question.
+fn site(txn: &Transaction) -> Option<Key> {
+    guards(txn).next()?;
+    let host = txn.request.get(b"host").unwrap_or_default();
+    let sni = txn.client.tls.as_ref().and_then(|it| it.sni.as_deref()).unwrap_or_default();
+    Some(policy::digest(&[host, b"\n", sni.as_bytes()]))
 }
 
 impl Transaction {
