@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use balance::hash::digest;
-use haproxy_cfg::model::proxy::BackendChoice;
+use haproxy_cfg::model::proxy::{BackendChoice, Kind};
 use haproxy_cfg::model::{Config, Proxy};
 use sample::Condition;
 
@@ -56,7 +56,9 @@ fn lines(config: &Config) -> impl Iterator<Item = Route<'_>> {
                 BackendChoice::Named(to) => (to.text(), Some(digest((to.text(), whom)))),
             }
         });
-        let all = switches.chain(front.default_backend.map(|to| (name_of(to), None)));
+        // A `listen` section has servers of its own for the rest.
+        let own = (front.kind == Kind::Listen).then_some(&*front.name);
+        let all = switches.chain(front.default_backend.map(name_of).or(own).map(|to| (to, None)));
         let mut seen = HashSet::new();
         let reached = all.filter(move |(_, whom)| !seen.contains(&None) && seen.insert(*whom));
         reached.map(|(to, whom)| Route { from: Some(&front.name), to, whom })
