@@ -27,6 +27,15 @@ pub(super) fn is_disabled(world: &World, server: &ServerState) -> bool {
     with_tracked(world, server).any(|it| it.config.disabled)
 }
 
+/// The backends and names of the servers that it tracks, directly or not.
+fn tracks<'a>(
+    world: &'a World,
+    server: &'a ServerState,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let lines = with_tracked(world, server).filter_map(|it| it.config.track.as_ref());
+    lines.map(|(backend, name)| (&**backend, &**name))
+}
+
 /// A backend that both configurations have.
 pub(super) struct Reloaded<'a> {
     before: &'a World,
@@ -41,7 +50,7 @@ impl<'a> Reloaded<'a> {
         Some(Self { before, old: before.backend(&new.config.name)?, now, new })
     }
 
-    /// Whether the file has the same servers as before, at the same places and in the same roles.
+    /// Whether the file has the same servers as before, at the same places, in the same roles, and tracking the same ones.
     pub(super) fn offers_the_same(&self) -> bool {
         let mut pairs = self.old.servers.iter().zip(&self.new.servers);
         self.old.servers.len() == self.new.servers.len()
@@ -49,6 +58,7 @@ impl<'a> Reloaded<'a> {
                 new.is(old)
                     && Role::of(self.before, old) == Role::of(self.now, new)
                     && old.config.address == new.config.address
+                    && tracks(self.before, old).eq(tracks(self.now, new))
             })
     }
 
