@@ -147,14 +147,15 @@ pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     let Some(told) = told else { return };
     let states = States::of(&world.config);
     let told = States::parse(told);
-    let lost = told.serving().filter_map(|[backend, name]| {
-        world.backend(backend).filter(|it| it.server(name).is_none()).map(|_| backend)
+    let lost = told.serving().filter_map(|([backend, name], is_backup)| {
+        let proxy = world.backend(backend).filter(|it| it.server(name).is_none())?;
+        let had = if is_backup { Service::Backups } else { Service::Active };
+        Some((backend, proxy, had))
     });
-    let lost: HashSet<_> = lost.collect();
-    let missed = backends(world).filter(|it| lost.contains(&*it.config.name));
     // All are found first, as there.
-    let missed: Vec<_> = missed.filter(|it| Service::of(world, it) < Service::Active).collect();
-    for proxy in missed {
+    let missed = lost.filter(|(_, proxy, had)| Service::of(world, proxy) < *had);
+    let missed: HashSet<_> = missed.map(|(backend, ..)| backend).collect();
+    for proxy in backends(world).filter(|it| missed.contains(&*it.config.name)) {
         for server in unsaved(&states, proxy) {
             call_back(world, proxy, server);
             call_back_tracked(world, &states, server);

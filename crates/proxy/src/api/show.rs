@@ -240,7 +240,7 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
 
 /// What a process knows of its servers, for the next one: see [`crate::restore`].
 pub(crate) fn states(world: &World) -> String {
-    let mut out = format!("1\n{STATE_HEADER} configured own configured_port ordered_ssl\n");
+    let mut out = format!("1\n{STATE_HEADER} configured own configured_port ordered_ssl backup\n");
     for proxy in &world.proxies {
         for (place, server) in proxy.servers.iter().enumerate() {
             let seat = PoolView::of_server(proxy, place);
@@ -252,8 +252,9 @@ pub(crate) fn states(world: &World) -> String {
             let own = lock(&server.health).own_bits();
             let port = first_port(&server.config);
             let tls = u8::from(server.config.is_tls_ordered);
+            let backup = u8::from(server.config.backup);
             // Writing to a string cannot fail.
-            let _ = writeln!(out, " {} {own} {port} {tls}", configured(&server.config));
+            let _ = writeln!(out, " {} {own} {port} {tls} {backup}", configured(&server.config));
         }
     }
     out
