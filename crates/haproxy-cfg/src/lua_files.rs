@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use findings::source::Span;
 use lua::{Datum, Function, Kind, Scripts};
-use sample::pattern::{Reference, Which};
+use sample::pattern::Reference;
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
@@ -116,7 +116,7 @@ pub fn change_list(lists: &[Arc<Reference>], args: &[Datum]) -> Result<(), Strin
         // As in HAProxy a key that the list cannot use is passed over: an error would end the task that feeds it.
         match &*what {
             "add" => drop(list.ensure(&key, None)),
-            "delete" => drop(list.remove(Which::Key(&key))),
+            "delete" => list.discard(&key),
             _ => drop(list.ensure(&key, Some(&text(3)?))),
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use findings::Severity;
-use sample::pattern::{Reference, Which};
+use sample::pattern::Reference;
 use sample::raw::hide;
 
 use super::edit::edit;
@@ -85,7 +85,7 @@ fn delete(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Action, Faul
     edit(move |message| {
         let key = message.text(&key);
         for list in target.lists() {
-            list.remove(Which::Key(&hide(&key)));
+            list.discard(&hide(&key));
         }
         Ok(())
     })

@@ -35,8 +35,8 @@ struct State {
     views: Vec<Arc<View>>,
     /// What converters make of its values.
     kinds: Vec<Type>,
-    /// A rule or a script has added an entry.
-    has_learned: bool,
+    /// A rule or a script has added or removed an entry.
+    is_changed_by_rule: bool,
 }
 
 /// A list as one matching method sees it.
@@ -175,11 +175,11 @@ impl Reference {
         self.view(Method::Ip, false).is_ok()
     }
 
-    /// [`Self::digest`] of the patterns that orders have left it with. Where rules add some, as to a list of bans, any
+    /// [`Self::digest`] of the patterns that orders have left it with. Where rules change it, as a list of bans, any
     /// client may have changed it: it counts as it was read.
     pub fn present_digest(&self) -> u64 {
         let state = self.state();
-        let is_ordered = !state.has_learned
+        let is_ordered = !state.is_changed_by_rule
             && state.views.iter().any(|view| view.changed.load(Ordering::Acquire));
         drop(state);
         if !is_ordered {
@@ -240,7 +240,7 @@ impl Reference {
         let mut state = self.state();
         let known = state.entries.find(Which::Key(key));
         if known.is_empty() {
-            state.has_learned = true;
+            state.is_changed_by_rule = true;
             // Each entry of a map has a value that `set-map` can change.
             return state.add(key, value.or(self.is_map.then_some("")));
         }
@@ -249,6 +249,13 @@ impl Reference {
             known.iter().for_each(|entry| entry.set(value));
         }
         Ok(())
+    }
+
+    /// Sees to it that there is no such entry (`del-acl` and `del-map` in rules).
+    pub fn discard(&self, key: &str) {
+        if self.remove(Which::Key(key)) > 0 {
+            self.state().is_changed_by_rule = true;
+        }
     }
 
     /// Removes entries; returns how many there were (`del acl`).
