@@ -324,6 +324,7 @@ impl Master {
         }
         if !self.has_served && self.return_to_former() {
             self.is_behind = true;
+            orders::confirm(&self.overview, Err(BEHIND));
             orders::lock(&self.overview).reloads.1 += 1;
             self.tell_refusal(format!("{BEHIND}; the log says why"));
             crate::systemd::status(BEHIND);
