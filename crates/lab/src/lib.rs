@@ -40,7 +40,7 @@ pub mod vm;
 pub mod voice;
 pub mod watch;
 
-pub use enclosure::{enclosed, enter, enter_known_as, rootless};
+pub use enclosure::{enclosed, enter, enter_known_as, protect_system, rootless};
 pub use namespace::Namespace;
 pub use topology::{Clock, Lab, Plan};
 

@@ -57,6 +57,7 @@ fn play_own(files: &[PathBuf]) -> u8 {
         }
     };
     told(this_program().and_then(|this| {
+        lab::protect_system()?;
         let subjects = [&this, &this];
         lab::interactive::run_own(&own, &about, subjects, &mut stdin().lock(), &mut stdout())
     }))

@@ -1,6 +1,7 @@
 //! `standfast lab FILE…`: somebody's own files, with interfaces and addresses that are not the laboratory's.
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -47,14 +48,20 @@ fn own_files_run_in_the_laboratory() {
         ("lb1.cfg", PROXY.to_owned()),
         ("lb2.cfg", PROXY.to_owned()),
     ];
-    for (name, text) in &files {
-        std::fs::write(folder.path().join(name), text).unwrap();
+    let said = play(folder.path(), &files);
+    assert!(said.contains("ens18 is eth0 there."), "{said}");
+}
+
+/// Runs the laboratory until n1 has the address. Returns what it has said.
+fn play(folder: &Path, files: &[(&str, String)]) -> String {
+    for (name, text) in files {
+        std::fs::write(folder.join(name), text).unwrap();
     }
     let lab = Command::new(env!("CARGO_BIN_EXE_standfast"))
         .arg("lab")
-        .args(files.each_ref().map(|(name, _)| name))
-        .current_dir(folder.path())
-        .env("XDG_RUNTIME_DIR", folder.path())
+        .args(files.iter().map(|(name, _)| name))
+        .current_dir(folder)
+        .env("XDG_RUNTIME_DIR", folder)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -75,9 +82,29 @@ fn own_files_run_in_the_laboratory() {
         }
         said += &(line + "\n");
     }
-    assert!(said.contains("ens18 is eth0 there."), "{said}");
     let _ = input.write_all(b"quit\n");
     assert!(lab.0.wait().unwrap().success());
+    said
+}
+
+#[test]
+fn own_scripts_cannot_change_the_machine() {
+    // Not in /tmp, of which each node has its own.
+    let folder = tempfile::tempdir_in("/var/tmp").unwrap();
+    let state = folder.path().join("state");
+    // A check that fails, and so keeps the address away, until the script has tried.
+    let script = format!(
+        "vrrp_script tries {{\n script \"/bin/sh -c 'touch {}; true'\"\n user root\n init_fail\n}}\n",
+        state.display()
+    );
+    let tracks = "track_script {\n tries\n }\n virtual_ipaddress";
+    let node = |text: String| script.clone() + &text.replace("virtual_ipaddress", tracks);
+    play(
+        folder.path(),
+        &[("lb1.conf", node(vrrp(11, 12, 150))), ("lb2.conf", node(vrrp(12, 11, 100)))],
+    );
+    assert!(!state.exists());
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2, "the register is removed");
 }
 
 /// The register may be in /tmp. Whoever has prepared it would choose the `sh` that root runs.
