@@ -108,9 +108,13 @@ fn lost_gateways() -> Vec<IpAddr> {
     gateways
 }
 
+/// Whether this is a virtual IP that the machine must not have by itself: its owner does.
+fn is_only_virtual(model: &Model, ip: IpAddr) -> bool {
+    let mut borrowers = model.vrrp.iter().filter(|it| !it.is_owner());
+    borrowers.any(|it| it.all_addresses().any(|it| it.ip() == ip))
+}
+
 fn interface(link: &Link, addresses: &[netlink::Address], model: &Model) -> Interface {
-    let is_virtual =
-        |ip: IpAddr| model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip() == ip);
     let is_loopback = link.flags.contains(LinkFlags::LOOPBACK);
     // On the loopback interface a virtual IP is one of direct routing.
     let own = addresses.iter().filter(|it| it.ifindex == link.index && it.proto != ADDRESS_PROTO);
@@ -121,7 +125,7 @@ fn interface(link: &Link, addresses: &[netlink::Address], model: &Model) -> Inte
         is_loopback,
         has_multicast: link.flags.contains(MULTICAST),
         addresses: own
-            .filter(|it| is_loopback || !is_virtual(it.ip))
+            .filter(|it| is_loopback || !is_only_virtual(model, it.ip))
             .map(|it| Network::new(it.ip, it.prefix_len))
             .collect(),
         bond: system::bond(&link.name),
@@ -233,6 +237,7 @@ fn duplicates(model: &Model, links: &[Link], addresses: &[netlink::Address], fac
                 let here = addresses.iter().find(|it| it.ip == IpAddr::V4(ip));
                 let by_hand = here
                     .filter(|it| is_marked && it.ifindex == link.index && it.proto != ADDRESS_PROTO)
+                    .filter(|it| is_only_virtual(model, it.ip))
                     .map(|it| Network::new(it.ip, it.prefix_len));
                 let (is_ours, interface) = (here.is_some(), link.name.clone());
                 facts.answers.push(Answer { address: ip, interface, is_ours, by_hand, others });

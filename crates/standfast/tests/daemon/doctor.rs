@@ -22,6 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_proxy_with_a_thread_that_stands_still", stalled),
     ("a_master_without_its_proxy", missing),
     ("a_master_whose_proxy_was_stopped", stopped),
+    ("an_owner_keeps_its_address", owner),
     ("a_healthy_machine", healthy),
 ];
 
@@ -218,6 +219,17 @@ fn stopped(stage: &mut Stage) {
     assert!(is_told().is_some(), "{}", top());
     let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
     assert!(wait_until(LIMIT, || is_told().is_none().then_some(())).is_some(), "{}", top());
+}
+
+fn owner(stage: &mut Stage) {
+    let config = CONFIG.replace("priority 200", "priority 255").replace(".100/24", ".1/24");
+    stage.write(PATH, &config);
+    stage.launch(&config, &[]);
+    stage.wait_advert();
+    stage.lab.node(2).command("ip address add 198.51.100.1/32 dev eth0").expect("a second MASTER");
+    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(said.contains("duplicate-address"), "{said}");
+    assert!(!said.contains("address del") && !said.contains("no-address"), "{said}");
 }
 
 fn healthy(stage: &mut Stage) {
