@@ -17,7 +17,7 @@ use keepalived_conf::checks::{Environment as _, ScriptProblem, commands_of};
 use keepalived_conf::model::announcement::ANNOUNCED;
 use keepalived_conf::model::{Address, Family, Instance, Model, Network};
 use netlink::nftables::{Place, Ruleset};
-use netlink::{ADDRESS_PROTO, Kernel as _, KernelError, Link, LinkFlags, Netlink};
+use netlink::{ADDRESS_PROTO, Kernel as _, KernelError, Link, LinkFlags, LinkKind, Netlink};
 
 use super::system;
 use crate::client;
@@ -204,6 +204,9 @@ fn needs_root(error: &str) -> String {
 /// Asks the network who has the virtual IPs, and the own addresses beside them.
 fn duplicates(model: &Model, links: &[Link], addresses: &[netlink::Address], facts: &mut Facts) {
     let used: Vec<&str> = model.vrrp.iter().filter_map(|it| it.interface.as_deref()).collect();
+    if model.vrrp.iter().flat_map(Instance::all_addresses).any(|it| it.ip().is_ipv6()) {
+        facts.unseen.push(("duplicate addresses", "those of IPv6".to_owned()));
+    }
     // Whether it can be seen which addresses are those of the daemon.
     let is_marked = facts.kernel >= Some(doctor::machine::MARKS)
         && facts.programs.iter().any(|it| it.role == "keepalived" && it.is_ours);
@@ -229,12 +232,19 @@ fn duplicates(model: &Model, links: &[Link], addresses: &[netlink::Address], fac
             }
         };
         for ip in asked {
+            let here = addresses.iter().find(|it| it.ip == IpAddr::V4(ip));
+            // Our VMAC does not hear what its parent asks: who answers with its MAC is another MASTER.
+            let is_vmac = |it: &Link| {
+                it.kind == LinkKind::Macvlan
+                    && it.parent == Some(link.index)
+                    && here.is_some_and(|here| here.ifindex == it.index)
+            };
             // A machine with two interfaces in one network answers itself.
-            let is_here = |mac: &[u8; 6]| links.iter().any(|it| it.hw_address == *mac);
+            let is_here =
+                |mac: &[u8; 6]| links.iter().any(|it| it.hw_address == *mac && !is_vmac(it));
             let of_it = answers.iter().filter(|(address, mac)| *address == ip && !is_here(mac));
             let others: Vec<String> = of_it.map(|(_, mac)| shown(mac)).collect();
             if !others.is_empty() {
-                let here = addresses.iter().find(|it| it.ip == IpAddr::V4(ip));
                 let by_hand = here
                     .filter(|it| is_marked && it.ifindex == link.index && it.proto != ADDRESS_PROTO)
                     .filter(|it| is_only_virtual(model, it.ip))

@@ -23,6 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_master_without_its_proxy", missing),
     ("a_master_whose_proxy_was_stopped", stopped),
     ("an_owner_keeps_its_address", owner),
+    ("two_masters_that_cannot_be_told_apart", twins),
     ("a_healthy_machine", healthy),
 ];
 
@@ -230,6 +231,22 @@ fn owner(stage: &mut Stage) {
     let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
     assert!(said.contains("duplicate-address"), "{said}");
     assert!(!said.contains("address del") && !said.contains("no-address"), "{said}");
+}
+
+fn twins(stage: &mut Stage) {
+    stage.write(PATH, &CONFIG.replace("198.51.100.100/24", "2001:db8::100/64"));
+    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(said.contains("not examined: duplicate addresses"), "{said}");
+    stage.start(&CONFIG.replace("version 3", "version 3\n use_vmac"));
+    assert!(errors(stage).is_empty());
+    for line in [
+        "ip link add twin link eth0 address 00:00:5e:00:01:33 up type macvlan",
+        "ip address add 198.51.100.100/32 dev twin",
+        "sysctl -w net.ipv4.conf.eth0.arp_ignore=1",
+    ] {
+        stage.lab.node(2).command(line).expect(line);
+    }
+    assert_eq!(errors(stage), ["duplicate-address"]);
 }
 
 fn healthy(stage: &mut Stage) {
