@@ -195,6 +195,8 @@ pub struct Program {
     pub service: Option<String>,
     /// A configuration file of its command line that does not exist any more.
     pub lost_file: Option<PathBuf>,
+    /// Where it listens for TCP.
+    pub listens: Vec<SocketAddr>,
     /// Descriptors in use, and how many it may use.
     pub descriptors: Option<(u64, u64)>,
 }

@@ -1,5 +1,8 @@
 //! Daemons that get in each other's way, and scripts.
 
+use std::net::SocketAddr;
+
+use super::facts::Program;
 use super::{Complaint, Facts, Subject};
 
 /// The service of the original program, and ours.
@@ -89,6 +92,25 @@ fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
     );
 }
 
+/// The process of the original that is in our way, where `first` is one of the original. A HAProxy that listens
+/// elsewhere than ours has a task of its own, such as a database's.
+fn rival<'a>(facts: &'a Facts, first: &'a Program) -> Option<&'a Program> {
+    let of = |is_ours| {
+        let all =
+            facts.programs.iter().filter(move |it| it.role == "haproxy" && it.is_ours == is_ours);
+        all.flat_map(|program| program.listens.iter().map(move |at| (program, at)))
+    };
+    if first.role != "haproxy" || of(true).next().is_none() || of(false).next().is_none() {
+        return Some(first);
+    }
+    let is_shared = |one: &SocketAddr, other: &SocketAddr| {
+        let is_any = one.ip().is_unspecified() || other.ip().is_unspecified();
+        one.port() == other.port() && (is_any || one.ip() == other.ip())
+    };
+    let shared = of(false).find(|(_, at)| of(true).any(|(_, ours)| is_shared(at, ours)));
+    shared.map(|(program, _)| program)
+}
+
 pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let facts = subject.facts;
     absent(facts, found);
@@ -99,7 +121,9 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         let running = |is_ours| {
             facts.programs.iter().find(move |it| it.role == original && it.is_ours == is_ours)
         };
-        if let (Some(theirs), Some(ours)) = (running(false), running(true)) {
+        if let (Some(theirs), Some(ours)) = (running(false), running(true))
+            && let Some(theirs) = rival(facts, theirs)
+        {
             let why = if original == "keepalived" {
                 "Both hold the same addresses: each takes away or puts back what the other does."
             } else {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::io::{BufRead as _, BufReader, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -306,8 +306,40 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
         is_replaced: is_replaced(&file),
         service,
         lost_file,
+        listens: if role == "haproxy" { listens(&folder) } else { Vec::new() },
         descriptors: used.zip(most),
     })
+}
+
+/// Where the process of this folder in /proc listens for TCP.
+fn listens(folder: &Path) -> Vec<SocketAddr> {
+    const LISTENING: &str = "0A";
+    let descriptors = fs::read_dir(folder.join("fd")).into_iter().flatten().flatten();
+    let own: BTreeSet<PathBuf> = descriptors.flat_map(|it| fs::read_link(it.path())).collect();
+    let of_table = |name| {
+        let file = fs::File::open(folder.join(name)).into_iter();
+        let lines = file.flat_map(|it| BufReader::new(it).lines().map_while(Result::ok)).skip(1);
+        // The kernel lists them before the connections, which may be many.
+        lines.take_while(|line| line.split_whitespace().nth(3) == Some(LISTENING))
+    };
+    let of_line = |line: String| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let socket = PathBuf::from(format!("socket:[{}]", fields.get(9)?));
+        socket_address(fields.get(1).filter(|_| own.contains(&socket))?)
+    };
+    ["net/tcp", "net/tcp6"].into_iter().flat_map(of_table).filter_map(of_line).collect()
+}
+
+/// `0100007F:0050`: the address is in words of the machine's byte order.
+fn socket_address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    let word = |at| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+    let bytes = (0..ip.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let ip = match <[u8; 4]>::try_from(&*bytes) {
+        Ok(bytes) => IpAddr::from(bytes),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 /// Whether a running program, as the kernel names it, was deleted, and another file has its name.

@@ -24,6 +24,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_master_whose_proxy_was_stopped", stopped),
     ("an_owner_keeps_its_address", owner),
     ("two_masters_that_cannot_be_told_apart", twins),
+    ("another_proxy_with_a_task_of_its_own", neighbour),
     ("a_healthy_machine", healthy),
 ];
 
@@ -247,6 +248,43 @@ fn twins(stage: &mut Stage) {
         stage.lab.node(2).command(line).expect(line);
     }
     assert_eq!(errors(stage), ["duplicate-address"]);
+}
+
+fn neighbour(stage: &mut Stage) {
+    let node = stage.lab.node(1);
+    node.command("ln -s lab/standfast /run/haproxy-ours").expect("a link");
+    // Another program of this name, which has the socket as its input.
+    node.command("cp /bin/sleep /run/haproxy").expect("a program");
+    let original = |address: &'static str| {
+        Reaped(
+            node.run(move || {
+                let socket = std::os::fd::OwnedFd::from(std::net::TcpListener::bind(address)?);
+                Command::new("/run/haproxy").arg("60").stdin(socket).spawn()
+            })
+            .expect("it starts"),
+        )
+    };
+    let _database = original("[::]:5432");
+    stage.write("/run/h.cfg", "listen web\n bind 127.0.0.1:80\n");
+    let _ours = Reaped(stage.spawn("../haproxy-ours", &["-f", "/run/h.cfg"], &[]));
+    wait_until(LIMIT, || stage.try_ask(&["explain", "web"])).expect("it answers");
+    let _elsewhere = original("127.0.0.2:80");
+    assert!(errors(stage).is_empty());
+    // With a second one of ours, on a socket that the original has too.
+    let socket = node.run(|| std::net::TcpListener::bind("127.0.0.1:81")).expect("a port");
+    let holder = |program: &'static str, arguments: &'static [&str]| {
+        let socket = std::os::fd::OwnedFd::from(socket.try_clone().expect("a descriptor"));
+        Reaped(
+            node.run(move || Command::new(program).args(arguments).stdin(socket).spawn())
+                .expect("it starts"),
+        )
+    };
+    stage.write("/run/i.cfg", "listen shared\n bind fd@7\n");
+    let _second = holder("sh", &["-c", "exec /run/haproxy-ours -q -f /run/i.cfg 7<&0"]);
+    let rival = holder("/run/haproxy", &["60"]);
+    wait_until(LIMIT, || stage.try_ask(&["explain", "shared"])).expect("it answers");
+    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(said.contains(&format!("> kill {}\n", rival.0.id())), "{said}");
 }
 
 fn healthy(stage: &mut Stage) {
