@@ -1,8 +1,9 @@
 //! Load balancing in the kernel.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use keepalived_conf::model::Family;
+use keepalived_conf::model::{Family, Network};
 use netlink::ipvs::Forwarding;
 
 use super::{Complaint, Subject};
@@ -30,10 +31,25 @@ pub(super) fn balancing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     ),
                     "Answers of the real servers are not passed on: connections time out.",
                 )
-                .mend(format!("sysctl -w {}=1", setting.replace('/', "."))),
+                .mend(format!(
+                    "sysctl -w {}{}=1",
+                    keep_routes(subject, family),
+                    setting.replace('/', ".")
+                )),
             );
         }
     }
+}
+
+/// Settings that must come before forwarding: with it the kernel drops the default routes that routers have advertised.
+fn keep_routes(subject: &Subject<'_>, family: Family) -> String {
+    let is_routed = |it: &Network| matches!(it.address, IpAddr::V6(ip) if !ip.is_loopback() && !ip.is_unicast_link_local());
+    let all = subject.facts.interfaces.iter().filter(|_| family == Family::V6);
+    all.filter(|it| it.addresses.iter().any(is_routed))
+        .map(|it| format!("net/ipv6/conf/{}/accept_ra", it.name))
+        .filter(|setting| subject.facts.number(setting) == Some(1))
+        .map(|setting| setting + "=2 ")
+        .collect()
 }
 
 fn modules(subject: &Subject<'_>, found: &mut Vec<Complaint>) {

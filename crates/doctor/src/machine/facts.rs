@@ -23,8 +23,12 @@ pub const SETTINGS: [&str; 9] = [
 ];
 
 /// Those of each interface: `*` is its name.
-pub const OF_INTERFACES: [&str; 3] =
-    ["net/ipv4/conf/*/arp_ignore", "net/ipv4/conf/*/rp_filter", "net/ipv6/conf/*/disable_ipv6"];
+pub const OF_INTERFACES: [&str; 4] = [
+    "net/ipv4/conf/*/arp_ignore",
+    "net/ipv4/conf/*/rp_filter",
+    "net/ipv6/conf/*/accept_ra",
+    "net/ipv6/conf/*/disable_ipv6",
+];
 
 /// A snapshot of a machine.
 #[derive(Clone, Debug, Default)]

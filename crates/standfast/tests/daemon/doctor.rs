@@ -25,6 +25,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_owner_keeps_its_address", owner),
     ("two_masters_that_cannot_be_told_apart", twins),
     ("another_proxy_with_a_task_of_its_own", neighbour),
+    ("forwarding_keeps_the_advertised_default_route", forwarding),
     ("a_healthy_machine", healthy),
 ];
 
@@ -285,6 +286,19 @@ fn neighbour(stage: &mut Stage) {
     wait_until(LIMIT, || stage.try_ask(&["explain", "shared"])).expect("it answers");
     let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
     assert!(said.contains(&format!("> kill {}\n", rival.0.id())), "{said}");
+}
+
+fn forwarding(stage: &mut Stage) {
+    for line in
+        ["ip address replace 2001:db8::1/64 dev eth0", "sysctl -w net.ipv6.conf.eth0.accept_ra=1"]
+    {
+        stage.lab.node(1).command(line).expect(line);
+    }
+    let nat = "virtual_server 2001:db8::100 80 {\n lb_kind NAT\n protocol TCP\n real_server 2001:db8:1::5 80 {\n }\n}\n";
+    stage.write(PATH, nat);
+    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    let remedy = "sysctl -w net/ipv6/conf/eth0/accept_ra=2 net.ipv6.conf.all.forwarding=1";
+    assert!(said.contains(remedy), "{said}");
 }
 
 fn healthy(stage: &mut Stage) {
