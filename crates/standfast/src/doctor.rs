@@ -14,6 +14,7 @@ use doctor::machine::{self, Complaint, Examination, Severity, Subject};
 
 use findings::files::ReadError;
 use haproxy_cfg::model::Config;
+use keepalived_conf::diagnostic::{Addresses, Code, Diagnostic, Setup};
 use keepalived_conf::model::{Instance, Model};
 use serde::Serialize;
 use status::overview::{Kind, Problem, Weight};
@@ -79,6 +80,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     examination.fine.retain(|it| !areas.contains(&Some(*it)));
     examination.complaints.splice(..0, news);
     examination.complaints.extend(checked.iter().flat_map(errors));
+    examination.complaints.extend(checked.iter().flat_map(hindrances));
     examination.complaints.sort_by_key(|it| std::cmp::Reverse(it.severity));
     crate::print(&if options.json {
         json(&examination, &facts.unseen)
@@ -174,6 +176,23 @@ fn errors(node: &Checked) -> Vec<Complaint> {
         }
     };
     failover.into_iter().chain(proxy).filter(|(_, count, _)| *count > 0).map(complaint).collect()
+}
+
+/// Warnings about keepalived.conf that mean: this node does not serve its virtual IPs.
+fn hindrances(node: &Checked) -> Vec<Complaint> {
+    const CODES: [Code; 2] =
+        [Code::Setup(Setup::StrictSurprise), Code::Addresses(Addresses::SourceMissing)];
+    let Some(file) = &node.failover else { return Vec::new() };
+    let complaint = |finding: &Diagnostic| Complaint {
+        name: "configuration-warns",
+        severity: Severity::Warning,
+        what: finding.message.clone(),
+        why: "With this file, clients may not reach the virtual IPs on this node.".to_owned(),
+        remedy: vec![format!("standfast check {}", file.path.display())],
+    };
+    let counts =
+        |it: &&Diagnostic| it.severity == findings::Severity::Warning && CODES.contains(&it.code);
+    file.findings.iter().filter(counts).map(complaint).collect()
 }
 
 fn json(examination: &Examination, unseen: &[(&'static str, String)]) -> String {

@@ -26,6 +26,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("two_masters_that_cannot_be_told_apart", twins),
     ("another_proxy_with_a_task_of_its_own", neighbour),
     ("forwarding_keeps_the_advertised_default_route", forwarding),
+    ("a_file_with_which_no_client_is_served", hindered),
     ("a_healthy_machine", healthy),
 ];
 
@@ -299,6 +300,18 @@ fn forwarding(stage: &mut Stage) {
     let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
     let remedy = "sysctl -w net/ipv6/conf/eth0/accept_ra=2 net.ipv6.conf.all.forwarding=1";
     assert!(said.contains(remedy), "{said}");
+}
+
+fn hindered(stage: &mut Stage) {
+    let strangers = "version 3\n unicast_src_ip 198.51.100.2\n unicast_peer {\n 198.51.100.3\n }";
+    for (config, words) in [
+        (format!("global_defs {{\n vrrp_strict\n}}\n{CONFIG}"), "will not answer"),
+        (CONFIG.replace("version 3", strangers), "198.51.100.2 is no address of eth0"),
+    ] {
+        stage.write(PATH, &config);
+        let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+        assert!(said.contains(words), "{said}");
+    }
 }
 
 fn healthy(stage: &mut Stage) {
