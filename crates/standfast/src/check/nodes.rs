@@ -34,7 +34,7 @@ pub(crate) fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
     let mut found = Found::default();
     if paths.is_empty() {
         let failover = services::failover();
-        let mut proxy = services::proxy().into_iter().filter(|it| it.exists());
+        let mut proxy = of_service(services::proxy()).into_iter();
         let node = Node {
             failover: Some(failover.clone()).filter(|it| it.exists() || matches_files(texts, it)),
             proxy: proxy.next(),
@@ -85,6 +85,17 @@ pub(crate) fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
     }
     join(&mut found.nodes);
     found
+}
+
+/// The files of the proxy's service, if it has any. One that is gone stays among them: the service would not start.
+fn of_service(mut files: Vec<PathBuf>) -> Vec<PathBuf> {
+    let has_any = files.iter().any(|it| it.exists());
+    // Only systemd knows what the others stand for.
+    let is_plain = |file: &Path| file.is_absolute() && !file.to_string_lossy().contains(['%', '$']);
+    files.retain(|it| {
+        it.exists() || has_any && is_plain(it) && matches!(it.try_exists(), Ok(false))
+    });
+    files
 }
 
 /// Whether this is a haproxy.cfg: its first word starts a section.

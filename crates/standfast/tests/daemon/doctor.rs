@@ -27,6 +27,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("another_proxy_with_a_task_of_its_own", neighbour),
     ("forwarding_keeps_the_advertised_default_route", forwarding),
     ("a_file_with_which_no_client_is_served", hindered),
+    ("a_file_of_the_service_that_is_gone", gone),
     ("a_healthy_machine", healthy),
 ];
 
@@ -312,6 +313,19 @@ fn hindered(stage: &mut Stage) {
         let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
         assert!(said.contains(words), "{said}");
     }
+}
+
+fn gone(stage: &mut Stage) {
+    for line in ["mkdir -p /run/etc/default /run/etc/haproxy", "mount --bind /run/etc /etc"] {
+        stage.lab.node(1).command(line).expect(line);
+    }
+    stage.write("/run/etc/haproxy/haproxy.cfg", "listen web\n bind :80\n");
+    let statuses = || ["check", "doctor"].map(|it| stage.run("standfast", &[it]).status.code());
+    assert_eq!(statuses(), [Some(0); 2]);
+    stage.write("/run/etc/default/haproxy", "EXTRAOPTS=\"-f /etc/haproxy/conf.d\"\n");
+    assert_eq!(statuses(), [Some(2); 2]);
+    let said = text(&stage.run("standfast", &["check"]).stdout);
+    assert!(said.contains("Cannot open"), "{said}");
 }
 
 fn healthy(stage: &mut Stage) {
