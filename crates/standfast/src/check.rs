@@ -140,7 +140,12 @@ fn compare(nodes: &[Checked], form: Form) -> Vec<Told> {
         told.push(Told::new(NAME, &proxies.findings, &proxies.sources, form));
     }
     if told.is_empty() {
-        told.push(Told { summary: format!("{NAME}: they agree\n"), ..Told::default() });
+        let is_unread = |it: &Checked| it.proxy.as_ref().is_some_and(|it| it.config.is_none());
+        let verdict = match nodes.iter().any(is_unread) {
+            true => "a haproxy.cfg with errors is not compared",
+            false => "they agree",
+        };
+        told.push(Told { summary: format!("{NAME}: {verdict}\n"), ..Told::default() });
     }
     told
 }

@@ -136,7 +136,7 @@ fn check(stage: &mut Stage) {
     stage.write("/run/h.cfg", proxy);
     stage.write("/run/j.cfg", &proxy.replace(":3030", "198.51.100.77:3030"));
     stage.write("/run/i.cfg", &proxy.replace("bind", "bimd"));
-    let cases: [(&[&str], i32, &str); 15] = [
+    let cases: [(&[&str], i32, &str); 16] = [
         (&["h.cfg"], 0, "warning[SH0405]"),
         (&["a.conf", "--strict", "h.cfg"], 1, "option mysql-check user haproxy"),
         (&["j.cfg"], 0, "no interface has 198.51.100.77"),
@@ -148,6 +148,7 @@ fn check(stage: &mut Stage) {
         (&["--pair", "a.conf", "b.conf"], 0, "together: they agree"),
         (&["--pair", "a.conf", "c.conf"], 2, "SF1001"),
         (&["--pair", "a.conf", "b.conf", "c.conf"], 2, "SF1001"),
+        (&["--pair", "h.cfg", "i.cfg"], 2, "is not compared"),
         (&["e.conf"], 0, "e.conf"),
         (&["--strict", "e.conf"], 1, "e.conf"),
         (&["--explain", "SF0301"], 0, "unknown-keyword"),
