@@ -15,7 +15,7 @@ use sample::{inputs, ocsp, x509};
 
 use super::issue::Issuer;
 use super::judge::Clients;
-use super::signature::Allowed;
+use super::signature::{Allowed, signs_in_tls13};
 use super::{certified, cipher, held, sessions};
 use crate::state::lock;
 
@@ -285,8 +285,8 @@ impl Acceptor {
 }
 
 /// Of several kinds of keys the client gets one that it can judge, ECDSA before others. Where it can judge none
-/// of the first list, the next one will do. So does one of ECDSA there, in the place of another kind that has expired:
-/// HAProxy always prefers it, and nobody notices the file that was left behind.
+/// of the first list, the next one will do. So does one of ECDSA there, in the place of another kind that has expired
+/// or that `sigalgs` leaves nothing for TLS 1.3: HAProxy always prefers it, and nobody notices the file that was left behind.
 fn best<'a>(
     lists: impl Iterator<Item = Vec<&'a Arc<Choice>>>,
     hello: &ClientHello<'_>,
@@ -299,7 +299,8 @@ fn best<'a>(
         let is_open = |it: &&&Arc<Choice>| first.is_none_or(|first| first.asks_no_more_than(it));
         let judged = || list.iter().filter(|choice| choice.speaks(hello)).filter(is_open);
         if let Some(found) = judged().find(is_ecdsa) {
-            return Some(Arc::clone(other_kind.filter(|it| !it.has_expired()).unwrap_or(found)));
+            let serves = |it: &&Arc<Choice>| !it.has_expired() && signs_in_tls13(&*it.key.key);
+            return Some(Arc::clone(other_kind.filter(serves).unwrap_or(found)));
         }
         other_kind = other_kind.or_else(|| judged().next().copied());
         first = first.or_else(|| list.first().copied());

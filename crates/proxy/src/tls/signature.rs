@@ -47,6 +47,12 @@ pub(crate) fn missing(versions: &Versions) -> Vec<&str> {
     lists.flat_map(|text| words(text)).filter(|word| find(NAMES, word).is_none()).collect()
 }
 
+/// TLS 1.3 lets a key of RSA sign only by PSS, which a list may leave out.
+pub(super) fn signs_in_tls13(key: &dyn SigningKey) -> bool {
+    let pss = [Scheme::RSA_PSS_SHA256, Scheme::RSA_PSS_SHA384, Scheme::RSA_PSS_SHA512];
+    key.algorithm() != SignatureAlgorithm::RSA || key.choose_scheme(&pss).is_some()
+}
+
 /// How one side may sign, the best first.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Allowed {
