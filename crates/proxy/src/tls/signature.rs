@@ -37,7 +37,11 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn find(names: &[(Scheme, &str)], word: &str) -> Option<Scheme> {
-    let is_called = |names: &str| names.split(' ').any(|name| name.eq_ignore_ascii_case(word));
+    // OpenSSL takes key and hash in either order.
+    let turned = word.split_once('+').map(|(hash, key)| format!("{key}+{hash}"));
+    let spellings = [word, turned.as_deref().unwrap_or(word)];
+    let is_word = |name: &str| spellings.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let is_called = |names: &str| names.split(' ').any(is_word);
     names.iter().find(|(_, names)| is_called(names)).map(|(scheme, _)| *scheme)
 }
 
