@@ -2,6 +2,7 @@
 //! addresses until its successor has sent an advert or must have taken over. Exclusive addresses go at once.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::config::RouterId;
 use crate::engine::Engine;
@@ -90,7 +91,7 @@ impl Engine {
         router.end_handover();
         let has_let_go = router.config.is_exclusive;
         router.yielding = Some(Yielding { why, since: now, has_let_go });
-        let longest = router.yield_time();
+        let longest = self.yield_time(id);
         self.resign(id);
         if has_let_go {
             self.out(Output::Withdraw { router: id });
@@ -100,11 +101,17 @@ impl Engine {
         self.event(id, EventKind::Yielding { why, longest });
     }
 
+    /// How long a router waits for its successor, whose group takes over only when the slowest member is ready.
+    fn yield_time(&self, id: RouterId) -> Duration {
+        let times = self.unit(id).into_iter().map(|member| self.routers[member].yield_time());
+        times.max().unwrap_or_default()
+    }
+
     /// The resignations of a resumed engine are sent only now: successors count their time from here.
     pub(crate) fn wait_for_successors_anew(&mut self) {
         for id in self.order.clone() {
             if self.is_yielding(id) {
-                let until = self.now.mono + self.routers[id].yield_time();
+                let until = self.now.mono + self.yield_time(id);
                 self.arm(id, Timer::Yield, Some(until));
             }
         }

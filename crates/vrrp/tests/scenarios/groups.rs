@@ -1,7 +1,7 @@
 //! Sync groups: their members change state together.
 
 use vrrp::State::{Backup, Fault, Init, Master};
-use vrrp::{Config, Family, GroupConfig, Input, TrackerState, Version};
+use vrrp::{Config, Family, GroupConfig, Input, RouterConfig, TrackerState, Version};
 
 use crate::support::lan::Lan;
 use crate::support::{ms, router_at, script};
@@ -25,10 +25,19 @@ fn group(a: u8, b: u8) -> Lan {
 
 /// The same with a priority for each node's A and B.
 fn group_of(priorities: [[u8; 2]; 2]) -> Lan {
+    group_with(priorities, |_| {})
+}
+
+/// The same with a change to the routers of both nodes.
+fn group_with(priorities: [[u8; 2]; 2], change: impl Fn(&mut RouterConfig)) -> Lan {
+    let changed = |mut router| {
+        change(&mut router);
+        router
+    };
     let config = |node: usize, [a, b]: [u8; 2]| Config {
         routers: vec![
-            router_at("A", node, 0, 51, Version::V2, Family::V4, a),
-            router_at("B", node, 1, 52, Version::V2, Family::V4, b),
+            changed(router_at("A", node, 0, 51, Version::V2, Family::V4, a)),
+            changed(router_at("B", node, 1, 52, Version::V2, Family::V4, b)),
         ],
         groups: vec![GroupConfig {
             name: "G".into(),
@@ -38,6 +47,25 @@ fn group_of(priorities: [[u8; 2]; 2]) -> Lan {
         ..Config::default()
     };
     Lan::new(vec![config(0, priorities[0]), config(1, priorities[1])], 2, 1)
+}
+
+/// The skew time grows with the interval in version 3 only, which IPv6 has beside IPv4 with version 2.
+#[test]
+fn a_group_waits_for_a_successor_as_long_as_its_slowest_member() {
+    for is_stop in [false, true] {
+        let mut lan = group_with([[150, 150], [100, 100]], |router| {
+            router.advert_interval = ms(2000);
+            router.fast_takeover = false;
+            if router.name == "B" {
+                router.version = Version::V3;
+            }
+        });
+        lan = settled(lan);
+        lan.no_gap = vec!["A".into(), "B".into()];
+        let router = lan.id(0, "A");
+        lan.input(0, if is_stop { Input::Stop } else { Input::Handover { router } });
+        until(&mut lan, |lan| lan.holders("A") == [1] && lan.holders("B") == [1]);
+    }
 }
 
 #[test]
