@@ -293,6 +293,8 @@ fn interval(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
 }
 
 fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
+    const STEPS: &str = "bring all nodes to `mode receive-only`, \
+                         then all to `permissive`, then all to `enforce`";
     let kind = |auth: &Auth| match auth {
         Auth::None => "none",
         Auth::Pass(_) => "PASS",
@@ -328,6 +330,10 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
             };
             for (signs, checks) in [(x, y), (y, x)] {
                 if signs.mode == HmacMode::ReceiveOnly {
+                    if checks.mode == HmacMode::Enforce {
+                        let message = "one node does not sign, and the other insists on signatures";
+                        found.push(say(message, String::new(), String::new()).help(STEPS));
+                    }
                     continue;
                 }
                 let active = signs.keys.iter().find(|key| key.id == signs.active_key);
@@ -346,9 +352,13 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
                 break;
             }
         }
-        // Who accepts unsigned adverts gets on with who does not sign.
-        (Auth::Hmac(hmac), Auth::None) | (Auth::None, Auth::Hmac(hmac))
-            if hmac.mode != HmacMode::Enforce => {}
+        // Who has no `auth_hmac` drops signed adverts: they are too long.
+        (Auth::Hmac(hmac), Auth::None) | (Auth::None, Auth::Hmac(hmac)) => {
+            if hmac.mode != HmacMode::ReceiveOnly {
+                let message = "one node signs its adverts, and the other has no `auth_hmac`";
+                found.push(say(message, kind(b).to_owned(), kind(a).to_owned()).help(STEPS));
+            }
+        }
         _ => found.push(say(
             "the nodes authenticate in different ways",
             kind(b).to_owned(),

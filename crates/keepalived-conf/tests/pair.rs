@@ -108,6 +108,19 @@ fn what_makes_them_deaf_to_each_other() {
 }
 
 #[test]
+fn auth_hmac_is_brought_in_one_step_at_a_time() {
+    let mode = |mode| format!("auth_hmac {{\n key 1 {}\n mode {mode}\n }}", "a".repeat(32));
+    let steps = [String::new(), mode("receive-only"), mode("permissive"), mode("enforce")];
+    for (i, a) in steps.iter().enumerate() {
+        for (j, b) in steps.iter().enumerate() {
+            let found = lines(a, b);
+            assert_eq!(found.len(), usize::from(i.abs_diff(j) > 1), "{a} and {b}: {found:?}");
+            assert!(found.iter().all(|it| it.starts_with("pair-authentication")), "{found:?}");
+        }
+    }
+}
+
+#[test]
 fn peers_that_do_not_point_at_each_other() {
     let a = "unicast_src_ip 192.0.2.1\n unicast_peer {\n 192.0.2.3\n }";
     let b = "unicast_src_ip 192.0.2.2\n unicast_peer {\n 192.0.2.1\n }";
