@@ -5,7 +5,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use status::api::Reply;
-use vrrp::{Event, EventKind, RouterId, RouterSnapshot, State, TrackKind};
+use vrrp::{Event, EventKind, RouterId, RouterSnapshot, Snapshot, State, TrackKind};
 
 /// Clients that wait for the outcome of a handover.
 #[derive(Debug, Default)]
@@ -58,12 +58,9 @@ impl Handovers {
                 let doubt = router().as_ref().and_then(doubt).unwrap_or_default();
                 Reply::Done(format!("{successor} took over after {}{doubt}", seconds(*after)))
             }
-            EventKind::Yielded { successor: None, after } => Reply::Error(format!(
-                "{name} was given up, but nobody was heard to take over within {}\n\
-                 the rest of its sync group has gone to a node that may not reach this network\n\
-                 look there; `standfast handover {name} --undo` ends the handover",
-                seconds(*after)
-            )),
+            EventKind::Yielded { successor: None, after } => {
+                given_up(name, &format!("within {}", seconds(*after)))
+            }
             EventKind::HandoverFailed { waited } => Reply::Error(format!(
                 "nobody took over within {}: {name} stays MASTER on this node",
                 seconds(*waited)
@@ -76,6 +73,26 @@ impl Handovers {
         };
         self.0.retain_mut(|client| client.note(event.router, &reply));
     }
+}
+
+/// The answer for a router that is handed over already. A handover that has failed must not succeed by being repeated.
+pub(crate) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
+    let group = all.groups.iter().find(|group| group.members.contains(&router));
+    let members = all.routers.iter().filter(|it| group.is_some_and(|g| g.members.contains(&it.id)));
+    let mut unheard = members.filter(|it| it.state == State::Backup && it.master.is_none());
+    match unheard.next() {
+        Some(member) => given_up(&member.name, "so far"),
+        None => Reply::Done(format!("{name} is handed over")),
+    }
+}
+
+/// A member of a sync group has gone with the others, without a successor.
+fn given_up(name: &str, when: &str) -> Reply {
+    Reply::Error(format!(
+        "{name} was given up, but nobody was heard to take over {when}\n\
+         the rest of its sync group has gone to a node that may not reach this network\n\
+         look there; `standfast handover {name} --undo` ends the handover"
+    ))
 }
 
 /// What speaks against the successor. A BACKUP is silent, and an advert does not say why its priority is low. But

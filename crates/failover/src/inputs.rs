@@ -14,6 +14,7 @@ use vrrp::{Announced, Input, RouterId, TrackKind, TrackerState};
 
 use crate::announce::Forwarding;
 use crate::author::name_by_netlink_port;
+use crate::handover;
 use crate::kernel::{KernelNotice, Owner};
 use crate::role::Role;
 
@@ -335,7 +336,7 @@ impl Role {
                     match self.hand_over(&instance) {
                         // A client asks again if an upgrade has cut it off.
                         Ok(router) if self.engine.is_handed_over(router) => {
-                            Reply::Done(format!("{instance} is handed over"))
+                            handover::repeated(&instance, router, &self.engine.snapshot(self.now()))
                         }
                         Ok(router) => {
                             self.handovers.wait(self.engine.yielding_with(router), call.answer);

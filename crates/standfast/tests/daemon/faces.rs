@@ -381,6 +381,8 @@ fn partial_handover(stage: &mut Stage) {
     // On a busy machine the other node may be late for both.
     let told = (0..10).map(result).find(|told| !told.contains("stays MASTER")).unwrap_or_default();
     assert!(told.contains("B was given up") && told.contains("--undo"), "{told}");
+    let again = stage.run("standfast", &["handover", "G"]);
+    assert!(!again.status.success() && text(&again.stderr).contains("B was given up"), "{again:?}");
     let status = || text(&stage.run("standfast", &["status"]).stdout);
     let is_told = || status().contains("B: hears no master").then_some(());
     assert!(wait_until(LIMIT, is_told).is_some(), "{}", status());
