@@ -9,6 +9,7 @@
 //! |---|---|
 //! | quotes, escapes, variables | `lexer` |
 //! | files, `.if`, sections | `reader`, `conditional` |
+//! | the lines that count, for a comparison | `outline` |
 //! | times, sizes, addresses | `arguments`, `address` |
 //! | what a row of a table is, and how lines are read by it | `keyword` |
 //! | plain settings: how the value of a field is read | `value` |
@@ -52,6 +53,7 @@ mod lua_files;
 pub mod model;
 mod option;
 pub mod outages;
+mod outline;
 mod overlay;
 mod peers;
 mod proxy;
@@ -74,7 +76,7 @@ mod value;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use findings::source::{FileId, SourceMap, Span};
 use findings::{CodeInfo, render};
@@ -85,6 +87,7 @@ pub use diagnostics::{Code, Finding, HaProxy, HaproxyLevel};
 pub use environment::{Environment, Memory, System};
 pub use lua_files::{change_list as change_list_for_scripts, proxies as proxies_for_scripts};
 pub use model::Config;
+pub use outline::Outline;
 pub use saved::{States, restore_tls};
 pub use secrets::secrets_of;
 pub use tls::{based, system_authorities, tidy_pem};
@@ -278,4 +281,9 @@ pub fn holds(condition: &str, environment: &dyn Environment) -> Result<bool, Str
 /// Reads files and folders in this order and makes one configuration of them.
 pub fn load(sources: &[PathBuf], options: &Options, environment: &dyn Environment) -> Loaded {
     reader::read(sources, options, environment)
+}
+
+/// Reads texts, each with its path, only as far as to know which lines count.
+pub fn outline(texts: &[(&Path, &str)], environment: &dyn Environment) -> Outline {
+    reader::outline(texts, environment)
 }

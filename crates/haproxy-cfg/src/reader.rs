@@ -11,7 +11,7 @@ use crate::conditional::WRITTEN_FOR;
 use crate::diagnostics::{Finding, HaproxyLevel, Syntax, Usage};
 use crate::lexer::{self, Word};
 use crate::overlay::Overlay;
-use crate::{Environment, Loaded, Options, conditional, render, sections, small_sections};
+use crate::{Environment, Loaded, Options, Outline, conditional, render, sections, small_sections};
 
 /// The variable that says how a master reloads.
 const RELOAD: &str = "STANDFAST_RELOAD";
@@ -63,32 +63,12 @@ struct Reader<'a> {
     findings: Vec<Finding>,
     environment: Overlay<'a>,
     sections: Vec<Section>,
+    /// See [`Outline::uncertain`].
+    uncertain: Vec<Span>,
 }
 
 pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Environment) -> Loaded {
-    let mut own = BTreeMap::from([("HAPROXY_BRANCH", "2.6".to_owned())]);
-    let names: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-    own.insert("HAPROXY_CFGFILES", names.join(";"));
-    own.insert("HAPROXY_STARTUP_VERSION", crate::VERSION.to_owned());
-    let peer = options.local_peer.clone().unwrap_or_else(|| environment.host_name());
-    own.insert("HAPROXY_LOCALPEER", peer);
-    if options.master_worker {
-        own.insert("HAPROXY_MWORKER", "1".to_owned());
-    }
-    for (name, format) in small_sections::LOG_FORMATS {
-        own.insert(name, (*format).to_owned());
-    }
-    let mut reader = Reader {
-        sources: SourceMap::new(),
-        findings: Vec::new(),
-        environment: Overlay::new(environment, own),
-        sections: Vec::new(),
-    };
-    reader.environment.has_local_peer = options.local_peer.is_some();
-    for socket in &options.master_api {
-        let address = socket.split(',').next().unwrap_or_default();
-        reader.environment.list_socket("HAPROXY_MASTER_CLI", address);
-    }
+    let mut reader = Reader::new(paths, options, environment);
     for path in paths {
         match environment.folder(path) {
             None => reader.file(path),
@@ -103,7 +83,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
             }
         }
     }
-    let Reader { sources, mut findings, environment, sections } = reader;
+    let Reader { sources, mut findings, environment, sections, .. } = reader;
     let named = environment.variable(WRITTEN_FOR);
     if let Some(named) = named.filter(|it| conditional::named_version(it).is_none()) {
         let message = format!("{WRITTEN_FOR} is '{named}': a version such as 3.2 is needed");
@@ -140,6 +120,15 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     }
 }
 
+pub(crate) fn outline(texts: &[(&Path, &str)], environment: &dyn Environment) -> Outline {
+    let paths: Vec<PathBuf> = texts.iter().map(|(path, _)| path.to_path_buf()).collect();
+    let mut reader = Reader::new(&paths, &Options::default(), environment);
+    for (path, text) in texts {
+        reader.text(path, text);
+    }
+    Outline::new(&reader.sections, &reader.uncertain, &reader.sources)
+}
+
 /// Points a finding about a variable, given as name and value, to the line that has set it.
 fn where_set(finding: Finding, variable: [&str; 2], sections: &[Section]) -> Finding {
     let mut lines = sections.iter().flat_map(|it| &it.lines).map(|it| it.words.as_slice());
@@ -153,10 +142,38 @@ fn where_set(finding: Finding, variable: [&str; 2], sections: &[Section]) -> Fin
     }
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(paths: &[PathBuf], options: &Options, environment: &'a dyn Environment) -> Self {
+        let mut own = BTreeMap::from([("HAPROXY_BRANCH", "2.6".to_owned())]);
+        let names: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
+        own.insert("HAPROXY_CFGFILES", names.join(";"));
+        own.insert("HAPROXY_STARTUP_VERSION", crate::VERSION.to_owned());
+        let peer = options.local_peer.clone().unwrap_or_else(|| environment.host_name());
+        own.insert("HAPROXY_LOCALPEER", peer);
+        if options.master_worker {
+            own.insert("HAPROXY_MWORKER", "1".to_owned());
+        }
+        for (name, format) in small_sections::LOG_FORMATS {
+            own.insert(name, (*format).to_owned());
+        }
+        let mut reader = Self {
+            sources: SourceMap::new(),
+            findings: Vec::new(),
+            environment: Overlay::new(environment, own),
+            sections: Vec::new(),
+            uncertain: Vec::new(),
+        };
+        reader.environment.has_local_peer = options.local_peer.is_some();
+        for socket in &options.master_api {
+            let address = socket.split(',').next().unwrap_or_default();
+            reader.environment.list_socket("HAPROXY_MASTER_CLI", address);
+        }
+        reader
+    }
+
     fn file(&mut self, path: &Path) {
-        let text = match self.environment.outer.read(path) {
-            Ok(bytes) => sample::raw::hide(&bytes),
+        match self.environment.outer.read(path) {
+            Ok(bytes) => self.text(path, &sample::raw::hide(&bytes)),
             Err(error) => {
                 // Tools look for the system's words.
                 let reason = match error {
@@ -168,10 +185,12 @@ impl Reader<'_> {
                     path.display()
                 );
                 self.findings.push(Finding::error(Syntax::Unreadable, message));
-                return;
             }
-        };
-        let file = self.sources.add_file(path.to_owned(), text.clone(), None);
+        }
+    }
+
+    fn text(&mut self, path: &Path, text: &str) {
+        let file = self.sources.add_file(path.to_owned(), text.to_owned(), None);
         let mut branches: Vec<Branch> = Vec::new();
         let (first, mut start) = (self.sections.len(), 0);
         for (number, whole) in text.split_inclusive('\n').enumerate() {
@@ -190,6 +209,9 @@ impl Reader<'_> {
                 continue;
             }
             let active = branches.iter().all(|branch| branch.active);
+            if !active || trimmed.starts_with('.') || line.contains('$') && line.contains('"') {
+                self.uncertain.push(place);
+            }
             if !active && !trimmed.starts_with('.') {
                 continue;
             }
@@ -207,6 +229,7 @@ impl Reader<'_> {
             let words = match lexer::split(line, place, &variable) {
                 Ok(words) => words,
                 Err((at, message)) => {
+                    self.uncertain.push(place);
                     let message = format!("{message} at position {}", at + 1);
                     let place = place.part(at, 1);
                     self.findings.push(Finding::error(Syntax::Quoting, message).at(place, ""));

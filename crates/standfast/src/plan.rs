@@ -31,7 +31,8 @@ use serde::Serialize;
 use status::daemon::{ChangedSettings, Configuration, ConfigurationFile, Status};
 use status::proxy::ProxyStatus;
 
-use crate::check::{self, Checked};
+use self::proxies::Reading;
+use crate::check::{self, Checked, Texts, World};
 use crate::cli::live::PlanOptions;
 use crate::client::{self, Api, Running};
 use crate::machine::ThisMachine;
@@ -233,20 +234,21 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
         changes.extend(failover(configuration, &new, status));
     }
     let proxy = proxy_of(node.proxy.as_ref().map(|it| &*it.path), running);
-    if let Some(file) = &node.proxy {
-        let new = files::<HaProxy>(&file.sources);
+    let config = node.proxy.as_ref().and_then(|it| it.config.as_ref());
+    if let Some(config) = config {
         let old = proxy.and_then(|proxy| {
             let of_it = configuration.proxies.iter().find(|it| it.pid == proxy.pid);
             of_it.map(|it| (proxy, it.files.as_slice()))
         });
-        if let (Some((_, old)), Some(new)) = (old, &file.config) {
-            changes.extend(proxies::in_use(old, new));
-            changes.extend(proxies::missing_root(old, new));
-        }
         changes.extend(match old {
             Some((proxy, old)) => {
-                let renews_worker = file.config.as_ref().is_some_and(|it| it.global.renews_worker);
-                proxies::compare(old, &new, proxy, renews_worker)
+                let world = World { texts: &Texts::default(), elsewhere: false };
+                let old = Reading::old(old, proxy, &world);
+                let new = Reading::new(&files::<HaProxy>(&config.sources), config, &world);
+                let mut all = proxies::in_use(&old, config);
+                all.extend(proxies::missing_root(&old, config));
+                all.extend(proxies::compare(&old, &new, config, proxy));
+                all
             }
             None if status.proxies.iter().any(|it| it.silent) => {
                 vec![Change::unjudged(
@@ -266,7 +268,6 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
         });
     }
     let model = node.failover.as_ref().map(|it| &it.model);
-    let config = node.proxy.as_ref().and_then(|it| it.config.as_ref());
     changes.extend(tracked::compare(model, config, proxy, status));
     changes
 }

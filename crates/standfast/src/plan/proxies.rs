@@ -1,23 +1,24 @@
-//! What a new haproxy.cfg does to the proxy that runs. Sections are compared by their lines: what they mean
+//! What a new haproxy.cfg does to the proxy that runs. Sections are compared by the lines that count: what they mean
 //! together, `standfast check` has read already.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::ops::RangeInclusive;
+use std::path::Path;
 
-use haproxy_cfg::Config;
 use haproxy_cfg::model::Global;
+use haproxy_cfg::{Config, Environment, Outline};
 use proxy::listen::BindError;
 use status::daemon::ConfigurationFile;
-use status::proxy::{Backend, ProxyStatus, Server};
+use status::proxy::{Backend, Part, ProxyStatus, Server};
 
-use super::Change;
+use super::{Change, tracked};
 
 /// Words of `global` whose change makes a reload start a new worker.
 const CONFINING: &[&str] =
     &["user", "group", "uid", "gid", "chroot", "setcap", "set-dumpable", "nbthread", "cpu-map"];
 
-/// A section: its lines without comments, as words.
+/// A section: its lines that count.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Section {
     lines: Vec<String>,
@@ -58,80 +59,109 @@ fn behind<'l>(keyword: &str, line: &'l str) -> Option<(&'l str, &'l str)> {
 /// The first line of a section, and one of its other lines; `None`: that line itself.
 type Line = (String, Option<String>);
 
-/// All lines without comments, in their order.
-fn lines(files: &[ConfigurationFile]) -> Vec<Line> {
-    let (mut all, mut head) = (Vec::new(), String::new());
-    for line in files.iter().flat_map(|file| file.text.lines()) {
-        let words = words(line);
-        let Some(first) = words.first() else { continue };
-        if haproxy_cfg::begins_section(first) {
-            head = words.join(" ");
-            all.push((head.clone(), None));
-        } else {
-            all.push((head.clone(), Some(words.join(" "))));
-        }
-    }
-    all
+/// What the files of a proxy say.
+pub(super) struct Reading {
+    /// All lines that count, in their order.
+    lines: Vec<Line>,
+    /// The same by the first line of their section.
+    sections: BTreeMap<String, Section>,
+    /// See [`Outline::uncertain`].
+    uncertain: Vec<String>,
 }
 
-/// The words of a line before its comment, as they are written. Spaces and `#` count in quotes and behind a backslash.
-fn words(line: &str) -> Vec<&str> {
-    let (mut quote, mut escaped) = (None, false);
-    let parts = line.split(|c: char| {
-        let is_plain = !std::mem::take(&mut escaped);
-        match c {
-            '\\' if is_plain && quote != Some('\'') => escaped = true,
-            '"' | '\'' if is_plain && quote.is_none() => quote = Some(c),
-            _ if is_plain && quote == Some(c) => quote = None,
-            _ => {}
+impl Reading {
+    /// Of the proxy that runs.
+    pub(super) fn old(
+        files: &[ConfigurationFile],
+        now: &ProxyStatus,
+        world: &dyn Environment,
+    ) -> Self {
+        Self::of(files, world, |part| tracked::runs(now, part))
+    }
+
+    /// Of the files that `config` was made of.
+    pub(super) fn new(
+        files: &[ConfigurationFile],
+        config: &Config,
+        world: &dyn Environment,
+    ) -> Self {
+        Self::of(files, world, |part| tracked::has(config, part))
+    }
+
+    /// A section that does not run is `disabled`, perhaps by its `defaults`: it has no sockets and no servers.
+    fn of(
+        files: &[ConfigurationFile],
+        world: &dyn Environment,
+        runs: impl Fn(&Part) -> bool,
+    ) -> Self {
+        let texts: Vec<_> = files.iter().map(|it| (Path::new(&it.path), &*it.text)).collect();
+        let Outline { sections, uncertain } = haproxy_cfg::outline(&texts, world);
+        let mut all = Self { lines: Vec::new(), sections: BTreeMap::new(), uncertain };
+        for (head, mut lines) in sections {
+            if part(&head).is_some_and(|part| !runs(&part)) {
+                lines.retain(|it| !it.starts_with("bind ") && !is_server(it));
+            }
+            all.lines.push((head.clone(), None));
+            all.lines.extend(lines.iter().map(|line| (head.clone(), Some(line.clone()))));
+            all.sections.entry(head).or_default().lines.extend(lines);
         }
-        is_plain && quote.is_none() && c.is_whitespace()
-    });
-    parts.filter(|it| !it.is_empty()).take_while(|it| !it.starts_with('#')).collect()
+        all
+    }
 }
 
-/// Sections by their first line.
-fn sections(lines: Vec<Line>) -> BTreeMap<String, Section> {
-    let mut all: BTreeMap<String, Section> = BTreeMap::new();
-    for (head, line) in lines {
-        all.entry(head).or_default().lines.extend(line);
-    }
-    all
+/// The part of the proxy that begins with this line.
+fn part(head: &str) -> Option<Part> {
+    let front = behind("frontend", head).or_else(|| behind("listen", head));
+    let front = front.map(|(name, _)| Part::Frontend(name.to_owned()));
+    front.or_else(|| behind("backend", head).map(|(name, _)| Part::Backend(name.to_owned())))
+}
+
+fn is_server(line: &str) -> bool {
+    line.starts_with("server ") || line.starts_with("server-template ")
 }
 
 /// The first line that has moved. The order decides which backup server is used, where a hash leads, and which
 /// `defaults` and `default-server` count.
 fn moved(old: &[Line], new: &[Line]) -> Option<Change> {
     fn shared<'l>(lines: &'l [Line], with: &'l [Line]) -> impl Iterator<Item = &'l Line> {
-        let mut with: BTreeSet<&Line> = with.iter().collect();
-        lines.iter().filter(move |line| with.remove(line))
+        // A line may stand there several times.
+        let mut left: BTreeMap<&Line, usize> = BTreeMap::new();
+        for line in with {
+            *left.entry(line).or_default() += 1;
+        }
+        lines.iter().filter(move |line| {
+            left.get_mut(line).filter(|count| **count > 0).map(|count| *count -= 1).is_some()
+        })
     }
     let (_, (head, line)) = shared(old, new).zip(shared(new, old)).find(|(a, b)| a != b)?;
     let what = if line.is_some() { "lines" } else { "sections" };
     Some(Change::unjudged(head, format!("the order of {what} changes")))
 }
 
-/// Compares two configurations; the state says who is connected. `renews_worker`: the new one asks for another worker.
+/// Compares two configurations; `config` is the new one, and the state says who is connected.
 pub(super) fn compare(
-    old: &[ConfigurationFile],
-    new: &[ConfigurationFile],
+    old: &Reading,
+    new: &Reading,
+    config: &Config,
     now: &ProxyStatus,
-    renews_worker: bool,
 ) -> Vec<Change> {
-    let (old, new) = (lines(old), lines(new));
-    let mut changes: Vec<Change> = moved(&old, &new).into_iter().collect();
-    let (old, new) = (sections(old), sections(new));
-    let renews_worker = renews_worker
-        || confining(&old) != confining(&new)
-        || hidden_namespaces(&old) != hidden_namespaces(&new);
+    let mut changes: Vec<Change> = moved(&old.lines, &new.lines).into_iter().collect();
+    // The variables of the proxy are not known for sure, and masking may have taken a quote away.
+    let doubt = (old.uncertain != new.uncertain).then(|| {
+        Change::unjudged("the proxy", "lines with conditions, variables or secrets change")
+    });
+    let (old, new) = (&old.sections, &new.sections);
+    let renews_worker = config.global.renews_worker
+        || confining(old) != confining(new)
+        || hidden_namespaces(old) != hidden_namespaces(new);
     let nothing = Section::default();
     let bound: BTreeSet<&str> = new.values().flat_map(Section::addresses).collect();
-    changes.extend(rivals(&old, &new));
-    for (head, before) in &old {
+    changes.extend(rivals(old, new));
+    for (head, before) in old {
         match new.get(head) {
             Some(after) => {
                 binds(head, before, after, &bound, &mut changes);
-                differences(head, before, after, now, &mut changes);
+                differences(head, before, after, config, now, &mut changes);
             }
             None => {
                 let binds = before.called("bind").into_keys();
@@ -147,11 +177,11 @@ pub(super) fn compare(
         }
     }
     for (head, after) in new.iter().filter(|(head, _)| !old.contains_key(*head)) {
-        // The sections behind it inherit from it.
-        changes
-            .push(Change { judged: !head.starts_with("defaults"), ..Change::added(head, "new") });
+        // Others count for sections that do not name them: `global`, `defaults`, `resolvers default`.
+        changes.push(Change { judged: part(head).is_some(), ..Change::added(head, "new") });
         binds(head, &nothing, after, &bound, &mut changes);
     }
+    changes.extend(doubt);
     // Files that are the same need no reload.
     if renews_worker && !changes.is_empty() {
         let what = "a new worker takes over: counters and orders are forgotten, and so are states of servers \
@@ -188,19 +218,18 @@ fn hidden_namespaces(sections: &BTreeMap<String, Section>) -> BTreeSet<&str> {
 }
 
 /// A `chroot` that changes to a folder that is not there.
-pub(super) fn missing_root(old: &[ConfigurationFile], new: &Config) -> Option<Change> {
+pub(super) fn missing_root(old: &Reading, new: &Config) -> Option<Change> {
     let root = new.global.chroot.as_ref().filter(|it| matches!(it.try_exists(), Ok(false)))?;
     let line = format!("chroot {}", root.display());
-    let is_new = !confining(&sections(lines(old))).0.contains(&line);
+    let is_new = !confining(&old.sections).0.contains(&line);
     let what = format!("{line}: the folder does not exist; a reload is refused, and a start fails");
     is_new.then(|| Change::changed("global", what).interrupts_if(true))
 }
 
 /// The ports of `new` that another program has in use. Those that the `old` files may name are the proxy's own.
-pub(super) fn in_use(old: &[ConfigurationFile], new: &Config) -> Vec<Change> {
-    let old = sections(lines(old));
+pub(super) fn in_use(old: &Reading, new: &Config) -> Vec<Change> {
     let is_own = |address: &str| {
-        let mut own = old.values().flat_map(Section::addresses);
+        let mut own = old.sections.values().flat_map(Section::addresses);
         ports(address).is_none_or(|it| own.any(|own| may_have(own, *it.start())))
     };
     let foreign = proxy::listen::taken(new).into_iter().filter(|it| !is_own(&it.address));
@@ -214,21 +243,22 @@ pub(super) fn in_use(old: &[ConfigurationFile], new: &Config) -> Vec<Change> {
 
 /// The ports of an address of `bind`, if they are written out.
 fn ports(address: &str) -> Option<RangeInclusive<u16>> {
-    let (_, ports) = address.trim_matches(['"', '\'']).rsplit_once(':')?;
+    let (_, ports) = address.rsplit_once(':')?;
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
-/// A variable, an inherited socket, or a port that is not written plainly (`:80#web`) may stand for any.
+/// An inherited socket may stand for any port, and so may a variable that is not known here.
 fn may_have(address: &str, port: u16) -> bool {
-    ports(address)
-        .map_or(address.contains(['$', ':']) || address.contains("fd@"), |it| it.contains(&port))
+    let is_unknown = address.contains([':', '"']) || address.contains("fd@");
+    ports(address).map_or(is_unknown, |it| it.contains(&port))
 }
 
 fn differences(
     head: &str,
     before: &Section,
     after: &Section,
+    config: &Config,
     now: &ProxyStatus,
     changes: &mut Vec<Change>,
 ) {
@@ -261,17 +291,18 @@ fn differences(
                     address(next),
                     ending(server)
                 );
-                changes.push(Change::changed(head, what));
+                let judged = next.split(' ').skip(1).eq(settings.split(' ').skip(1));
+                changes.push(Change { judged, ..Change::changed(head, what) });
             }
             Some(_) => {
                 changes.push(Change::unjudged(head, format!("server {server}: settings change")));
             }
         }
     }
-    let is_farm = |section: &Section| section.lines.iter().any(|it| it.starts_with("server"));
+    let is_farm = |section: &Section| section.lines.iter().any(|it| is_server(it));
     if is_farm(before) && !is_farm(after) {
         changes.push(Change::removed(head, "no server is left").interrupts_if(true));
-    } else if backend.is_some_and(|backend| loses_all(backend, &old, &new)) {
+    } else if backend.is_some_and(|backend| loses_all(backend, &old, &new, config)) {
         let what = "none of the servers that take clients now is left";
         changes.push(Change::removed(head, what).interrupts_if(true));
     }
@@ -288,9 +319,18 @@ fn address(settings: &str) -> &str {
     settings.split(' ').next().unwrap_or_default()
 }
 
-/// Whether servers take clients now, and no `new` line has the address of one of them.
-fn loses_all(backend: &Backend, old: &BTreeMap<&str, &str>, new: &BTreeMap<&str, &str>) -> bool {
-    let addresses: BTreeSet<&str> = new.values().copied().map(address).collect();
+/// Whether servers take clients now, and no `new` line that would take any has the address of one of them.
+fn loses_all(
+    backend: &Backend,
+    old: &BTreeMap<&str, &str>,
+    new: &BTreeMap<&str, &str>,
+    config: &Config,
+) -> bool {
+    let servers =
+        config.proxies.iter().filter(|it| *it.name == *backend.name).flat_map(|it| &it.servers);
+    let open = servers.filter(|it| !it.disabled && it.weight > 0);
+    let addresses: BTreeSet<&str> =
+        open.filter_map(|it| new.get(&*it.name).copied()).map(address).collect();
     let serves =
         |it: &&Server| it.weight > 0 && (it.state.starts_with("UP") || it.state == "no check");
     // Those of a template have no line of their own.
@@ -372,17 +412,35 @@ fn binds(
 
 #[cfg(test)]
 mod tests {
+    use haproxy_cfg::Memory;
+    use status::proxy::Frontend;
+
     use super::*;
 
     const BEFORE: &str = "global\n nbthread 2\nfrontend www\n bind :80\n bind :81 # old\n default_backend api\n\
                           backend api\n server a 10.0.0.1:80 check\n server b 10.0.0.2:80\n";
+
+    fn file(text: &str) -> [ConfigurationFile; 1] {
+        [ConfigurationFile { path: "h".into(), text: text.into() }]
+    }
+
+    fn load(world: &Memory) -> Config {
+        let loaded = haproxy_cfg::load(&["h".into()], &haproxy_cfg::Options::default(), world);
+        let findings = loaded.lines(1);
+        loaded.config.expect(&findings)
+    }
+
+    /// A proxy whose frontend runs.
+    fn www() -> ProxyStatus {
+        let www = Frontend { name: "www".into(), ..Frontend::default() };
+        ProxyStatus { frontends: vec![www], ..ProxyStatus::default() }
+    }
 
     fn told(after: &str) -> Vec<String> {
         told_while("UP", after)
     }
 
     fn told_while(state_of_a: &str, after: &str) -> Vec<String> {
-        let file = |text: &str| [ConfigurationFile { path: "h".into(), text: text.into() }];
         let server = |name: &str, state: &str| Server {
             name: name.into(),
             state: state.into(),
@@ -392,8 +450,12 @@ mod tests {
         };
         let servers = vec![server("a", state_of_a), server("b", "no check")];
         let api = Backend { name: "api".into(), servers, ..Backend::default() };
-        let now = ProxyStatus { backends: vec![api], ..ProxyStatus::default() };
-        let changes = compare(&file(BEFORE), &file(after), &now, after.contains("new-worker"));
+        let now = ProxyStatus { backends: vec![api], ..www() };
+        let world = Memory::new().with("h", format!("{after}\n")).with_user("haproxy", 99);
+        let mut config = load(&world);
+        config.global.renews_worker = after.contains("new-worker");
+        let old = Reading::old(&file(BEFORE), &now, &world);
+        let changes = compare(&old, &Reading::new(&file(after), &config, &world), &config, &now);
         changes.iter().map(|it| it.line(false).trim_end().to_owned()).collect()
     }
 
@@ -446,12 +508,11 @@ mod tests {
         let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = other.local_addr().unwrap();
         let text = format!("frontend www\n bind {address}\n");
-        let world = haproxy_cfg::Memory::new().with("h", text);
-        let loaded = haproxy_cfg::load(&["h".into()], &haproxy_cfg::Options::default(), &world);
-        let new = loaded.config.unwrap();
+        let world = Memory::new().with("h", text);
+        let new = load(&world);
         let count = |bind: &str| {
             let text = format!("frontend www\n bind {bind}\n");
-            in_use(&[ConfigurationFile { path: "h".into(), text }], &new).len()
+            in_use(&Reading::old(&file(&text), &www(), &world), &new).len()
         };
         assert_eq!([":80", "/run/a"].map(count), [1, 1]);
         let own = format!(":80,*:{}", address.port());

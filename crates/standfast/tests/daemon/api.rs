@@ -31,6 +31,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_latest_of_many_proxies_is_known", many_proxies),
     ("a_plan_compares_a_file_with_its_own_proxy", two_proxies),
     ("a_plan_reads_behind_quotes_and_each_bind_of_an_address", planned_lines),
+    ("a_plan_goes_by_the_lines_that_count", planned_conditions),
     ("its_process_comes_with_clients_and_may_die", on_demand),
 ];
 
@@ -561,6 +562,36 @@ fn planned_lines(stage: &mut Stage) {
     stage.write("/run/web.cfg", &before.replace("\" }", "\"   } # it's new"));
     let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
     assert!(told.contains("nothing would change"), "{told}");
+}
+
+fn planned_conditions(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let lines = " server a 127.0.0.1:1\n stats auth \"me:x y\"\n.if 0\n bind :90\n.endif\n\
+                 backend spare\n.if 0\n.endif\n server b 127.0.0.1:2\n\
+                 defaults\n retries 1\nbackend first\ndefaults\nbackend second\n\
+                 defaults\n disabled\nlisten off\n bind :81\n";
+    let _proxy = start_proxy_with(stage, "web", 80, lines);
+    let before = stage.lab.read(1, "/run/web.cfg");
+    let closed = "! listen web: bind :80 goes";
+    let idle = "! listen web: none of the servers that take clients now is left";
+    let uncertain = "~ the proxy: lines with conditions, variables or secrets change\nwhether";
+    for (from, to, expected) in [
+        (" bind :80\n", " bind ':80'#web\n", "nothing would change"),
+        (" bind :80\n", " bind :82\n.if 0\n bind :80\n.endif\n", closed),
+        (" bind :80\n", " bind :80\n disabled\n", closed),
+        ("listen web\n", "defaults\n disabled\nlisten web\n", closed),
+        (" disabled\n", "", "+ listen off: bind :81 is new"),
+        ("a 127.0.0.1:1", "c 127.0.0.1:1 disabled", idle),
+        (".endif\n server b 127.0.0.1:2", " server b 127.0.0.1:2\n.endif", "! backend spare: no"),
+        ("defaults\nbackend second", "backend second\ndefaults", "the order of sections changes"),
+        (":90", ":91", uncertain),
+        ("me:", "you:", uncertain),
+    ] {
+        stage.write("/run/web.cfg", &before.replace(from, to));
+        let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
+        let told = text(&output.stdout) + &text(&output.stderr);
+        assert!(told.contains(expected), "{to}: {told}");
+    }
 }
 
 fn two_proxies(stage: &mut Stage) {

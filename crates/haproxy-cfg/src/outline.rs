@@ -1,0 +1,41 @@
+//! The sections and lines that count in a text, for who compares two texts. What the lines mean is not looked at, so
+//! their secrets may be masked, and the files that they name may be gone.
+
+use findings::source::{SourceMap, Span};
+
+use crate::lexer::Word;
+use crate::reader::{Line, Prefix, Section};
+
+/// A text after quotes, variables and `.if`. Two lines that say the same are equal.
+#[derive(Clone, Debug, Default)]
+pub struct Outline {
+    /// The first line of each section and its other lines, with one space between words.
+    pub sections: Vec<(String, Vec<String>)>,
+    /// The lines that may say something else to a process with other variables, as they are written: those of `.if`,
+    /// those that it leaves out, those with variables, and those that cannot be read.
+    pub uncertain: Vec<String>,
+}
+
+impl Outline {
+    pub(crate) fn new(sections: &[Section], uncertain: &[Span], sources: &SourceMap) -> Self {
+        let section = |it: &Section| (text(&it.head), it.lines.iter().map(text).collect());
+        Self {
+            sections: sections.iter().map(section).collect(),
+            uncertain: uncertain.iter().map(|it| sources.text(*it).trim().to_owned()).collect(),
+        }
+    }
+}
+
+fn text(line: &Line) -> String {
+    let prefix = match line.prefix {
+        Prefix::None => "",
+        Prefix::No => "no ",
+        Prefix::Default => "default ",
+    };
+    // `"a b"` is not `a b`.
+    let word = |Word { text, .. }: &Word| match text.is_empty() || text.contains([' ', '"']) {
+        true => format!("{text:?}"),
+        false => text.clone(),
+    };
+    prefix.to_owned() + &line.words.iter().map(word).collect::<Vec<_>>().join(" ")
+}
