@@ -249,14 +249,9 @@ pub(crate) fn would_reject(rules: &[Rule], txn: &Transaction) -> bool {
 /// Likewise, but not by a rule that would have ended it in the `old` list too. That one has let it in: it is a limit for
 /// newcomers, which this connection itself may have filled. A list of addresses is none: `add acl` has changed it since.
 pub(crate) fn would_ban(new: &[Rule], old: &[Rule], txn: &Transaction) -> bool {
-    let limits = rejecting(old, txn).filter(|it| !it.is_some_and(is_of_addresses));
-    let limits: Vec<_> = limits.map(|it| it.map(Condition::text)).collect();
-    rejecting(new, txn).any(|it| !limits.contains(&it.map(Condition::text)))
-}
-
-/// It only looks the client's address up, in lists or maps.
-fn is_of_addresses(condition: &Condition) -> bool {
-    condition.tests().all(|(it, _)| it.text() == "src" || it.text().starts_with("src,map"))
+    let limits: Vec<_> = rejecting(old, txn).collect();
+    let is_listed = |it: &Condition| it.holds_by_addresses(&Received::default().inputs(txn));
+    rejecting(new, txn).any(|it| it.is_some_and(is_listed) || !limits.contains(&it))
 }
 
 /// The conditions of all rules that would end this connection, up to the first `accept` that holds.

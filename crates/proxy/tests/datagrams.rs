@@ -220,6 +220,25 @@ fn a_reloaded_list_bans_whom_add_acl_has_put_in_the_old_one() {
     reload_bans_one(rule, rule);
 }
 
+#[test]
+fn a_list_bans_also_behind_a_mask_and_beside_a_limit() {
+    for condition in [
+        "if { src,ipmask(32) -f /banned }",
+        "if { src -f /banned } || { src_conn_cnt ge 1 }",
+        "unless !{ src -f /banned } { src_conn_cnt lt 1 }",
+    ] {
+        let rule = format!("tcp-request connection reject {condition}");
+        reload_bans_one(&rule, &rule);
+    }
+}
+
+#[test]
+fn a_limit_behind_a_map_bans_nobody() {
+    let rules = "tcp-request connection reject if { src -f /banned }\n \
+                 tcp-request connection reject if { src,map_ip_ip(/groups),table_conn_cnt ge 1 }";
+    reload_bans_one(rules, rules);
+}
+
 /// Two clients have filled their limits, and a reload from one rule to the other bans 127.0.0.9.
 fn reload_bans_one(old: &str, new: &str) {
     let free = UdpSocket::bind("127.0.0.1:0").expect("a port");
@@ -234,6 +253,7 @@ fn reload_bans_one(old: &str, new: &str) {
              tcp-request connection track-sc0 src\n server a 127.0.0.1:{at}\n"
         );
         let files = Memory::new().with("/cfg", text.as_bytes()).with("/banned", list.as_bytes());
+        let files = files.with("/groups", "127.0.0.1 127.0.0.1\n");
         haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files)
             .config
             .expect("a configuration")

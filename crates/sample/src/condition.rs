@@ -84,6 +84,20 @@ impl Condition {
         Series::new(inputs).holds(self)
     }
 
+    /// Whether the client's addresses alone make it hold, whatever its other tests would say.
+    pub fn holds_by_addresses(&self, inputs: &Inputs<'_>) -> bool {
+        let Inner { unless, any, .. } = &*self.0;
+        let holds = |Term { negated, acl }: &Term| {
+            let matches = |test: &Test| match test.expression.is_of_addresses() {
+                true => Series::new(inputs).test(test) == Holds::Yes,
+                // The answer that speaks against the condition.
+                false => unless != negated,
+            };
+            acl.tests.iter().any(matches) != *negated
+        };
+        any.iter().any(|terms| terms.iter().all(holds)) != *unless
+    }
+
     /// As it was written, with `if` or `unless`.
     pub fn text(&self) -> &str {
         &self.0.text

@@ -167,6 +167,12 @@ impl Source {
         }
     }
 
+    /// It is an address or a port of the client's connection.
+    pub(crate) fn is_end(self) -> bool {
+        let Self::Row(row) = self else { return false };
+        matches!(row.names[0].trim_start_matches("fc_"), "src" | "src_port" | "dst" | "dst_port")
+    }
+
     /// It looks at a request that has come in part.
     fn is_early(self, inputs: &Inputs<'_>) -> bool {
         inputs.request_follows && self.needs().intersects(Needs::HEAD)
