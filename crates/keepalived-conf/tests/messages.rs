@@ -204,6 +204,16 @@ fn a_secret_behind_a_misspelt_keyword_is_not_shown() {
 }
 
 #[test]
+fn a_line_full_of_braces_is_masked_at_once() {
+    let began = std::time::Instant::now();
+    for unit in ["{", "a)"] {
+        let line = unit.repeat(100_000) + " password XX";
+        assert!(whole::<Keepalived>(&line, &[]).ends_with(" password **\n"));
+    }
+    assert!(began.elapsed().as_secs() < 10, "{:?}", began.elapsed());
+}
+
+#[test]
 fn no_finding_quotes_a_secret() {
     for line in [
         "auth_pass Pa$$geheim",

@@ -29,6 +29,10 @@ const BEFORE_SECRETS: [&str; 8] = [
     "api_read_token",
 ];
 
+/// So many braces of one word, and so many conditions, are looked behind for a setting. Each costs the time to read the
+/// next words, which may be the whole line.
+const LOOKS: usize = 8;
+
 /// What a line begins with that is commented out.
 const BEFORE_COMMENTED: [char; 4] = [' ', '\t', '#', '!'];
 
@@ -160,15 +164,23 @@ fn secret_start(line: &str, definitions: &HashSet<&str>) -> usize {
     // A setting may be commented out, be the value of a definition, or follow a sequence or the brace of its block.
     let first = line.len() - line.trim_start_matches(BEFORE_COMMENTED).len();
     let value = defined(line).and_then(|_| line.find('='));
-    let signs = value.into_iter().chain(line.match_indices(['{', ')']).map(|(at, _)| at));
-    let starts = std::iter::once(first).chain(signs.map(|at| at + 1));
-    let mut secrets = starts.filter_map(|at| Some(at + secret_of_setting(&line[at..])?));
-    secrets.next().unwrap_or(line.len())
+    let signs = line
+        .split_ascii_whitespace()
+        .flat_map(|word| word.rmatches(['{', ')']).take(LOOKS).map(|sign| position(line, sign)));
+    let starts = std::iter::once(first).chain(value.into_iter().chain(signs).map(|at| at + 1));
+    let secrets = starts.filter_map(|at| Some(at + secret_of_setting(&line[at..])?));
+    secrets.min().unwrap_or(line.len())
+}
+
+/// Where a part of a text begins.
+fn position(text: &str, part: &str) -> usize {
+    part.as_ptr().addr() - text.as_ptr().addr()
 }
 
 /// Where the secret of the setting starts with which this text begins, perhaps behind a condition.
 fn secret_of_setting(text: &str) -> Option<usize> {
-    let words = text.split_ascii_whitespace().skip_while(|word| word.starts_with('@'));
+    let words =
+        text.split_ascii_whitespace().take(LOOKS + 4).skip_while(|word| word.starts_with('@'));
     let mut words = words
         .enumerate()
         .filter(|it| *it != (1, "="))
@@ -183,7 +195,7 @@ fn secret_of_setting(text: &str) -> Option<usize> {
         words.splice(..1, [keyword, value].into_iter().filter(|it| !it.is_empty()));
         words.truncate(3);
     }
-    let position = |word: &str| word.as_ptr() as usize - text.as_ptr() as usize;
+    let position = |word: &str| position(text, word);
     let written = *words.first()?;
     words[0] = meant(written)?;
     match words[..] {
