@@ -29,9 +29,19 @@ pub fn masked(line: &str) -> String {
     out
 }
 
-/// The name of a file with a secret, as it may be shown: what is no absolute path may be the secret itself.
+/// The name of a file with a secret, as it may be shown.
 pub fn file_of_secret(path: &Path) -> Cow<'_, str> {
-    if path.is_absolute() { path.to_string_lossy() } else { "****** (no absolute path)".into() }
+    let name = path.to_string_lossy();
+    if names_file(&name) { name } else { "****** (no absolute path)".into() }
+}
+
+/// Whether what stands for the file of a secret is surely not the secret itself. In base64 that may begin with `/` too.
+pub fn names_file(word: &str) -> bool {
+    const SHORTEST_SECRET: usize = 20;
+    let folders =
+        ["/etc/", "/home/", "/opt/", "/root/", "/run/", "/srv/", "/tmp/", "/usr/", "/var/"];
+    let looks_random = word.len() >= SHORTEST_SECRET && word.contains(char::is_uppercase);
+    folders.iter().any(|it| word.starts_with(it)) || word.starts_with('/') && !looks_random
 }
 
 /// Where the passwords of a command line are.

@@ -404,9 +404,12 @@ fn a_token_in_place_of_its_file_is_not_shown() {
             Some("it is missing".to_owned())
         }
     }
-    let (found, sources) = check("global_defs {\n api_token geheim/geheim=\n}\n", &NoFiles);
-    let told: String = found.iter().map(|it| text(it, &sources, Style::default())).collect();
-    assert!(told.contains("into a file") && !told.contains("geheim"), "{told}");
+    for token in ["geheim/geheim=", "/geheim0Zq/geheim+R7xT2mWc9LbV4nYd8KsJ1uHa6="] {
+        let (found, sources) =
+            check(&format!("global_defs {{\n api_token {token}\n}}\n"), &NoFiles);
+        let told: String = found.iter().map(|it| text(it, &sources, Style::default())).collect();
+        assert!(told.contains("into a file") && !told.contains("geheim"), "{told}");
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use findings::source::Span;
 
 use super::Subject;
-use crate::arguments::file_of_secret;
+use crate::arguments::{file_of_secret, names_file};
 use crate::diagnostic::{Diagnostic, IntoDiagnostic, Setup};
 use crate::model::Family;
 use crate::model::vrrp::{Auth, HmacMode, Version};
@@ -139,7 +139,7 @@ fn tokens(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         if let Some(why) = subject.environment.token(path)
             && let Some(item) = first(&subject.tree.items, keyword)
         {
-            let help = match path.is_absolute() {
+            let help = match names_file(&path.to_string_lossy()) {
                 true => format!("(umask 077; openssl rand -hex 32 > {})", path.display()),
                 false => format!("put the token into a file: `{keyword} /etc/keepalived/FILE`"),
             };

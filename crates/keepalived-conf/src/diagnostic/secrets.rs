@@ -208,10 +208,9 @@ fn secret_of_setting(text: &str) -> Option<usize> {
         // Its number was forgotten; in `SSL` it is a path.
         ["key", secret] if !secret.starts_with(['/', '"']) => Some(position(secret)),
         // The secret itself, in place of its file.
-        ["api_token" | "api_read_token" | "webhook_secret", file, ..]
-            if !file.trim_start_matches('"').starts_with(['/', '$']) =>
-        {
-            Some(position(file))
+        ["api_token" | "api_read_token" | "webhook_secret", file, ..] => {
+            let name = file.trim_start_matches('"');
+            (!name.starts_with('$') && !arguments::names_file(name)).then(|| position(file))
         }
         // Many services put a token into the path or the query.
         ["webhook", url, ..] if url.starts_with('$') => Some(position(url)),
