@@ -14,7 +14,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use keepalived_conf::arguments::file_of_secret;
+use keepalived_conf::arguments::{file_of_secret, names_file};
 use keepalived_conf::model::checker::CheckerKind;
 use keepalived_conf::model::command::{Command, Fifo};
 use keepalived_conf::model::outside::{Absence, Kind, Metadata, UserEntry};
@@ -37,8 +37,8 @@ pub struct Queries {
     owners: Vec<UserName>,
     /// Files with keys of `auth_hmac`, and with tokens of the API.
     keys: Vec<PathBuf>,
-    /// Those with tokens: whoever reads one may use the API.
-    tokens: Vec<PathBuf>,
+    /// Those with tokens, each with its keyword: whoever reads one may use the API.
+    tokens: Vec<(String, PathBuf)>,
 }
 
 /// A script line.
@@ -105,9 +105,12 @@ impl Queries {
             fifo.user.as_ref().or(global.script_user.as_ref()).map_or_else(default, user_name)
         };
         let files = model.vrrp.iter().flat_map(|instance| &instance.key_files);
-        let tokens = [&global.api.read_token, &global.api.token].into_iter().flatten();
-        let tokens: Vec<PathBuf> = tokens.cloned().collect();
-        let files = files.map(|(_, path)| path).chain(&tokens).cloned();
+        let tokens = [("api_read_token", &global.api.read_token), ("api_token", &global.api.token)];
+        let tokens: Vec<_> = tokens
+            .into_iter()
+            .filter_map(|(keyword, path)| Some((keyword.to_owned(), path.clone()?)))
+            .collect();
+        let files = files.map(|(_, path)| path).chain(tokens.iter().map(|(_, path)| path)).cloned();
         let readers =
             global.api.group.clone().map(|group| UserName { user: None, group: Some(group) });
         Self {
@@ -131,9 +134,9 @@ impl Queries {
         let recorder = Recorder::new(&system);
         tell(&recorder.found.borrow());
         for path in &self.keys {
-            let key = match self.tokens.contains(path) {
-                true => token(path),
-                false => key_in(path),
+            let key = match self.keyword_of_token(path) {
+                Some(_) => token(path),
+                None => key_in(path),
             };
             let key = key.map_err(|error| error.to_string());
             recorder.found.borrow_mut().keys.insert(path.clone(), key);
@@ -175,8 +178,11 @@ impl Queries {
         let mut outside = recorder.found.into_inner();
         let mut kept = lasting.kept.into_inner();
         for path in &self.keys {
-            let is_token = self.tokens.contains(path);
-            let name = if is_token { file_of_secret(path) } else { path.to_string_lossy() };
+            let mut name = path.to_string_lossy();
+            // A reload knows by its name whether a key was unusable before: two that are not shown must differ.
+            if let Some(keyword) = self.keyword_of_token(path).filter(|_| !names_file(&name)) {
+                name = format!("{} of {keyword}", file_of_secret(path)).into();
+            }
             let key = match (now.key(path), before.key(path)) {
                 (Err(reason), Ok(last)) => {
                     kept.push(format!("key {name}: {reason}; the last one stays"));
@@ -192,6 +198,10 @@ impl Queries {
         }
         lacks.extend(kept.iter().cloned());
         QueryResults { outside, kept, unusable, lacks, refuses }
+    }
+
+    fn keyword_of_token(&self, path: &Path) -> Option<&str> {
+        self.tokens.iter().find(|(_, it)| it == path).map(|(keyword, _)| &**keyword)
     }
 
     fn look(&self, line: &Line, at: &dyn FileSystem) -> Resolved {

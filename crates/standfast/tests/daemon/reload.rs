@@ -24,6 +24,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_command_tells_what_changes_and_what_came_of_it", command),
     ("a_difference_does_not_tell_how_long_a_secret_is", lengths),
     ("a_dry_run_notices_other_secrets", other_secrets),
+    ("a_second_token_in_place_of_its_file_is_refused", second_token),
     ("a_plan_finds_included_files_however_they_are_named", planned_includes),
     ("the_check_has_its_log_and_the_reload_its_file", check_log),
     ("a_file_says_when", at_a_time),
@@ -341,6 +342,16 @@ fn other_secrets(stage: &mut Stage) {
         let told = text(&stage.run("standfast", &["reload", "--dry-run"]).stdout);
         assert!(told.matches(expected).count() == 1 && !told.contains("geheim"), "{told}");
     }
+}
+
+fn second_token(stage: &mut Stage) {
+    let config = |more| format!("global_defs {{\n api_read_token geheim1\n{more}}}\n{CONFIG}");
+    stage.start(&config(""));
+    stage.write(CONFIG_PATH, &config(" api_token geheim2\n"));
+    let output = stage.run("standfast", &["reload"]);
+    let told = text(&output.stdout) + &text(&output.stderr);
+    assert!(told.contains("refused") && told.contains("of api_token"), "{told}");
+    assert!(!told.contains("geheim"), "{told}");
 }
 
 fn planned_includes(stage: &mut Stage) {
