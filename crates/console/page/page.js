@@ -16,6 +16,7 @@ let asking = null;
 let touched = false;
 let shown = 0;
 let hasNews = false;
+let lastAsked = Promise.resolve();
 
 // A path alone would inherit `user:token@` from a bookmark, and `fetch` refuses that.
 const here = (path) => location.origin + path;
@@ -127,7 +128,13 @@ function go(address) {
 }
 
 // A question, and later its answer. Returns what was written, or nothing.
+// There is one dialog: an answer that comes late waits until the reader has closed it.
 function ask(text, wants) {
+  lastAsked = lastAsked.then(() => show(text, wants));
+  return lastAsked;
+}
+
+function show(text, wants) {
   const dialog = document.querySelector('dialog');
   const [input] = dialog.getElementsByTagName('input');
   dialog.querySelector('p').textContent = text;

@@ -104,6 +104,7 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     browser.wait("document.querySelectorAll('#timeline rect.master').length > 1");
     assert_eq!(browser.complaints, Vec::<String>::new());
 
+    late_answer(&mut browser);
     tokens(&mut browser);
     // A bookmark has the token in it.
     browser.open(&format!("http://wall:{TOKEN}@198.51.100.2:9112/"));
@@ -113,6 +114,17 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     lab.daemon(2).kill_tree();
     browser.wait("document.getElementById('verdict').textContent.startsWith('No answer since')");
     Ok(())
+}
+
+/// The answer to an earlier order does not take the place of the question that is open.
+fn late_answer(browser: &mut Browser) {
+    browser.value("ask('Sure?').then((it) => (window.given = it)), 0");
+    browser.value("ask('Done.').then(() => (window.isRead = true)), 0");
+    assert_eq!(browser.value("document.querySelector('dialog p').textContent"), "Sure?");
+    browser.value("document.querySelector('dialog button').click()");
+    browser.wait("window.given === 'yes' && document.querySelector('dialog[open] p')?.textContent === 'Done.'");
+    browser.value("document.querySelector('dialog button').click()");
+    browser.wait("window.isRead === true");
 }
 
 /// Only the token that allows changes is kept; of others the reader is told.
