@@ -189,6 +189,14 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
                 ..problem(Weight::Outage, &instance.name, "MASTER without its address")
             });
         }
+        for item in instance.missing_routing() {
+            found.push(Problem {
+                why: format!("{} could not be set", item.text),
+                command: explain.clone(),
+                since: Some(instance.since),
+                ..problem(Weight::Degraded, &instance.name, "MASTER without a route or rule")
+            });
+        }
         if instance.handed_over {
             found.push(Problem {
                 why: "it stays BACKUP until the master fails".to_owned(),

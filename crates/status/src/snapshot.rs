@@ -164,6 +164,11 @@ impl Instance {
     pub fn missing_addresses(&self) -> impl Iterator<Item = &Item> {
         self.addresses.iter().filter(|it| self.state == State::Master && !it.set)
     }
+
+    /// The routes and rules that a MASTER lacks.
+    pub fn missing_routing(&self) -> impl Iterator<Item = &Item> {
+        self.routes.iter().chain(&self.rules).filter(|it| self.state == State::Master && !it.set)
+    }
 }
 
 /// How a BACKUP notices that its master is dead.

@@ -92,10 +92,8 @@ pub fn status(snapshot: &Snapshot, local_time: &dyn Fn(Timestamp) -> String) -> 
                 i.name
             );
         }
-        for item in i.addresses.iter().chain(&i.routes).chain(&i.rules) {
-            if i.state == State::Master && !item.set {
-                let _ = writeln!(out, "! {}: {} could not be set", i.name, item.text);
-            }
+        for item in i.missing_addresses().chain(i.missing_routing()) {
+            let _ = writeln!(out, "! {}: {} could not be set", i.name, item.text);
         }
     }
     for problem in troubles.iter().filter(|it| it.weight != Weight::Outage) {

@@ -97,6 +97,17 @@ fn the_state_is_text_and_nothing_runs_within_the_page() {
 }
 
 #[test]
+fn a_route_that_a_master_lacks_is_a_problem() {
+    for state in [State::Master, State::Backup] {
+        let mut status = instances(["WEB".to_owned()], state);
+        let route = status::snapshot::Item { text: "203.0.113.0/24".into(), ..Default::default() };
+        status.failover.as_mut().unwrap().instances[0].routes.push(route);
+        let page = page(&status, Asked::default(), true);
+        assert_eq!(page.contains("203.0.113.0/24 could not be set"), state == State::Master);
+    }
+}
+
+#[test]
 fn what_several_nodes_tell_weighs_as_on_the_worst() {
     let node = |weight| status::overview::Node {
         problems: vec![Problem { weight, ..Problem::default() }],
