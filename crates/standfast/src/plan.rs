@@ -442,6 +442,21 @@ mod tests {
     }
 
     #[test]
+    fn each_line_of_an_address_counts() {
+        let said = ["~ vrrp_instance A: 198.51.100.2: settings change"];
+        assert_eq!(told(&BEFORE.replace("100.2\n", "100.2 no_track\n"), State::Master), said);
+        let second = "priority 100\n virtual_ipaddress_excluded {\n 198.51.100.2 dev lo\n }";
+        assert_eq!(told(&BEFORE.replace("priority 100", second), State::Master), said);
+    }
+
+    #[test]
+    fn nothing_is_promised_of_a_new_instance() {
+        let new = "vrrp_instance B {\n interface eth0\n virtual_router_id 52\n}\n";
+        let said = text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), false);
+        assert!(said.starts_with("+ vrrp_instance B") && said.ends_with("is not examined\n"));
+    }
+
+    #[test]
     fn the_last_weight_that_becomes_0_interrupts() {
         let drained = |count| BEFORE.replacen("80 {\n }", "80 {\n weight 0\n }", count);
         let one = "~ virtual_server 198.51.100.1:80: real_server 10.0.0.1:80: weight 1 → 0";

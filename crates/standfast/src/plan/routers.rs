@@ -22,7 +22,8 @@ pub(super) fn compare(old: &Model, new: &Model, now: Option<&Snapshot>) -> Vec<C
     for after in new.vrrp.iter().filter(|after| !old.vrrp.iter().any(|it| is_same(it, after))) {
         let addresses = list(after.all_addresses().map(Address::ip));
         let what = format!("new, priority {}, {addresses}", after.priority);
-        changes.push(Change::added(subject(after), what));
+        // It may take its addresses from another node, and brings routes and rules of the firewall.
+        changes.push(Change { judged: false, ..Change::added(subject(after), what) });
     }
     changes
 }
@@ -54,9 +55,14 @@ fn is_same(a: &Instance, b: &Instance) -> bool {
 
 /// Whether the settings of an address differ. To write out its prefix length changes nothing.
 fn differs(old: &Address, new: &Address) -> bool {
-    let mut entry = new.entry.clone();
-    entry.prefix_written = old.entry.prefix_written;
-    entry != old.entry
+    let mut new = new.clone();
+    new.entry.prefix_written = old.entry.prefix_written;
+    new != *old
+}
+
+/// The lines of an instance with this address: it may be on several interfaces.
+fn lines(instance: &Instance, ip: IpAddr) -> Vec<&Address> {
+    instance.all_addresses().filter(|it| it.ip() == ip).collect()
 }
 
 fn subject(instance: &Instance) -> String {
@@ -123,16 +129,17 @@ fn differences(
                     MASTER too, until it has the same";
         changes.push(Change::unjudged(subject(), what));
     }
-    for old in before.all_addresses() {
-        let same = after.all_addresses().find(|it| it.network == old.network);
-        let new = same.or_else(|| after.all_addresses().find(|it| it.ip() == old.ip()));
-        if let (Some(from), Some(to)) = (old.device(), new.and_then(Address::device))
+    let staying = before.all_addresses().map(Address::ip).filter(|ip| has(after, *ip));
+    for ip in staying.collect::<BTreeSet<_>>() {
+        let (old, new) = (lines(before, ip), lines(after, ip));
+        if let ([old], [new]) = (&old[..], &new[..])
+            && let (Some(from), Some(to)) = (old.device(), new.device())
             && from != to
         {
-            let what = format!("{} moves from {from} to {to}", old.ip());
-            changes.push(Change::unjudged(subject(), what));
-        } else if new.is_some_and(|new| differs(old, new)) {
-            changes.push(Change::unjudged(subject(), format!("{}: settings change", old.ip())));
+            changes.push(Change::unjudged(subject(), format!("{ip} moves from {from} to {to}")));
+        } else if old.len() != new.len() || old.iter().zip(new).any(|(old, new)| differs(old, new))
+        {
+            changes.push(Change::unjudged(subject(), format!("{ip}: settings change")));
         }
     }
     let incompatible = [
