@@ -34,7 +34,7 @@ use crate::spoe::EngineState;
 
 /// One configuration and everything that is known of its proxies. A reload makes another one, which
 /// shares what did not change.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct World {
     /// Number of the configuration, from 1.
     pub generation: u64,

@@ -17,21 +17,22 @@ use crate::state::{World, lock};
 /// work of a request, but some never end.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Former configurations whose thread takes no more tasks.
+/// Former scripts whose thread takes no more tasks.
 #[derive(Debug, Default)]
-pub(crate) struct Ended(Mutex<Vec<(Weak<Scripts>, Weak<World>)>>);
+pub(crate) struct Ended(Mutex<Vec<Weak<Scripts>>>);
 
 impl Ended {
-    fn add(&self, scripts: &Arc<Scripts>, world: &Arc<World>) {
+    fn add(&self, scripts: &Arc<Scripts>) {
         let mut all = lock(&self.0);
-        all.retain(|(_, world)| world.strong_count() > 0);
-        all.push((Arc::downgrade(scripts), Arc::downgrade(world)));
+        all.retain(|it| it.strong_count() > 0);
+        all.push(Arc::downgrade(scripts));
     }
 
-    fn take(&self, scripts: &Arc<Scripts>) -> Option<Arc<World>> {
+    /// Whether they were among them.
+    fn remove(&self, scripts: &Arc<Scripts>) -> bool {
         let mut all = lock(&self.0);
-        let place = all.iter().position(|(it, _)| it.as_ptr() == Arc::as_ptr(scripts))?;
-        all.swap_remove(place).1.upgrade()
+        let place = all.iter().position(|it| it.as_ptr() == Arc::as_ptr(scripts));
+        place.map(|place| all.swap_remove(place)).is_some()
     }
 }
 
@@ -43,8 +44,9 @@ pub(crate) fn begin(world: &Arc<World>) {
 /// A request has registered a task. If it is from before a reload, nobody may be there to run that.
 pub(super) fn resume(world: &World) {
     let scripts = world.config.global.scripts.as_ref();
-    if let Some(world) = scripts.and_then(|scripts| world.process.ended_tasks.take(scripts)) {
-        start(&world, false);
+    if scripts.is_some_and(|scripts| world.process.ended_tasks.remove(scripts)) {
+        // The request's own: a later one with these scripts, made by an order, may be gone.
+        start(&Arc::new(world.clone()), false);
     }
 }
 
@@ -91,7 +93,7 @@ async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>, is_first: bool) {
     }
     drop(of_files);
     // In this order no task of a request is left without a thread.
-    process.ended_tasks.add(scripts, &world);
+    process.ended_tasks.add(scripts);
     spawn(&world, scripts, &mut later);
     let _ = timeout(GRACE, later.join_all()).await;
 }
