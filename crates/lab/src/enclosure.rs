@@ -10,15 +10,12 @@
 //!        waits, passes on the exit status                        lab::enter() returns here
 //! ```
 
-use std::ffi::OsString;
 use std::io::Write as _;
-use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::{env, fs, process};
 
-use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl;
@@ -119,54 +116,6 @@ fn settle() -> Result<(), LabError> {
     // The laboratory's files live in memory and vanish with the enclosure.
     let mode = Some("mode=0755");
     mount(Some("lab"), FILES, Some("tmpfs"), MsFlags::MS_NOSUID, mode).map_err(failed("mount /run"))
-}
-
-/// Makes the system's files read-only for this thread, and for what it starts from now on. Somebody's own scripts run
-/// here as root and are told that the node is MASTER or in FAULT: they must not act on the real machine.
-///
-/// # Errors
-///
-/// When the kernel refuses it.
-pub fn protect_system() -> Result<(), LabError> {
-    let failed = |what: &str, source| LabError::Io { what: format!("protect {what}"), source };
-    // The outer process shares our mounts, and has its register to remove.
-    unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| failed("the system", errno.into()))?;
-    let mounts =
-        fs::read("/proc/thread-self/mounts").map_err(|error| failed("the system", error))?;
-    for line in mounts.split(|byte| *byte == b'\n') {
-        let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-        let [_, target, _, options, ..] = fields[..] else { continue };
-        let target = unescaped(target);
-        if target.starts_with(FILES) || target.starts_with("/proc") {
-            continue;
-        }
-        // Without root, the kernel refuses to drop one of these.
-        let kept = options.split(|byte| *byte == b',').filter_map(|option| match option {
-            b"nosuid" => Some(MsFlags::MS_NOSUID),
-            b"nodev" => Some(MsFlags::MS_NODEV),
-            b"noexec" => Some(MsFlags::MS_NOEXEC),
-            _ => None,
-        });
-        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | kept.collect();
-        let none: Option<&str> = None;
-        match mount(none, &target, none, flags, none) {
-            // Hidden by another mount, or out of reach: for scripts too.
-            Ok(()) | Err(Errno::ENOENT | Errno::EINVAL | Errno::EACCES | Errno::ESTALE) => {}
-            Err(errno) => return Err(failed(&target.to_string_lossy(), errno.into())),
-        }
-    }
-    Ok(())
-}
-
-/// A path of the list of mounts, where a space is `\040`.
-fn unescaped(field: &[u8]) -> PathBuf {
-    let mut parts = field.split(|byte| *byte == b'\\');
-    let mut path = parts.next().unwrap_or_default().to_vec();
-    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {
-        path.push(digits.iter().fold(0, |byte, digit| (byte << 3) | (digit & 7)));
-        path.extend(rest);
-    }
-    OsString::from_vec(path).into()
 }
 
 fn write(path: &str, text: &str) -> Result<(), LabError> {

@@ -117,7 +117,7 @@ impl Namespace {
         match inner {
             Ok(inner) if up => {
                 *self.processes() = Some(Arc::new(Processes { outer, inner, first }));
-                Ok(())
+                self.protect_kernel()
             }
             inner => Err(failed(inner.err().unwrap_or_else(|| io::ErrorKind::Other.into()))),
         }

@@ -273,7 +273,9 @@ pub fn join(machine: &str, command: &[String]) -> LabError {
     };
     let mut enter = Command::new("nsenter");
     enter.args(["--target", &tid, "--mount", "--net", "--pid"]);
-    if !geteuid().is_root() {
+    if geteuid().is_root() {
+        enter.args(["--uts", "--ipc"]);
+    } else {
         enter.args(["--user", "--preserve-credentials"]);
     }
     enter.arg("--");

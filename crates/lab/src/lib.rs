@@ -31,6 +31,7 @@ mod namespace;
 pub mod own;
 pub mod packages;
 pub mod packet;
+mod protection;
 pub mod scenario;
 pub mod subject;
 pub mod teller;
@@ -40,8 +41,9 @@ pub mod vm;
 pub mod voice;
 pub mod watch;
 
-pub use enclosure::{enclosed, enter, enter_known_as, protect_system, rootless};
+pub use enclosure::{enclosed, enter, enter_known_as, rootless};
 pub use namespace::Namespace;
+pub use protection::protect_system;
 pub use topology::{Clock, Lab, Plan};
 
 /// Why something in the laboratory did not work.

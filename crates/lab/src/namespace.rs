@@ -9,6 +9,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
@@ -32,6 +33,8 @@ pub struct Namespace {
     thread: Option<JoinHandle<()>>,
     /// Its own ones, once it is a host ([`Namespace::settle`]).
     processes: Mutex<Option<Arc<Processes>>>,
+    /// Whether it runs somebody's own scripts.
+    pub(crate) is_confined: AtomicBool,
 }
 
 impl Namespace {
@@ -58,6 +61,7 @@ impl Namespace {
             jobs: Some(jobs),
             thread: Some(thread),
             processes: Mutex::default(),
+            is_confined: AtomicBool::default(),
         })
     }
 

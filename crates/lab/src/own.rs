@@ -52,11 +52,13 @@ impl Own {
         }
         for (number, (node, subject)) in (1..).zip(self.nodes.iter().zip(subjects)) {
             let machine = cluster.lab().node(number);
+            machine.confine()?;
             for (path, text) in &node.files {
                 machine.write(path, text)?;
             }
-            // Where distributions have the proxy's sockets.
+            // Where distributions have the proxy's sockets, and the locks of scripts.
             machine.write("/run/haproxy/.keep", "")?;
+            machine.write("/run/lock/.keep", "")?;
             let daemon = subject.at_home();
             machine.write(&daemon.config, &node.failover)?;
             if let Some(config) = &node.proxy {

@@ -1,5 +1,6 @@
 //! `standfast lab FILE…`: somebody's own files, with interfaces and addresses that are not the laboratory's.
 
+use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -92,10 +93,30 @@ fn own_scripts_cannot_change_the_machine() {
     // Not in /tmp, of which each node has its own.
     let folder = tempfile::tempdir_in("/var/tmp").unwrap();
     let state = folder.path().join("state");
-    // A check that fails, and so keeps the address away, until the script has tried.
+    let fifo = folder.path().join("fifo");
+    assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    let mut events = File::options().read(true).write(true).open(&fifo).unwrap();
+    let shared =
+        ["uts", "ipc"].map(|it| std::fs::read_link(format!("/proc/self/ns/{it}")).unwrap());
+    // A check that keeps the address away until all of it has succeeded. Without root, and on a kernel
+    // that has no overlays, the files are only read-only.
+    let has_overlays = sys::users::own_ids().0 == 0
+        && std::fs::read_to_string("/proc/filesystems").unwrap().contains("overlay");
+    let writes = match has_overlays {
+        true => format!("touch {}\necho MASTER 1<>{}", state.display(), fifo.display()),
+        false => format!("touch {} || true", state.display()),
+    };
+    let check = format!(
+        "set -e\n{writes}\ntouch /run/lock/check\n\
+         test ! -w /proc/sys/vm/swappiness\ntest -w /proc/sys/net/ipv4/ip_forward\n\
+         test $(readlink /proc/self/ns/uts) != '{}'\ntest $(readlink /proc/self/ns/ipc) != '{}'\n",
+        shared[0].display(),
+        shared[1].display()
+    );
+    std::fs::write(folder.path().join("check"), check).unwrap();
     let script = format!(
-        "vrrp_script tries {{\n script \"/bin/sh -c 'touch {}; true'\"\n user root\n init_fail\n}}\n",
-        state.display()
+        "vrrp_script tries {{\n script \"/bin/sh {}/check\"\n user root\n init_fail\n}}\n",
+        folder.path().display()
     );
     let tracks = "track_script {\n tries\n }\n virtual_ipaddress";
     let node = |text: String| script.clone() + &text.replace("virtual_ipaddress", tracks);
@@ -104,7 +125,9 @@ fn own_scripts_cannot_change_the_machine() {
         &[("lb1.conf", node(vrrp(11, 12, 150))), ("lb2.conf", node(vrrp(12, 11, 100)))],
     );
     assert!(!state.exists());
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2, "the register is removed");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 4, "the register is removed");
+    events.write_all(b"nothing\n").unwrap();
+    assert_eq!(BufReader::new(events).lines().next().unwrap().unwrap(), "nothing");
 }
 
 /// The register may be in /tmp. Whoever has prepared it would choose the `sh` that root runs.

@@ -70,7 +70,7 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
     if !own.servers.is_empty() {
         about.push("n3 answers for all servers: its pages tell which was asked.".to_owned());
     }
-    about.push("Your scripts run. This machine's files are read-only for them.".to_owned());
+    about.push("Your scripts run. What they write does not reach this machine's files.".to_owned());
     Ok((own, about.join("\n")))
 }
 

@@ -1,0 +1,165 @@
+//! Somebody's own scripts run in the laboratory, often as root on a node in service, and are told that the node is
+//! MASTER or in FAULT: they must not act on the real machine. This guards against accidents, not against malice.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, chown};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::{fs, io};
+
+use nix::errno::Errno;
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+
+use crate::enclosure::{FILES, rootless};
+use crate::namespace::bind_mount;
+use crate::{LabError, Namespace};
+
+/// Where a machine keeps what it changes in the system's folders.
+const CHANGES: &str = "/run/changes";
+/// That is memory of the real machine, and a log is copied whole before a line is added to it.
+const ROOM: &str = "mode=0755,size=64m";
+/// Folders that are the kernel's, or the machine's own already.
+const UNCOVERED: [&str; 7] = ["/dev", "/etc", "/proc", "/run", "/sys", "/tmp", "/var/lib"];
+/// What is covered below those: a host has the system's `/etc` and `/var/lib` in `/run/host`.
+const COVERED: [&str; 3] = ["/dev/shm", "/run/host/etc", "/run/host/var/lib"];
+
+/// Makes the system's files read-only for this thread, and for what it starts from now on.
+///
+/// # Errors
+///
+/// When the kernel refuses it.
+pub fn protect_system() -> Result<(), LabError> {
+    let failed = |what: &str, source| LabError::Io { what: format!("protect {what}"), source };
+    // The outer process shares our mounts, and has its register to remove.
+    unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| failed("the system", errno.into()))?;
+    for (target, kept) in mounts("thread-self").map_err(|error| failed("the system", error))? {
+        if target.starts_with(FILES) || target.starts_with("/proc") {
+            continue;
+        }
+        match make_read_only(&target, kept) {
+            // Hidden by another mount, or out of reach: for scripts too.
+            Ok(()) | Err(Errno::ENOENT | Errno::EINVAL | Errno::EACCES | Errno::ESTALE) => {}
+            Err(errno) => return Err(failed(&target.to_string_lossy(), errno.into())),
+        }
+    }
+    // Mostly it is a link into /run. The real log may ring a pager.
+    let log = Path::new("/dev/log");
+    if log.symlink_metadata().is_ok_and(|it| it.file_type().is_socket()) {
+        bind_mount(Path::new("/dev/null"), log)?;
+    }
+    Ok(())
+}
+
+impl Namespace {
+    /// Gives a host its own name, System V objects, and changes to the system's files.
+    pub(crate) fn confine(&self) -> Result<(), LabError> {
+        self.run(|| {
+            unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC)?;
+            cover_folders()
+        })
+        .map_err(|source| LabError::Io { what: format!("confine {}", self.name()), source })?;
+        self.is_confined.store(true, Ordering::Relaxed);
+        self.protect_kernel()
+    }
+
+    /// Of the kernel's settings, a confined host may change those of its network. Each boot brings a new `/proc`.
+    pub(crate) fn protect_kernel(&self) -> Result<(), LabError> {
+        if !self.is_confined.load(Ordering::Relaxed) || rootless() {
+            return Ok(());
+        }
+        self.run(|| {
+            let network = Path::new("/proc/sys/net");
+            bind_mount(network, network)?;
+            let shared = ["/proc/sys", "/proc/irq", "/proc/sysrq-trigger"].map(Path::new);
+            shared.into_iter().filter(|it| it.exists()).try_for_each(|path| {
+                bind_mount(path, path)?;
+                make_read_only(path, MsFlags::empty()).map_err(|errno| LabError::Io {
+                    what: format!("protect {}", path.display()),
+                    source: errno.into(),
+                })
+            })
+        })
+    }
+}
+
+/// Lays an overlay on the system's folders. A check that cannot write its log would fail; and a read-only mount
+/// still leads to whoever listens at a socket or a FIFO, which an overlay does not.
+fn cover_folders() -> io::Result<()> {
+    fs::create_dir(CHANGES)?;
+    mount(Some("changes"), CHANGES, Some("tmpfs"), MsFlags::MS_NOSUID, Some(ROOM))?;
+    // Our thread is not in the host's /proc.
+    let mounts = mounts("1")?;
+    // An overlay would hide them.
+    let has_mounts =
+        |folder: &Path| mounts.iter().any(|(it, _)| it != folder && it.starts_with(folder));
+    let split = |it: PathBuf| if has_mounts(&it) { folders_in(&it) } else { vec![it] };
+    // No deeper: a host of containers has mounts by the hundred.
+    let folders = folders_in(Path::new("/"))
+        .into_iter()
+        .chain(COVERED.map(PathBuf::from))
+        .flat_map(split)
+        .flat_map(split)
+        .filter(|it| !has_mounts(it));
+    for (number, folder) in folders.enumerate() {
+        // Where the kernel refuses, the folder stays read-only.
+        let _ = cover(&folder, &format!("{CHANGES}/{number}"));
+    }
+    Ok(())
+}
+
+fn folders_in(parent: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    let folders = entries.filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
+    folders.map(|it| it.path()).filter(|it| !UNCOVERED.map(Path::new).contains(&&**it)).collect()
+}
+
+fn cover(folder: &Path, changes: &str) -> io::Result<()> {
+    // These mean something in the options.
+    let lower = folder.to_str().filter(|it| !it.contains([',', ':', '\\']));
+    let lower = lower.ok_or(io::ErrorKind::InvalidInput)?;
+    let (upper, work) = (format!("{changes}/upper"), format!("{changes}/work"));
+    fs::create_dir_all(&upper)?;
+    fs::create_dir(&work)?;
+    let real = fs::metadata(folder)?;
+    fs::set_permissions(&upper, real.permissions())?;
+    // Without root there is only one user.
+    let _ = chown(&upper, Some(real.uid()), Some(real.gid()));
+    let layers = format!("lowerdir={lower},upperdir={upper},workdir={work}");
+    Ok(mount(Some("changes"), folder, Some("overlay"), MsFlags::empty(), Some(layers.as_str()))?)
+}
+
+fn make_read_only(target: &Path, kept: MsFlags) -> nix::Result<()> {
+    let none: Option<&str> = None;
+    let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | kept;
+    mount(none, target, none, flags, none)
+}
+
+/// The mounts of a process, each with the flags that the kernel refuses to drop without root.
+fn mounts(process: &str) -> io::Result<Vec<(PathBuf, MsFlags)>> {
+    let of_line = |line: &[u8]| {
+        let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+        let [_, target, _, options, ..] = fields[..] else { return None };
+        let kept = options.split(|byte| *byte == b',').filter_map(|option| match option {
+            b"nosuid" => Some(MsFlags::MS_NOSUID),
+            b"nodev" => Some(MsFlags::MS_NODEV),
+            b"noexec" => Some(MsFlags::MS_NOEXEC),
+            _ => None,
+        });
+        Some((unescaped(target), kept.collect()))
+    };
+    let list = fs::read(format!("/proc/{process}/mounts"))?;
+    Ok(list.split(|byte| *byte == b'\n').filter_map(of_line).collect())
+}
+
+/// A path of the list of mounts, where a space is `\040`.
+fn unescaped(field: &[u8]) -> PathBuf {
+    let mut parts = field.split(|byte| *byte == b'\\');
+    let mut path = parts.next().unwrap_or_default().to_vec();
+    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {
+        path.push(digits.iter().fold(0, |byte, digit| (byte << 3) | (digit & 7)));
+        path.extend(rest);
+    }
+    OsString::from_vec(path).into()
+}
