@@ -307,7 +307,9 @@ fn inhabitant(pid: &str, name: &str) -> io::Result<Option<String>> {
         let comm = fs::read_to_string(task.path().join("comm"))?;
         if comm.trim_end() == name {
             let children = fs::read_to_string(task.path().join("children")).unwrap_or_default();
-            let first = children.split_whitespace().next().map(str::to_owned);
+            // After `off`, those that have ended are still listed.
+            let lives = |pid: &&str| Path::new(&format!("/proc/{pid}/ns/net")).exists();
+            let first = children.split_whitespace().find(lives).map(str::to_owned);
             return Ok(first.or_else(|| task.file_name().to_str().map(str::to_owned)));
         }
     }

@@ -49,12 +49,23 @@ fn own_files_run_in_the_laboratory() {
         ("lb1.cfg", PROXY.to_owned()),
         ("lb2.cfg", PROXY.to_owned()),
     ];
-    let said = play(folder.path(), &files);
+    let said = play(folder.path(), &files, "", || {});
     assert!(said.contains("ens18 is eth0 there."), "{said}");
 }
 
-/// Runs the laboratory until n1 has the address. Returns what it has said.
-fn play(folder: &Path, files: &[(&str, String)]) -> String {
+#[test]
+fn a_shell_joins_a_node_that_was_off() {
+    let folder = tempfile::tempdir().unwrap();
+    let files = [("lb1.conf", vrrp(11, 12, 150)), ("lb2.conf", vrrp(12, 11, 100))];
+    play(folder.path(), &files, "off n2\non n2\n", || {
+        let mut shell = Command::new(env!("CARGO_BIN_EXE_standfast"));
+        shell.args(["lab", "shell", "n2", "true"]).env("XDG_RUNTIME_DIR", folder.path());
+        assert!(shell.status().unwrap().success());
+    });
+}
+
+/// Runs the laboratory, with `commands`, until n1 has the address and `then` is done. Returns what it has said.
+fn play(folder: &Path, files: &[(&str, String)], commands: &str, then: impl FnOnce()) -> String {
     for (name, text) in files {
         std::fs::write(folder.join(name), text).unwrap();
     }
@@ -72,17 +83,18 @@ fn play(folder: &Path, files: &[(&str, String)]) -> String {
     let mut output = BufReader::new(lab.0.stdout.take().unwrap()).lines();
     let mut said = String::new();
     let start = Instant::now();
-    let _ = input.write_all(b"where\n");
+    let _ = writeln!(input, "{commands}where");
     while !said.contains("10.7.0.100 is on n1") {
         assert!(start.elapsed() < LIMIT, "{said}");
         let Some(Ok(line)) = output.next() else { panic!("it ended:\n{said}") };
         // Nobody has it at first.
-        if line.contains("nobody") {
+        if line.contains("10.7.0.100 is on") {
             std::thread::sleep(Duration::from_millis(20));
             let _ = input.write_all(b"where\n");
         }
         said += &(line + "\n");
     }
+    then();
     let _ = input.write_all(b"quit\n");
     assert!(lab.0.wait().unwrap().success());
     said
@@ -123,6 +135,8 @@ fn own_scripts_cannot_change_the_machine() {
     play(
         folder.path(),
         &[("lb1.conf", node(vrrp(11, 12, 150))), ("lb2.conf", node(vrrp(12, 11, 100)))],
+        "",
+        || {},
     );
     assert!(!state.exists());
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 4, "the register is removed");
