@@ -47,8 +47,6 @@ pub(crate) struct Outcome {
     pub(crate) refused_more: usize,
     /// Existing services that we have taken over.
     pub(crate) adopted: Vec<ServiceKey>,
-    /// Their unknown destinations, which we keep.
-    pub(crate) strays: Vec<(ServiceKey, SocketAddr)>,
     /// Changes by others that were reverted, as text.
     pub(crate) repaired: Vec<String>,
     /// The netlink socket failed: IPVS must be reopened.
@@ -62,7 +60,6 @@ impl Outcome {
         }
         self.refused_more += other.refused_more;
         self.adopted.extend(other.adopted);
-        self.strays.extend(other.strays);
         self.repaired.extend(other.repaired);
         self.lost = self.lost.take().or(other.lost);
     }
@@ -127,6 +124,11 @@ impl Kernel {
     /// Whether we have services in the kernel.
     pub(crate) fn holds_something(&self) -> bool {
         self.held.services().len() > 0
+    }
+
+    /// The unknown destinations of services that we have taken over, which we keep.
+    pub(crate) fn strays(&self) -> impl Iterator<Item = (&ServiceKey, &SocketAddr)> {
+        self.held.services().flat_map(|(key, strays)| strays.iter().map(move |at| (key, at)))
     }
 
     /// Counts the services of a table as ours.
@@ -483,11 +485,7 @@ impl Kernel {
 
     /// Executes a plan for these services. Returns whether the mirror may be wrong.
     fn carry_out(&mut self, plan: netlink::ipvs::Plan, keys: &[ServiceKey]) -> (Outcome, bool) {
-        let mut outcome = Outcome {
-            adopted: plan.adopted.clone(),
-            strays: plan.strays.iter().map(|(key, address, _)| (*key, *address)).collect(),
-            ..Outcome::default()
-        };
+        let mut outcome = Outcome { adopted: plan.adopted.clone(), ..Outcome::default() };
         let Some(ipvs) = &mut self.ipvs else { return (outcome, false) };
         let results = if plan.is_empty() { Vec::new() } else { ipvs.apply(&plan.requests) };
         let reshaped =

@@ -32,6 +32,7 @@ impl Balancer {
                 Output::Stopped => self.stopped = true,
             }
         }
+        self.tell_strays();
         self.keep();
         self.schedule_retry();
     }

@@ -36,12 +36,14 @@ pub(crate) struct Upkeep {
     pub(crate) count_at: Option<Duration>,
     /// To request again what was refused.
     refused: Retry,
+    /// Services were taken over, and their unknown servers are still to be told.
+    has_adopted: bool,
 }
 
 impl Upkeep {
     pub(crate) fn new() -> Self {
         let refused = Retry::new(FIRST_RETRY, COMPARE_INTERVAL);
-        Self { compare_at: None, count_at: None, refused }
+        Self { compare_at: None, count_at: None, refused, has_adopted: false }
     }
 
     /// The table was opened and is as it should be.
@@ -229,19 +231,29 @@ impl Balancer {
                 format!("IPVS: {many} {subject} that somebody else had added {verb} ours now");
             self.frame.note(Severity::Info, None, "adopted", text, None);
         }
-        if !outcome.strays.is_empty() {
-            let strays: Vec<String> =
-                outcome.strays.iter().map(|(key, at)| format!("{at} of {key}")).collect();
-            let text = format!(
-                "IPVS: servers that the file does not have stay in the table, unchecked: {}",
-                strays.join(", ")
-            );
-            let hint = "if a killed daemon has left them, remove them with `ipvsadm -d`".to_owned();
-            self.frame.note(Severity::Warning, None, "strays", text, Some(hint));
-        }
+        self.upkeep.has_adopted |= !outcome.adopted.is_empty();
         if let Some(error) = outcome.lost {
             self.lose_ipvs(&error);
         }
+    }
+
+    /// Warns of unknown servers in services that were taken over, once it is known what the names stand for.
+    pub(crate) fn tell_strays(&mut self) {
+        if !self.upkeep.has_adopted || self.core.awaits_names() {
+            return;
+        }
+        self.upkeep.has_adopted = false;
+        let strays: Vec<String> =
+            self.kernel.strays().map(|(key, at)| format!("{at} of {key}")).collect();
+        if strays.is_empty() {
+            return;
+        }
+        let text = format!(
+            "IPVS: servers that the file does not have stay in the table, unchecked: {}",
+            strays.join(", ")
+        );
+        let hint = "if a killed daemon has left them, remove them with `ipvsadm -d`".to_owned();
+        self.frame.note(Severity::Warning, None, "strays", text, Some(hint));
     }
 
     /// Removes our services from the kernel. This is retried, because no other process will do it.

@@ -120,6 +120,23 @@ fn at(text: &str) -> SocketAddr {
 }
 
 #[test]
+fn a_start_warns_only_of_former_addresses_of_a_name() {
+    let zone = Zone::default();
+    zone.addresses("web.example.com.", &["203.0.113.1"]);
+    let text = |hosts: &[&str]| {
+        let servers: Vec<_> =
+            hosts.iter().map(|it| format!("real_server {it} 80 {{\n }}")).collect();
+        format!("virtual_server 198.51.100.1 80 {{\n protocol TCP\n {}\n}}\n", servers.join("\n"))
+    };
+    let mut scene =
+        Scene::after(&text(&["203.0.113.1", "203.0.113.2"]), &text(&["web.example.com"]));
+    scene.names = Some(zone.source());
+    let stage = scene.start();
+    let told = eventually("the warning", || stage.told("strays").pop());
+    assert!(told.ends_with(&format!("unchecked: 203.0.113.2:80 of {VIP}")), "{told}");
+}
+
+#[test]
 fn destinations_come_and_go_with_the_answer() {
     let zone = Zone::default();
     zone.addresses("web.example.com.", &["203.0.113.1", "203.0.113.2", "2001:db8::9"]);

@@ -533,6 +533,32 @@ fn inhibited_servers_keep_their_weight_until_their_first_result() {
     stage.await_table(VIP, &[(good, 3), (bad, 0)]);
 }
 
+/// A check that has no result while a test runs.
+const LATE_CHECK: &str = "TCP_CHECK {\n warmup 4000000\n }";
+
+#[test]
+fn a_start_warns_only_of_servers_that_the_file_lacks() {
+    let (a, b) = two();
+    let text = virtual_server("alpha", &[&real_server(a, LATE_CHECK)]);
+    let stage = Scene::after(&plain(), &text).start();
+    let told = stage.told("strays");
+    assert!(
+        matches!(&told[..], [it] if it.ends_with(&format!("unchecked: {b} of {VIP}"))),
+        "{told:?}"
+    );
+    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+}
+
+#[test]
+fn a_server_that_was_found_leaves_with_its_block_also_before_its_first_result() {
+    let (a, b) = two();
+    let servers = [real_server(a, LATE_CHECK), real_server(b, "")];
+    let stage =
+        Scene::after(&plain(), &virtual_server("alpha", &[&servers[0], &servers[1]])).start();
+    stage.reload(&virtual_server("alpha", &[&servers[1]]), 2);
+    assert_eq!(stage.table(VIP), Some(vec![(b.to_string(), 1)]));
+}
+
 #[test]
 fn fifo_lines_tell_servers_and_quorum_in_order() {
     use std::io::{BufRead as _, BufReader};

@@ -42,6 +42,12 @@ impl Core {
             .is_some_and(|lookup| self.lookups.get(lookup).is_none_or(|known| !known.tried))
     }
 
+    /// Whether any name has not been looked up yet.
+    #[must_use]
+    pub fn awaits_names(&self) -> bool {
+        self.lookups.values().any(|known| !known.tried)
+    }
+
     /// Starts the lookups of a virtual server.
     pub(super) fn start_lookups(&mut self, v: usize) {
         let plan = self.virtual_servers[v].plan.clone();

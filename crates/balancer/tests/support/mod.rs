@@ -84,6 +84,12 @@ impl Scene {
         }
     }
 
+    /// With the table that a daemon with the configuration `earlier` has left.
+    pub(crate) fn after(earlier: &str, text: &str) -> Self {
+        let kernel = Self { keep_services: true, ..Self::new(earlier) }.start().stop();
+        Self { kernel, ..Self::new(text) }
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
@@ -222,6 +228,14 @@ impl Stage {
             Reply::Balancing(status) => *status,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// The messages of all stored records of a kind.
+    pub(crate) fn told(&self, kind: &str) -> Vec<String> {
+        let Reply::Records(records) = self.ask(&Ask::History { subject: None }) else {
+            panic!("no records")
+        };
+        records.into_iter().filter(|it| it.kind == kind).map(|it| it.message).collect()
     }
 
     pub(crate) fn server(

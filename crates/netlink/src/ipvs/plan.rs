@@ -249,7 +249,7 @@ impl Plan {
             self.goals.push((*key, Arc::clone(wanted)));
             return;
         };
-        let wanted = &with_found_weights(wanted, found);
+        let wanted = &with_undecided(wanted, found);
         if found.service != wanted.service {
             self.requests.push(Request::SetService(*key, wanted.service.clone()));
         }
@@ -308,16 +308,18 @@ impl Plan {
     }
 }
 
-/// A service as it is wanted, with the kernel's weights for its undecided destinations.
-fn with_found_weights(wanted: &Arc<Entry>, found: &Entry) -> Arc<Entry> {
+/// A service as it is wanted, with its undecided destinations as far as the kernel has them.
+fn with_undecided(wanted: &Arc<Entry>, found: &Entry) -> Arc<Entry> {
     let mut goal = Arc::clone(wanted);
     for address in wanted.undecided() {
-        if let (Some(ours), Some(there)) = (wanted.get(address), found.get(address))
-            && ours.weight < there.weight
-        {
-            Arc::make_mut(&mut goal)
-                .insert(*address, Destination { weight: there.weight, ..*ours });
-        }
+        let stays = match (wanted.get(address), found.get(address)) {
+            (Some(ours), Some(there)) if ours.weight < there.weight => {
+                Destination { weight: there.weight, ..*ours }
+            }
+            (None, Some(there)) if !wanted.excludes(address) => *there,
+            _ => continue,
+        };
+        Arc::make_mut(&mut goal).insert(*address, stays);
     }
     goal
 }
