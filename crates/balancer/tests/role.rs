@@ -560,6 +560,32 @@ fn a_server_that_was_found_leaves_with_its_block_also_before_its_first_result() 
 }
 
 #[test]
+fn servers_that_were_found_serve_until_their_checks_have_decided_the_quorum() {
+    let sorry = at("203.0.113.9:80");
+    for inhibit in [false, true] {
+        let [(_good, good), (gone, late)] = [listener(), listener()];
+        let text = |more: &str, checks: [&str; 2]| {
+            let inhibits = if inhibit { "inhibit_on_failure\n sorry_server_inhibit" } else { "" };
+            let more = format!("quorum 2\n sorry_server 203.0.113.9 80\n {inhibits}\n {more}");
+            virtual_server(&more, &[&real_server(good, checks[0]), &real_server(late, checks[1])])
+        };
+        let table = |weights: [u32; 3]| -> Vec<_> {
+            let all = [good, late, sorry].into_iter().zip(weights);
+            all.filter(|(_, weight)| inhibit || *weight > 0).collect()
+        };
+        let waiting = text("alpha", [TCP_CHECK, LATE_CHECK]);
+        Scene::new(&waiting).start().await_table(VIP, &table([0, 0, 1]));
+        let stage = Scene::after(&text("", ["", ""]), &waiting).start();
+        eventually("the first result", || stage.told("server-up").pop());
+        assert!(matches!(stage.ask(&ServerRequest::Retry), Reply::Done(_)));
+        stage.await_table(VIP, &table([1, 1, 0]));
+        drop(gone);
+        stage.reload(&text("alpha", [TCP_CHECK, TCP_CHECK]), 2);
+        stage.await_table(VIP, &table([0, 0, 1]));
+    }
+}
+
+#[test]
 fn fifo_lines_tell_servers_and_quorum_in_order() {
     use std::io::{BufRead as _, BufReader};
     let (socket, good) = listener();

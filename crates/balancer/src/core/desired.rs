@@ -63,6 +63,7 @@ impl Core {
             && before.map(Entry::excluded) == now.map(Entry::excluded)
             && before.map(|it| it.exclusive) == now.map(|it| it.exclusive)
             && before.map(Entry::undecided) == now.map(Entry::undecided)
+            && before.map(Entry::held_back) == now.map(Entry::held_back)
         {
             return false;
         }
@@ -94,10 +95,13 @@ impl Core {
                 |sorry: &&SorryPlan| destination(key, sorry.address, sorry.forwarding).is_some();
             let sorry = vs.plan.sorry.as_ref().filter(reaches);
             let active = sorry.is_some() && vs.is_sorry();
+            // After a start the servers of an earlier daemon serve on, until the checks have decided the quorum.
+            let is_open = active && vs.may_start_up();
             let limits = limits(vs, key);
             for server in &vs.servers {
                 // It starts down (`alpha`): what is there stays until its first result.
-                let undecided = !server.alive && !server.told_down && server.order.is_none();
+                let undecided =
+                    server.is_undecided() || is_open && server.alive && server.order.is_none();
                 let forwarding = vs.plan_of(server).settings.model.forwarding;
                 let place = destination(key, server.address, forwarding);
                 // Written for another port, and its twin has failed or was given less: that one decides.
@@ -119,6 +123,9 @@ impl Core {
                 add(&mut entry, key, *address, Destination::new(leaving.forwarding, 0));
             }
             let Some(sorry) = sorry else { continue };
+            if is_open && let Some(address) = destination(key, sorry.address, sorry.forwarding) {
+                entry.hold_back(address);
+            }
             if active || sorry.inhibit {
                 let weight = u32::from(active);
                 add(&mut entry, key, sorry.address, Destination::new(sorry.forwarding, weight));

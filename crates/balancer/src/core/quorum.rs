@@ -32,6 +32,7 @@ impl Core {
         vs.begun = true;
         if gained {
             vs.up = true;
+            vs.starting = false;
             self.tell_quorum(v, needed, true);
         } else if lost {
             vs.up = false;

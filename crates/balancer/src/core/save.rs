@@ -225,6 +225,7 @@ impl Core {
         let vs = &mut self.virtual_servers[v];
         vs.up = saved.up;
         vs.begun = saved.begun;
+        vs.starting = !saved.up;
         vs.since = saved.since;
         vs.cause.clone_from(&saved.cause);
         vs.parked = saved.parked.iter().map(|(address, order)| (*address, order.0)).collect();

@@ -23,6 +23,8 @@ pub(super) struct VirtualServer {
     pub(super) up: bool,
     /// Whether its quorum was ever decided: this waits for the first result of every DNS lookup.
     pub(super) begun: bool,
+    /// Whether it is new, and has not had its quorum yet.
+    pub(super) starting: bool,
     /// The sorry server last reported as in use, and whether it keeps weight 0 afterwards.
     pub(super) shown_sorry: Option<(Arc<str>, bool)>,
     /// Whether its checks are suspended (`ha_suspend`).
@@ -125,6 +127,7 @@ impl VirtualServer {
             plan,
             up: false,
             begun: false,
+            starting: true,
             shown_sorry: None,
             suspended: false,
             since: now,
@@ -151,6 +154,14 @@ impl VirtualServer {
     pub(super) fn weight(&self) -> u64 {
         let serving = self.servers.iter().filter(|server| server.alive);
         serving.map(|server| server.quorum_weight(self.plan_of(server))).sum()
+    }
+
+    /// Whether it lacks its first quorum only because servers have no result yet.
+    pub(super) fn may_start_up(&self) -> bool {
+        let hopeful = self.servers.iter().filter(|server| server.alive || server.is_undecided());
+        let weights = hopeful.map(|server| server.quorum_weight(self.plan_of(server)));
+        let (quorum, hysteresis) = self.quorum();
+        self.starting && weights.sum::<u64>() >= u64::from(quorum) + u64::from(hysteresis)
     }
 
     /// `quorum`, at least 1, and `hysteresis`, below it.
@@ -195,6 +206,11 @@ impl RealServer {
     /// The operator's override.
     pub(super) fn ordered(&self) -> Option<Ordered> {
         self.order.as_ref().map(|order| order.order)
+    }
+
+    /// Whether it is out only because it starts down (`alpha`), and has no result yet.
+    pub(super) fn is_undecided(&self) -> bool {
+        !self.alive && !self.told_down && self.order.is_none()
     }
 
     /// Whether it waits for the end of its connections.

@@ -138,7 +138,7 @@ impl World {
             let wanted = self.core.desired().get(&key);
             let differs = before.as_deref() != wanted;
             let notes = |entry: Option<&Entry>| {
-                entry.map(|it| (it.excluded().to_vec(), it.undecided().to_vec()))
+                entry.map(|it| [it.excluded(), it.undecided(), it.held_back()].map(<[_]>::to_vec))
             };
             let news = differs || notes(before.as_deref()) != notes(wanted);
             assert!(news, "{key} did not change");
@@ -150,6 +150,7 @@ impl World {
                 }
                 entry.excluded().iter().for_each(|address| service.exclude(*address));
                 entry.undecided().iter().for_each(|address| service.leave_undecided(*address));
+                entry.held_back().iter().for_each(|address| service.hold_back(*address));
             }
         }
     }

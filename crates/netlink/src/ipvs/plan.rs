@@ -321,5 +321,15 @@ fn with_undecided(wanted: &Arc<Entry>, found: &Entry) -> Arc<Entry> {
         };
         Arc::make_mut(&mut goal).insert(*address, stays);
     }
+    let serves = |at| found.get(at).is_some_and(|it| it.weight > 0) && !wanted.excludes(at);
+    if wanted.undecided().iter().any(serves) {
+        for address in wanted.held_back() {
+            let goal = Arc::make_mut(&mut goal);
+            goal.remove(address);
+            if let Some(there) = found.get(address) {
+                goal.insert(*address, *there);
+            }
+        }
+    }
     goal
 }

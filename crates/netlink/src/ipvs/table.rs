@@ -29,6 +29,8 @@ pub struct Entry {
     pub exclusive: bool,
     /// See [`Entry::leave_undecided`].
     undecided: Vec<SocketAddr>,
+    /// See [`Entry::hold_back`].
+    held_back: Vec<SocketAddr>,
     /// See [`Entry::put_next`].
     order: Vec<SocketAddr>,
 }
@@ -56,6 +58,7 @@ impl Entry {
             excluded: Vec::new(),
             exclusive: false,
             undecided: Vec::new(),
+            held_back: Vec::new(),
             order: Vec::new(),
         }
     }
@@ -90,6 +93,18 @@ impl Entry {
     #[must_use]
     pub fn undecided(&self) -> &[SocketAddr] {
         &self.undecided
+    }
+
+    /// Registers a destination that is wanted only in place of the undecided ones. While the kernel sends
+    /// clients to one of those, it stays as the kernel has it.
+    pub fn hold_back(&mut self, address: SocketAddr) {
+        self.held_back.push(plain(address));
+    }
+
+    /// What is held back.
+    #[must_use]
+    pub fn held_back(&self) -> &[SocketAddr] {
+        &self.held_back
     }
 
     /// Adds a destination, or replaces its settings.
