@@ -475,6 +475,10 @@ impl ServerCertVerifier for AnyCertificate {
             S::RSA_PKCS1_SHA256,
             S::RSA_PKCS1_SHA384,
             S::RSA_PKCS1_SHA512,
+            // For keys of the type RSA-PSS, which rustls has no names for.
+            S::Unknown(0x0809),
+            S::Unknown(0x080a),
+            S::Unknown(0x080b),
             S::ECDSA_SHA1_Legacy,
             S::RSA_PKCS1_SHA1,
         ]

@@ -96,6 +96,14 @@ impl Certificates {
         self.openssl(&["pkey", "-in", key, "-aes256", "-passout", "pass:secret", "-out", out]);
     }
 
+    /// Replaces `good` by one that signs itself, with a key of another type.
+    pub(crate) fn good_with_key(&self, kind: &str) {
+        let words = format!(
+            "req -x509 -newkey {kind} -nodes -keyout good.key -out good.pem -subj /CN=good"
+        );
+        self.openssl(&words.split(' ').collect::<Vec<_>>());
+    }
+
     fn openssl(&self, args: &[&str]) {
         run(&self.directory, "openssl", args);
     }

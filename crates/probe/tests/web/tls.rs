@@ -320,6 +320,14 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
     }
 }
 
+#[test]
+fn a_server_may_have_a_key_of_the_type_rsa_pss() {
+    let certificates = Certificates::new();
+    certificates.good_with_key("rsa-pss");
+    let server = OpenSsl::start(&certificates, "-www");
+    get(server.address, "/").tls().run().expect("it is fine");
+}
+
 /// It would choose CBC if it could, but it speaks with us.
 #[test]
 fn a_bad_certificate_is_not_excused_by_what_else_the_server_speaks() {
