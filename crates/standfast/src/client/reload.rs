@@ -8,9 +8,10 @@ use findings::files::{FileSystem as _, RealFiles};
 use findings::render::whole;
 use haproxy_cfg::diagnostics::HaProxy;
 use serde_json::json;
-use status::daemon::Verdict;
+use status::Timestamp;
+use status::daemon::{History, Verdict};
 
-use super::{Api, Error, proxies};
+use super::{Api, Error, now, proxies};
 use crate::plan;
 
 /// Each role may need half a minute to apply a configuration.
@@ -75,6 +76,7 @@ fn listening(table: &str, sockets: &HashSet<String>) -> Option<PathBuf> {
 pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
     let order = json!({ "dry_run": dry_run });
     let api = target.api()?;
+    let begun = now();
     let answer = api.ask_steadily("POST", "/v1/reload", Some(&order), TIMEOUT).map_err(
         |error| match error.nobody_listens() {
             true => Error::Refused(format!("{}{error}", waiting_for_the_proxy())),
@@ -86,7 +88,11 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
     let warnings: String = warnings.iter().map(|text| format!("! {text}\n")).collect();
     let told = format!("{difference}{warnings}{}", waiting_for_the_proxy());
     match (refused, dry_run) {
-        (None, false) => Ok(format!("{told}configuration {generation} is in force\n")),
+        (None, false) => {
+            let dropped =
+                if difference.is_empty() { String::new() } else { dropped_orders(&api, begun) };
+            Ok(format!("{told}{dropped}configuration {generation} is in force\n"))
+        }
         (None, true) if difference.is_empty() => Ok(format!("{told}the text has not changed\n")),
         (None, true) => {
             let effects =
@@ -100,6 +106,16 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
             "{told}refused, configuration {generation} stays: {reason}"
         ))),
     }
+}
+
+/// A line for each order for a real server that a reload has ended since then. If the file only calls the server
+/// otherwise, it has clients again.
+fn dropped_orders(api: &Api, since: Timestamp) -> String {
+    // The reload has succeeded, whatever becomes of this question.
+    let History { events } = api.read("/v1/history").unwrap_or_default();
+    let records = events.into_iter().map(|event| event.record);
+    let dropped = records.filter(|it| it.kind == "override-dropped" && it.time >= since);
+    dropped.map(|it| format!("! {}\n", it.message)).collect()
 }
 
 /// A line for each file of a proxy that has changed since it was read. Who has edited it expects this command to put

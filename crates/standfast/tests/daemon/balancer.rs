@@ -32,6 +32,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("processes_have_their_names", names),
     ("a_reload_sets_priorities_and_takes_them_back", priorities),
     ("orders_are_taken_and_survive", orders),
+    ("a_reload_tells_which_orders_it_ends", dropped_orders),
     ("a_drain_is_waited_for", drain),
     ("orders_for_nobody_tell_what_there_is", wrong_orders),
     ("status_explain_events_over_both", questions),
@@ -461,6 +462,17 @@ fn orders(stage: &mut Stage) {
     wait_real(stage, UNCHECKED, |r| r["weight"]["effective"] == 0);
     ordered(stage, &["weight", "tcp:198.51.100.100:80", "198.51.100.3", "default"]);
     wait_real(stage, UNCHECKED, |r| r["weight"]["effective"] == 7);
+}
+
+fn dropped_orders(stage: &mut Stage) {
+    start_both(stage);
+    ordered(stage, &["disable", "all", "198.51.100.3"]);
+    for (port, is_told) in [("3 8081", true), ("3 8082", false)] {
+        stage.write(CONFIG_PATH, &both().replace("3 8080", port));
+        let told = text(&stage.run("standfast", &["reload"]).stdout);
+        assert!(told.ends_with("is in force\n"), "{told}");
+        assert_eq!(told.contains(&format!("! service {UNCHECKED} of")), is_told, "{told}");
+    }
 }
 
 fn drain(stage: &mut Stage) {
