@@ -137,6 +137,22 @@ fn a_start_warns_only_of_former_addresses_of_a_name() {
 }
 
 #[test]
+fn the_status_says_whether_an_order_is_for_a_name_or_for_an_address() {
+    let zone = Zone::default();
+    zone.addresses("web.example.com.", &["203.0.113.1"]);
+    let stage = scene(&zone, "4", "real_server web.example.com 80 {\n }");
+    stage.await_table(VIP, &[(at("203.0.113.1:80"), 1)]);
+    for (server, reach) in [("203.0.113.1", "this"), ("web.example.com", "every")] {
+        stage.server(ServerOrder::Disable, "all", server);
+        let shown = status::text::balancing::status(&stage.status());
+        assert!(
+            shown.contains(&format!("by order (for {reach} address of web.example.com:80")),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
 fn destinations_come_and_go_with_the_answer() {
     let zone = Zone::default();
     zone.addresses("web.example.com.", &["203.0.113.1", "203.0.113.2", "2001:db8::9"]);

@@ -278,6 +278,9 @@ pub struct RealServer {
     /// When the override was set, or when a drain ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ordered: Option<Timestamp>,
+    /// The override holds for its DNS name, and so also for the addresses that the name gets later.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ordered_by_name: bool,
     /// `NAT`, `DR`, `TUN`.
     pub forwarding: String,
     /// Whether we have added it to the kernel; its weight there may be 0.

@@ -112,6 +112,7 @@ impl Core {
                     cause: "the name has no address".to_owned(),
                     order: order.map(|it| shown_order(it.order, now)),
                     ordered: order.map(|it| stamp(it.since)),
+                    ordered_by_name: order.is_some(),
                     ..block(vs, p)
                 });
             }
@@ -184,6 +185,7 @@ fn real_server(
         },
         order: server.ordered().map(|order| shown_order(order, now)),
         ordered: server.order.as_ref().map(|order| stamp(order.since)),
+        ordered_by_name: server.order.is_some() && vs.names_out.contains_key(&plan.key),
         set: wanted.is_some(),
         checks: server.checks.iter().map(|ck| check(vs, ck, details)).collect(),
         ..block(vs, server.block())

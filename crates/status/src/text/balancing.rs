@@ -362,7 +362,12 @@ fn state_since(r: &RealServer) -> Timestamp {
 }
 
 fn order_text(r: &RealServer) -> String {
-    match r.order {
+    let reach = match &r.found_by {
+        Some(name) if r.ordered_by_name => format!(" (for every address of {name})"),
+        Some(name) => format!(" (for this address of {name} only)"),
+        None => String::new(),
+    };
+    let order = match r.order {
         Some(Order::Weight { weight }) => {
             format!("has weight {weight} by order, {} configured", r.weight.configured)
         }
@@ -377,7 +382,8 @@ fn order_text(r: &RealServer) -> String {
         }
         Some(Order::Disable) => "is disabled by order".to_owned(),
         None => String::new(),
-    }
+    };
+    order + &reach
 }
 
 fn reason(r: &RealServer) -> &str {
