@@ -150,6 +150,8 @@ pub enum Finding {
         at: PathBuf,
         /// The user id that runs it.
         uid: u32,
+        /// It is a directory.
+        is_directory: bool,
     },
     /// A relative path with a slash: it is relative to the directory in which the daemon was
     /// started, which is rarely intended.
@@ -169,6 +171,8 @@ pub enum Finding {
         why: Weakness,
         /// Whether the script is refused for this reason ([`Policy::script_security`]).
         refused: bool,
+        /// It is a directory.
+        is_directory: bool,
     },
     /// A word such as `|`, `&&` or `>` for a shell, but the line is not run by a shell: the program
     /// gets it as an argument.
@@ -218,10 +222,21 @@ impl Finding {
             Self::Unreadable { .. } => "let the daemon search that directory".to_owned(),
             Self::LinkLoop(at) => format!("see where it points: ls -l {}", at.display()),
             Self::NotAFile(_) => "name the program itself".to_owned(),
-            Self::NotExecutable { at, uid: 0 } => format!("chmod u+x {}", at.display()),
+            // It is closed for a reason: /root has secrets, and PostgreSQL does not start with an open one.
+            Self::NotExecutable { uid, is_directory: true, .. } => {
+                format!(
+                    "move the script to a directory that user {uid} may enter, such as /usr/local/bin"
+                )
+            }
+            Self::NotExecutable { at, uid: 0, .. } => format!("chmod u+x {}", at.display()),
             Self::NotExecutable { at, .. } => format!("chmod a+x {}", at.display()),
             Self::Relative(_) => "write its full path".to_owned(),
             Self::FoundInPath { program, .. } => format!("write {}", program.display()),
+            // Who loses a home directory cannot log in by SSH any more.
+            Self::Unsafe { at, why: Weakness::OwnedBy(uid), is_directory: true, .. } => format!(
+                "move the script to a directory of root's; give {} to root only if user {uid} does not need it",
+                at.display()
+            ),
             Self::Unsafe { at, why: Weakness::OwnedBy(_), .. } => {
                 format!("chown root {}", at.display())
             }
@@ -262,7 +277,7 @@ impl fmt::Display for Finding {
             }
             Self::LinkLoop(at) => write!(f, "{} is a link that leads back to itself", at.display()),
             Self::NotAFile(at) => write!(f, "{} is not a program file", at.display()),
-            Self::NotExecutable { at, uid } => {
+            Self::NotExecutable { at, uid, .. } => {
                 write!(f, "{} may not be executed by user {uid}", at.display())
             }
             Self::Relative(path) => write!(f, "{} is a relative path", path.display()),
@@ -563,7 +578,11 @@ impl Walk {
             };
             metadata.mode & bits == 0
         });
-        barred.map(|(at, _)| Finding::NotExecutable { at: at.clone(), uid: runner.uid })
+        barred.map(|(at, metadata)| Finding::NotExecutable {
+            at: at.clone(),
+            uid: runner.uid,
+            is_directory: metadata.kind == Kind::Directory,
+        })
     }
 
     /// Components that a user other than root can replace.
@@ -571,7 +590,12 @@ impl Walk {
         let refused = policy.script_security;
         let links =
             self.of_users.iter().filter(|_| policy.use_symlink_paths).map(move |(at, uid)| {
-                Finding::Unsafe { at: at.clone(), why: Weakness::OwnedBy(*uid), refused }
+                Finding::Unsafe {
+                    at: at.clone(),
+                    why: Weakness::OwnedBy(*uid),
+                    refused,
+                    is_directory: false,
+                }
             });
         self.visited
             .iter()
@@ -584,6 +608,7 @@ impl Walk {
                     at: at.clone(),
                     why,
                     refused,
+                    is_directory,
                 })
             })
             .chain(links)

@@ -209,7 +209,8 @@ fn without_script_security_the_weakness_is_told_and_the_script_runs() {
         [Finding::Unsafe {
             at: "/usr/bin/check".into(),
             why: Weakness::WorldWritable,
-            refused: false
+            refused: false,
+            is_directory: false
         }]
     );
 }
@@ -265,9 +266,12 @@ fn directories_that_hold_links_matter_when_links_are_kept() {
         Some(&Finding::Unsafe {
             at: "/home/eve".into(),
             why: Weakness::OwnedBy(1000),
-            refused: true
+            refused: true,
+            is_directory: true
         })
     );
+    let remedy = found.refusal().unwrap().remedy();
+    assert!(remedy.starts_with("move the script"), "eve must still get into her home: {remedy}");
 }
 
 #[test]
@@ -308,7 +312,10 @@ fn what_the_user_may_not_execute_is_not_run() {
     fake.change("/usr/bin/check", |m| m.mode = 0o644);
     let found = as_root(&mut fake, "/usr/bin/check", &policy());
     let refusal = found.refusal().unwrap();
-    assert_eq!(refusal, &Finding::NotExecutable { at: "/usr/bin/check".into(), uid: 0 });
+    assert_eq!(
+        refusal,
+        &Finding::NotExecutable { at: "/usr/bin/check".into(), uid: 0, is_directory: false }
+    );
     assert_eq!(refusal.remedy(), "chmod u+x /usr/bin/check");
 
     fake.change("/usr/bin/check", |m| m.mode = 0o750);
@@ -318,7 +325,9 @@ fn what_the_user_may_not_execute_is_not_run() {
     assert!(resolve(&["/usr/bin/check".into()], None, &policy(), &fake).command.is_some());
     fake.change("/usr", |m| m.mode = 0o700);
     let found = resolve(&["/usr/bin/check".into()], None, &policy(), &fake);
-    assert_eq!(found.refusal(), Some(&Finding::NotExecutable { at: "/usr".into(), uid: 990 }));
+    let closed = Finding::NotExecutable { at: "/usr".into(), uid: 990, is_directory: true };
+    assert_eq!(found.refusal(), Some(&closed));
+    assert!(closed.remedy().starts_with("move the script"), "{}", closed.remedy());
 }
 
 #[test]
@@ -356,7 +365,7 @@ fn the_search_passes_over_what_cannot_be_executed() {
     fake.add("/sbin/check", Kind::File, 0, 0o644);
     assert_eq!(program(&as_root(&mut fake, "check", &policy())), "/usr/bin/check");
     fake.change("/usr/bin/check", |it| it.mode = 0o644);
-    let refused = Finding::NotExecutable { at: "/sbin/check".into(), uid: 0 };
+    let refused = Finding::NotExecutable { at: "/sbin/check".into(), uid: 0, is_directory: false };
     assert_eq!(as_root(&mut fake, "check", &policy()).refusal(), Some(&refused));
 }
 
