@@ -196,6 +196,18 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         }
         if let Some(by_hand) = answer.by_hand.filter(|_| subject.is_virtual(address.into())) {
             let interface = &answer.interface;
+            let mut own =
+                subject.facts.interface(interface).into_iter().flat_map(|it| &it.addresses);
+            let remedy = if own.any(|it| it.address.is_ipv4()) {
+                // The kernel takes further addresses of the network along, mostly the machine's own.
+                format!(
+                    "sysctl -w net/ipv4/conf/{interface}/promote_secondaries=1 && ip address del {by_hand} dev {interface}"
+                )
+            } else {
+                format!(
+                    "{interface} has no other address: if this is the machine's own, choose another virtual IP"
+                )
+            };
             found.push(
                 Complaint::error(
                     "duplicate-address",
@@ -203,10 +215,7 @@ pub(super) fn duplicates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     "Clients reach one or the other. If the address is in the interface's own configuration too, it comes back: \
                      take it out there.",
                 )
-                // The kernel takes further addresses of the network along, mostly the machine's own.
-                .mend(format!(
-                    "sysctl -w net/ipv4/conf/{interface}/promote_secondaries=1 && ip address del {by_hand} dev {interface}"
-                )),
+                .mend(remedy),
             );
             continue;
         }

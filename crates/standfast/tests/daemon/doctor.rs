@@ -28,6 +28,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("forwarding_keeps_the_advertised_default_route", forwarding),
     ("a_file_with_which_no_client_is_served", hindered),
     ("a_file_of_the_service_that_is_gone", gone),
+    ("the_only_address_is_not_to_be_deleted", only),
     ("a_healthy_machine", healthy),
 ];
 
@@ -326,6 +327,16 @@ fn gone(stage: &mut Stage) {
     assert_eq!(statuses(), [Some(2); 2]);
     let said = text(&stage.run("standfast", &["check"]).stdout);
     assert!(said.contains("Cannot open"), "{said}");
+}
+
+fn only(stage: &mut Stage) {
+    let config = CONFIG.replace(".100/24", ".1/24");
+    stage.write(PATH, &config);
+    stage.launch(&config, &[]);
+    wait_until(LIMIT, || stage.try_ask(&["status"])).expect("it answers");
+    stage.lab.node(2).command("ip address add 198.51.100.1/32 dev eth0").expect("a MASTER");
+    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(said.contains("duplicate-address") && !said.contains("address del"), "{said}");
 }
 
 fn healthy(stage: &mut Stage) {
