@@ -20,12 +20,16 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     if subject.model.announcements.iter().all(|it| it.routing_daemon != FRR) {
         return;
     }
+    if subject.facts.unseen.iter().any(|(area, _)| *area == "announcements") {
+        return;
+    }
     let Some(routing) = &subject.facts.routing else {
         found.push(
             Complaint::error(
                 "no-routing-daemon",
                 "FRR's bgpd does not answer",
-                "No router hears which addresses are announced, and none sends clients here.",
+                "No router hears which addresses are announced, and none sends clients here. A restart of FRR \
+                 interrupts its other protocols, such as OSPF.",
             )
             .mend("apt install frr")
             .mend("sed -i 's/^bgpd=no/bgpd=yes/' /etc/frr/daemons && systemctl restart frr"),

@@ -344,6 +344,8 @@ fn what_no_router_hears_is_told() {
     let vip = "203.0.113.80".parse().unwrap();
     let said = |routing| names(&Facts { routing, ..healthy() }, text, None);
     assert_eq!(said(None), ["no-routing-daemon"]);
+    let unseen = vec![("announcements", "needs root".to_owned())];
+    assert!(names(&Facts { unseen, ..healthy() }, text, None).is_empty());
     let own = "192.0.2.1".parse().ok();
     assert!(said(Some(Routing { router_id: own, told: vec![(vip, 1)] })).is_empty());
     let shared = Routing { router_id: Some(vip), told: vec![(vip, 0)] };

@@ -66,6 +66,9 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         let announced = links.iter().find(|link| link.name == ANNOUNCED).map(|link| link.index);
         let announced = addresses.iter().filter(|it| Some(it.ifindex) == announced);
         facts.routing = system::routing(announced.map(|it| it.ip));
+        if facts.routing.is_none() && sys::users::own_ids().0 != 0 {
+            facts.unseen.push(("announcements", needs_root("FRR does not answer")));
+        }
     }
     facts.interfaces = links.iter().map(|link| interface(link, &addresses, model)).collect();
     facts.lost_gateways = lost_gateways();
