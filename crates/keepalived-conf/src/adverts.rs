@@ -157,11 +157,8 @@ impl Barrier {
         // Its table is written anew at each of its reloads, and may be its own alone.
         if table == "firewalld" && !self.leaves {
             let zone = chain.strip_prefix("filter_IN_").map(|it| format!(" --zone={it}"));
-            return format!(
-                "firewall-cmd --permanent{} --add-protocol={} && firewall-cmd --reload",
-                zone.unwrap_or_default(),
-                self.protocol
-            );
+            let zone = zone.unwrap_or_default();
+            return firewalld(format!("{zone} --add-protocol={}", self.protocol).trim_start());
         }
         // The tables of `iptables` are written by itself.
         if *family != "inet" && chain.chars().all(|c| c.is_ascii_uppercase()) {
@@ -174,6 +171,13 @@ impl Barrier {
             )
         }
     }
+}
+
+/// The command that makes this change to firewalld, now and for good. `--reload` would take away what was allowed
+/// without `--permanent`, such as the port of SSH.
+#[must_use]
+pub fn firewalld(change: &str) -> String {
+    format!("firewall-cmd {change} && firewall-cmd --permanent {change}")
 }
 
 /// Where connections to this address are dropped, from whomever they come by this interface (name and index).
@@ -272,7 +276,7 @@ vrrp_instance WEB {
         zone.place.table = "firewalld".into();
         assert_eq!(
             zone.remedy(),
-            "firewall-cmd --permanent --zone=public --add-protocol=112 && firewall-cmd --reload"
+            "firewall-cmd --zone=public --add-protocol=112 && firewall-cmd --permanent --zone=public --add-protocol=112"
         );
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use keepalived_conf::adverts::firewalld;
 use keepalived_conf::model::vrrp::Transport;
 use keepalived_conf::model::{Address, Family, Instance};
 
@@ -27,10 +28,10 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 "firewall-drops-clients",
                 format!("the firewall drops clients of {address}: {place}"),
                 "While this node is MASTER they do not reach the proxy, and that moves no address. Open the port \
-                 in the firewall's files, or with one of these commands.",
+                 in the firewall's files, or with one of these commands, which open it to everybody at all addresses.",
             )
             .mend(format!("ufw allow {port}/tcp"))
-            .mend(format!("firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload")),
+            .mend(firewalld(&format!("--add-port={port}/tcp"))),
         );
     }
     let (Some(kept), Some(most)) =

@@ -61,6 +61,7 @@ fn firewall(stage: &mut Stage) {
     let said = with_proxy(stage, &text);
     let is_closed = |port| said.contains(&format!("drops clients of {VIP}:{port}:"));
     assert_eq!([80, 443, 8404, 3306].map(is_closed), [false, true, false, true], "{said}");
+    assert!(said.contains("--add-port=443/tcp") && !said.contains("--reload"), "{said}");
 }
 
 fn duplicate(stage: &mut Stage) {
