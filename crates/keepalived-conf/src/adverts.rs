@@ -161,9 +161,11 @@ impl Barrier {
             return firewalld(format!("{zone} --add-protocol={}", self.protocol).trim_start());
         }
         // The tables of `iptables` are written by itself.
-        if *family != "inet" && chain.chars().all(|c| c.is_ascii_uppercase()) {
+        let is_known = ["filter", "raw", "mangle", "nat", "security"].contains(&table.as_str());
+        if is_known && *family != "inet" && chain.chars().all(|c| c.is_ascii_uppercase()) {
             let program = if *family == "ip6" { "ip6tables" } else { "iptables" };
-            format!("{program} -I {chain} -p {} -j ACCEPT", self.protocol)
+            let table = if table == "filter" { String::new() } else { format!(" -t {table}") };
+            format!("{program}{table} -I {chain} -p {} -j ACCEPT", self.protocol)
         } else {
             format!(
                 "nft insert rule {family} {table} {chain} meta l4proto {} accept",

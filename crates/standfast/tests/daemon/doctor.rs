@@ -29,6 +29,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_file_with_which_no_client_is_served", hindered),
     ("a_file_of_the_service_that_is_gone", gone),
     ("the_only_address_is_not_to_be_deleted", only),
+    ("a_rule_of_iptables_in_another_table", mangle),
     ("a_healthy_machine", healthy),
 ];
 
@@ -338,6 +339,14 @@ fn only(stage: &mut Stage) {
     stage.lab.node(2).command("ip address add 198.51.100.1/32 dev eth0").expect("a MASTER");
     let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
     assert!(said.contains("duplicate-address") && !said.contains("address del"), "{said}");
+}
+
+fn mangle(stage: &mut Stage) {
+    let rules = "table ip mangle {\n chain INPUT {\n type filter hook input priority -150; policy drop;\n }\n}\n";
+    stage.lab.node(1).feed(&["nft", "-f", "-"], rules).expect("nft");
+    stage.write(PATH, CONFIG);
+    let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+    assert!(said.contains("> iptables -t mangle -I INPUT -p 112 -j ACCEPT"), "{said}");
 }
 
 fn healthy(stage: &mut Stage) {
