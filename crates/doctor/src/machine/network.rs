@@ -90,6 +90,12 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             }
         }
     }
+    for name in subject.model.vrrp.iter().flat_map(needed) {
+        if let Some(interface) = subject.facts.interface(name).filter(|_| !told.contains(&name)) {
+            told.push(name);
+            state(interface, found);
+        }
+    }
     for (instance, name) in subject.routers() {
         let setting = format!("net/ipv6/conf/{name}/disable_ipv6");
         let needs = instance.all_addresses().any(|it| it.ip().is_ipv6());
@@ -105,6 +111,12 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             break;
         }
     }
+}
+
+/// The interfaces that its addresses name with `dev`: it is in FAULT without them.
+fn needed(instance: &Instance) -> impl Iterator<Item = &str> {
+    let tracked = instance.all_addresses().filter(|it| !it.no_track);
+    tracked.filter_map(|it| it.interface.as_deref())
 }
 
 fn state(interface: &Interface, found: &mut Vec<Complaint>) {

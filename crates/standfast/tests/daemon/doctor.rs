@@ -30,6 +30,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_file_of_the_service_that_is_gone", gone),
     ("the_only_address_is_not_to_be_deleted", only),
     ("a_rule_of_iptables_in_another_table", mangle),
+    ("the_interface_of_an_address_is_down", device),
     ("a_healthy_machine", healthy),
 ];
 
@@ -347,6 +348,15 @@ fn mangle(stage: &mut Stage) {
     stage.write(PATH, CONFIG);
     let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
     assert!(said.contains("> iptables -t mangle -I INPUT -p 112 -j ACCEPT"), "{said}");
+}
+
+fn device(stage: &mut Stage) {
+    stage.lab.node(1).command("ip link add inner type bridge").expect("an interface");
+    for (words, is_told) in [("dev inner", true), ("dev inner no_track", false)] {
+        stage.write(PATH, &CONFIG.replace(".100/24", &format!(".100/24 {words}")));
+        let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
+        assert_eq!(said.contains("inner is switched off"), is_told, "{said}");
+    }
 }
 
 fn healthy(stage: &mut Stage) {
