@@ -140,6 +140,10 @@ fn tokens(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
             && let Some(item) = first(&subject.tree.items, keyword)
         {
             let help = match names_file(&path.to_string_lossy()) {
+                // Writing over it would leave its mode as it is, and lock out whoever has the token.
+                true if subject.environment.mode(path).is_some() => {
+                    "it needs mode 600 or 640, and 32 to 64 characters, as `openssl rand -hex 32` prints".to_owned()
+                }
                 true => format!("(umask 077; openssl rand -hex 32 > {})", path.display()),
                 false => format!("put the token into a file: `{keyword} /etc/keepalived/FILE`"),
             };

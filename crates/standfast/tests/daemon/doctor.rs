@@ -31,6 +31,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_only_address_is_not_to_be_deleted", only),
     ("a_rule_of_iptables_in_another_table", mangle),
     ("the_interface_of_an_address_is_down", device),
+    ("a_token_is_not_to_be_written_over", token),
     ("a_healthy_machine", healthy),
 ];
 
@@ -357,6 +358,15 @@ fn device(stage: &mut Stage) {
         let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
         assert_eq!(said.contains("inner is switched off"), is_told, "{said}");
     }
+}
+
+fn token(stage: &mut Stage) {
+    stage.write(PATH, &format!("global_defs {{\n api_token /run/token\n}}\n{CONFIG}"));
+    let said = || text(&stage.run("standfast", &["check", PATH]).stdout);
+    assert!(said().contains("> /run/token"), "{}", said());
+    stage.write("/run/token", &"a".repeat(32));
+    stage.lab.node(1).command("chmod 644 /run/token").expect("a mode");
+    assert!(said().contains("SF0907") && !said().contains("> /run/token"), "{}", said());
 }
 
 fn healthy(stage: &mut Stage) {
