@@ -9,6 +9,20 @@ use findings::source::Span;
 
 use crate::lexer;
 
+/// Keywords that begin a line with a secret, and those that look like them without being misspelt.
+const FIRST_WORDS: [&str; 7] = [
+    "setenv",
+    "presetenv",
+    "ca-sign-pass",
+    "cluster-secret",
+    "dynamic-cookie-key",
+    "unsetenv",
+    "resetenv",
+];
+/// Likewise, before the name of a header.
+const HEADER_WORDS: [&str; 6] =
+    ["set-header", "add-header", "hdr", "replace-header", "replace-value", "del-header"];
+
 /// The text with passwords, keys and tokens blotted out, byte for byte as long as before.
 pub(crate) fn masked(text: &str) -> Cow<'_, str> {
     let (mut hidden, mut start) = (Vec::new(), 0);
@@ -74,6 +88,11 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
         let meant = match (&line[words[0].clone()], place) {
             ("user", 2..) => closest(written, ["password", "insecure-password"]),
             ("stats", 1) => closest(written, ["auth"]),
+            ("tcp-check", 1) if begins_login(name) => closest(written, ["send", "send-lf"]),
+            (_, 0) => closest(written, FIRST_WORDS),
+            (first, _) if first.starts_with("http-") && names_secret(name) => {
+                closest(written, HEADER_WORDS)
+            }
             _ => None,
         };
         match meant.unwrap_or(written) {
@@ -289,6 +308,16 @@ mod tests {
             ("setenv DB pg://me:xyz@db:1/a@b", "setenv DB pg://me:***@db:1/a@b"),
             ("stats auht me:xyz", "stats auht me:***"),
             ("user a insecure_pasword xyz", "user a insecure_pasword ***"),
+            (
+                "http-request set-heade Authorization xyz",
+                "http-request set-heade Authorization ***",
+            ),
+            ("http-request del-header X-Key if a", "http-request del-header X-Key if a"),
+            ("http-check send hrd X-Key xyz", "http-check send hrd X-Key ***"),
+            (r"tcp-check sned AUTH\ xyz", r"tcp-check sned AUTH\ ***"),
+            ("setnev DB_PASSWORD xyz", "setnev DB_PASSWORD ***"),
+            ("unsetenv DB_PASSWORD HOME", "unsetenv DB_PASSWORD HOME"),
+            ("cluster-secert xyz", "cluster-secert ***"),
             ("cluster-secret xyz", "cluster-secret ***"),
             ("setenv DB_PASSWORD xyz", "setenv DB_PASSWORD ***"),
             (
