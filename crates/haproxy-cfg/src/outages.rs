@@ -288,7 +288,7 @@ fn blocked_checks(proxy: &Proxy) -> Option<Finding> {
         finding
             .help("a check hangs up before it logs in, which counts against max_connect_errors")
             .help(
-                "write `option mysql-check user haproxy`, and on the databases: CREATE USER 'haproxy'@'%'",
+                "on the databases CREATE USER 'haproxy'@'%', then write `option mysql-check user haproxy`",
             ),
     )
 }
