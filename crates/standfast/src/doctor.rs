@@ -1,6 +1,7 @@
 //! `standfast doctor`: is this machine fit for what its files ask of it? The crate `doctor` decides; here
 //! the machine is looked at (`facts`), and the answer is printed.
 
+mod expired;
 mod facts;
 mod system;
 

@@ -114,7 +114,35 @@ pub fn unreachable_proxy(facts: &Facts) -> Option<Complaint> {
     Some(complaint.mend(format!("systemctl restart {}", programs::proxy_service(facts))))
 }
 
+/// What authorities have signed besides the certificates, and has an end too.
+fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
+    let reload = format!("systemctl reload {}", programs::proxy_service(facts));
+    for path in &facts.expired_lists {
+        found.push(
+            Complaint::error(
+                "revocation-list-expired",
+                format!("a revocation list in {} has expired", path.display()),
+                "Every client with a certificate of that authority is refused, revoked or not.",
+            )
+            .mend("put the authority's present list there")
+            .mend(&reload),
+        );
+    }
+    for path in &facts.expired_chains {
+        found.push(
+            Complaint::warning(
+                "chain-expired",
+                format!("the intermediate certificate in {} has expired", path.display()),
+                "Clients that do not know a newer one refuse to connect.",
+            )
+            .mend("put the authority's present chain there")
+            .mend(&reload),
+        );
+    }
+}
+
 pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+    of_authorities(subject.facts, found);
     for certificate in &subject.facts.certificates {
         let left = certificate.until - subject.facts.now;
         let path = certificate.path.display();

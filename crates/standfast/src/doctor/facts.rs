@@ -19,7 +19,7 @@ use keepalived_conf::model::{Address, Family, Instance, Model, Network};
 use netlink::nftables::{Place, Ruleset};
 use netlink::{ADDRESS_PROTO, Kernel as _, KernelError, Link, LinkFlags, LinkKind, Netlink};
 
-use super::system;
+use super::{expired, system};
 use crate::client;
 use crate::machine::{self, ThisMachine};
 use crate::services;
@@ -77,6 +77,8 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
     duplicates(model, &links, &addresses, &mut facts);
     if let Some(config) = proxy {
         facts.certificates = certificates(config);
+        facts.expired_chains = expired::chains(binds(config), facts.now);
+        facts.expired_lists = expired::lists(binds(config), facts.now);
         facts.missing_folders = folders(config);
     }
     facts

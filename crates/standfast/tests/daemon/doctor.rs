@@ -32,6 +32,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_rule_of_iptables_in_another_table", mangle),
     ("the_interface_of_an_address_is_down", device),
     ("a_token_is_not_to_be_written_over", token),
+    ("what_an_authority_has_signed_has_expired", expired),
     ("a_healthy_machine", healthy),
 ];
 
@@ -367,6 +368,40 @@ fn token(stage: &mut Stage) {
     stage.write("/run/token", &"a".repeat(32));
     stage.lab.node(1).command("chmod 644 /run/token").expect("a mode");
     assert!(said().contains("SF0907") && !said().contains("> /run/token"), "{}", said());
+}
+
+fn expired(stage: &mut Stage) {
+    let script = r"set -e; cd /run; : >index; echo 01 >serial
+        printf '[ca]\ndefault_ca=a\n[a]\ndatabase=index\nserial=serial\nnew_certs_dir=.\npolicy=p\n[p]\nCN=supplied\n' >ca.cnf
+        new='openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+        ca='openssl ca -config ca.cnf -batch -notext -md sha256 -keyfile ca.key'
+        $new -keyout ca.key -subj /CN=ca -out ca.csr
+        $ca -selfsign -in ca.csr -startdate 20200101000000Z -enddate 20210101000000Z -out old.crt
+        openssl req -x509 -key ca.key -subj /CN=ca -days 99 -out new.crt
+        $new -keyout own.key -subj /CN=own -out own.csr
+        $ca -cert new.crt -in own.csr -days 99 -out own.crt
+        $ca -cert new.crt -gencrl -crl_lastupdate 20200101000000Z -crl_nextupdate 20210101000000Z -out old.crl
+        $ca -cert new.crt -gencrl -crldays 9 -out new.crl
+        for age in old new; do cat own.crt $age.crt own.key >$age.pem; done";
+    stage.lab.node(1).feed(&["sh"], script).expect("openssl");
+    for (chain, list, more, told) in [
+        ("new", "new", "", [false, false]),
+        ("old", "new", "", [true, false]),
+        ("new", "old", "", [false, true]),
+        ("new", "old", "crt-ignore-err 12", [false, false]),
+    ] {
+        let clients =
+            format!("verify required ca-file /run/new.crt crl-file /run/{list}.crl {more}");
+        let said = with_proxy(
+            stage,
+            &format!("listen web\n bind :443 ssl crt /run/{chain}.pem {clients}\n"),
+        );
+        assert_eq!(
+            ["chain-expired", "revocation-list-expired"].map(|it| said.contains(it)),
+            told,
+            "{said}"
+        );
+    }
 }
 
 fn healthy(stage: &mut Stage) {

@@ -1,0 +1,56 @@
+//! What has expired in the proxy's files besides its own certificates: their issuers, and revocation lists.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use haproxy_cfg::model::bind::{Bind, Verify};
+use sample::x509::{self, Certificate, RevocationList};
+
+/// Files of certificates in which the issuer has expired. Those above it do not count: chains keep old
+/// cross-signatures on purpose.
+pub(super) fn chains<'a>(binds: impl Iterator<Item = &'a Bind>, now: i64) -> Vec<PathBuf> {
+    let is_expired = |pem: &[u8]| {
+        let all = blocks(pem, "CERTIFICATE");
+        let mut chain = all.iter().filter_map(|der| Certificate::parse(der));
+        let Some(issuer) = chain.next().map(|own| own.issuer.plain()) else { return false };
+        let issuers = chain.filter(|it| it.subject.plain() == issuer);
+        issuers.filter_map(|it| x509::seconds(it.not_after)).max().is_some_and(|end| end < now)
+    };
+    let all = binds.filter_map(|it| it.tls.as_ref()).flat_map(|it| &it.certificates);
+    let paths: BTreeSet<_> = all.filter(|it| is_expired(&it.pem)).map(|it| &it.path).collect();
+    paths.into_iter().cloned().collect()
+}
+
+/// Files of `crl-file` in which the newest list of an authority has expired, where that keeps clients out.
+pub(super) fn lists<'a>(binds: impl Iterator<Item = &'a Bind>, now: i64) -> Vec<PathBuf> {
+    /// OpenSSL's number, as `crt-ignore-err` has it.
+    const LIST_EXPIRED: u32 = 12;
+    let is_ignored = |errors: &Vec<u32>| errors.is_empty() || errors.contains(&LIST_EXPIRED);
+    let mut files = BTreeMap::new();
+    for tls in binds.filter_map(|it| it.tls.as_ref()) {
+        if tls.ignored_errors.as_ref().is_some_and(is_ignored) {
+            continue;
+        }
+        for own in tls.certificates.iter().map(|it| it.settings.as_deref()) {
+            let verify = own.and_then(|it| it.verify).unwrap_or(tls.verify);
+            let file = own.and_then(|it| it.revoked.as_ref()).or(tls.revoked.as_ref());
+            files.extend(file.filter(|_| verify != Verify::None).map(|it| (&*it.path, &*it.pem)));
+        }
+    }
+    let is_expired = |pem: &[u8]| {
+        let mut newest = BTreeMap::new();
+        for list in blocks(pem, "X509 CRL").iter().filter_map(|der| RevocationList::parse(der)) {
+            let until = list.until.and_then(x509::seconds).unwrap_or(i64::MAX);
+            let end = newest.entry(list.name.plain()).or_insert(until);
+            *end = until.max(*end);
+        }
+        newest.into_values().any(|end| end < now)
+    };
+    files.into_iter().filter(|(_, pem)| is_expired(pem)).map(|(path, _)| path.into()).collect()
+}
+
+/// All blocks of this name in a PEM file, as DER.
+fn blocks(pem: &[u8], name: &str) -> Vec<Vec<u8>> {
+    let text = String::from_utf8_lossy(pem);
+    text.split_inclusive("-----END").filter_map(|it| x509::block(it.as_bytes(), name)).collect()
+}
