@@ -110,10 +110,12 @@ fn own_scripts_cannot_change_the_machine() {
     let mut events = File::options().read(true).write(true).open(&fifo).unwrap();
     let shared =
         ["uts", "ipc"].map(|it| std::fs::read_link(format!("/proc/self/ns/{it}")).unwrap());
-    // A check that keeps the address away until all of it has succeeded. Without root, and on a kernel
-    // that has no overlays, the files are only read-only.
-    let has_overlays = sys::users::own_ids().0 == 0
-        && std::fs::read_to_string("/proc/filesystems").unwrap().contains("overlay");
+    // A check that keeps the address away until all of it has succeeded. Without root, and where the
+    // kernel refuses an overlay, the files are only read-only.
+    let overlay = "mount -t tmpfs x /run && mkdir /run/u /run/w && \
+                   mount -t overlay -o lowerdir=/var/tmp,upperdir=/run/u,workdir=/run/w x /var/tmp";
+    let tried = Command::new("unshare").args(["--mount", "sh", "-c", overlay]).output().unwrap();
+    let has_overlays = tried.status.success();
     let writes = match has_overlays {
         true => format!("touch {}\necho MASTER 1<>{}", state.display(), fifo.display()),
         false => format!("touch {} || true", state.display()),
