@@ -64,6 +64,17 @@ fn a_shell_joins_a_node_that_was_off() {
     });
 }
 
+#[test]
+fn files_without_a_virtual_ip_are_refused_with_the_reason() {
+    let folder = tempfile::tempdir().unwrap();
+    let template = vrrp(11, 12, 150).replace("10.7.0.100", "VIP");
+    std::fs::write(folder.path().join("lb1.conf"), template).unwrap();
+    let mut lab = Command::new(env!("CARGO_BIN_EXE_standfast"));
+    lab.args(["lab", "lb1.conf"]).current_dir(folder.path()).env("XDG_RUNTIME_DIR", folder.path());
+    let said = String::from_utf8(lab.output().unwrap().stderr).unwrap();
+    assert!(said.contains("no valid virtual IP"), "{said}");
+}
+
 /// Runs the laboratory, with `commands`, until n1 has the address and `then` is done. Returns what it has said.
 fn play(folder: &Path, files: &[(&str, String)], commands: &str, then: impl FnOnce()) -> String {
     for (name, text) in files {

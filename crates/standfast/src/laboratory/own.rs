@@ -67,6 +67,11 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
         }
     }
     addresses(&nodes, &mut own);
+    if own.virtual_ips.is_empty() {
+        return Err("these files have no valid virtual IP, so there is no failover to play; \
+                    `standfast check FILE` tells of lines that are ignored"
+            .to_owned());
+    }
     if !own.servers.is_empty() {
         about.push("n3 answers for all servers: its pages tell which was asked.".to_owned());
     }
