@@ -196,9 +196,27 @@ fn know_users() -> io::Result<()> {
             let ids = if rest.is_empty() { format!("{id}:") } else { format!("{id}:{id}") };
             text += &format!("{name}:x:{ids}{rest}\n");
         }
-        text += &fs::read_to_string(path)?;
-        fs::remove_file(path)?;
-        fs::write(path, text)?;
+        rewrite(path, |system| text + system)?;
     }
     Ok(())
+}
+
+/// Makes each name of a user or a group mean root. Without root there is nobody else to become, or to give a socket to.
+pub(crate) fn merge_users() -> io::Result<()> {
+    for (path, ids) in [("/etc/passwd", 2..4), ("/etc/group", 2..3)] {
+        let merged = |line: &str| {
+            let fields = line.split(':').enumerate();
+            let fields = fields.map(|(at, field)| if ids.contains(&at) { "0" } else { field });
+            fields.collect::<Vec<_>>().join(":") + "\n"
+        };
+        rewrite(path, |system| system.lines().map(merged).collect())?;
+    }
+    Ok(())
+}
+
+/// Puts a changed copy in the place of a link to the system's file.
+fn rewrite(path: &str, change: impl FnOnce(&str) -> String) -> io::Result<()> {
+    let text = change(&String::from_utf8_lossy(&fs::read(path)?));
+    fs::remove_file(path)?;
+    fs::write(path, text)
 }

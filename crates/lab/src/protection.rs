@@ -13,6 +13,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
 use crate::enclosure::{FILES, rootless};
+use crate::host::merge_users;
 use crate::namespace::bind_mount;
 use crate::{LabError, Namespace};
 
@@ -55,8 +56,12 @@ pub fn protect_system() -> Result<(), LabError> {
 impl Namespace {
     /// Gives a host its own name, System V objects, and changes to the system's files.
     pub(crate) fn confine(&self) -> Result<(), LabError> {
-        self.run(|| {
+        let has_one_user = rootless();
+        self.run(move || {
             unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC)?;
+            if has_one_user {
+                merge_users()?;
+            }
             cover_folders()
         })
         .map_err(|source| LabError::Io { what: format!("confine {}", self.name()), source })?;

@@ -65,6 +65,27 @@ fn a_shell_joins_a_node_that_was_off() {
 }
 
 #[test]
+fn files_that_name_users_run_without_root() {
+    let folder = tempfile::tempdir().unwrap();
+    let global = "global\n user nobody\n gid 99\n maxconn 1000000\n chroot /var/lib/haproxy\n \
+                  stats socket /run/haproxy/admin.sock user nobody\n";
+    let script = "vrrp_script runs {\n script /bin/true\n user nobody\n init_fail\n}\n";
+    let tracks = "track_script {\n runs\n }\n virtual_ipaddress";
+    let node = |text: String| script.to_owned() + &text.replace("virtual_ipaddress", tracks);
+    let files = [
+        ("lb1.conf", node(vrrp(11, 12, 150))),
+        ("lb2.conf", node(vrrp(12, 11, 100))),
+        ("lb1.cfg", format!("{global}{PROXY}")),
+        ("lb2.cfg", format!("{global}{PROXY}")),
+    ];
+    // One user only, also if root runs the test.
+    let mut program = Command::new("unshare");
+    program.args(["--map-root-user", env!("CARGO_BIN_EXE_standfast")]);
+    let said = play_with(program, folder.path(), &files, "", || {});
+    assert!(said.contains("Without root there is one user"), "{said}");
+}
+
+#[test]
 fn files_without_a_virtual_ip_are_refused_with_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let template = vrrp(11, 12, 150).replace("10.7.0.100", "VIP");
@@ -77,10 +98,20 @@ fn files_without_a_virtual_ip_are_refused_with_the_reason() {
 
 /// Runs the laboratory, with `commands`, until n1 has the address and `then` is done. Returns what it has said.
 fn play(folder: &Path, files: &[(&str, String)], commands: &str, then: impl FnOnce()) -> String {
+    play_with(Command::new(env!("CARGO_BIN_EXE_standfast")), folder, files, commands, then)
+}
+
+fn play_with(
+    mut program: Command,
+    folder: &Path,
+    files: &[(&str, String)],
+    commands: &str,
+    then: impl FnOnce(),
+) -> String {
     for (name, text) in files {
         std::fs::write(folder.join(name), text).unwrap();
     }
-    let lab = Command::new(env!("CARGO_BIN_EXE_standfast"))
+    let lab = program
         .arg("lab")
         .args(files.iter().map(|(name, _)| name))
         .current_dir(folder)

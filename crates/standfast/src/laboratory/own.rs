@@ -62,7 +62,8 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
             let text = fs::read_to_string(&proxy.path).map_err(|error| {
                 format!("{}: {error}; it must be one file here", proxy.path.display())
             })?;
-            node.proxy = Some(nameless(&text, config));
+            let text = nameless(&text, config);
+            node.proxy = Some(if lab::rootless() { unprivileged(&text) } else { text });
             node.files.extend(beside(&proxy.path, "haproxy"));
         }
     }
@@ -71,6 +72,9 @@ pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
         return Err("these files have no valid virtual IP, so there is no failover to play; \
                     `standfast check FILE` tells of lines that are ignored"
             .to_owned());
+    }
+    if lab::rootless() {
+        about.push("Without root there is one user: all that the files name are root.".to_owned());
     }
     if !own.servers.is_empty() {
         about.push("n3 answers for all servers: its pages tell which was asked.".to_owned());
@@ -214,6 +218,14 @@ fn nameless(text: &str, config: &Config) -> String {
         }
     }
     text
+}
+
+/// The text for a laboratory without root, where no `uid` or `gid` exists and no limit can be raised for `maxconn`.
+/// Lines keep their numbers.
+fn unprivileged(text: &str) -> String {
+    let is_id = |line: &str| matches!(line.split_whitespace().next(), Some("uid" | "gid"));
+    let lines = text.lines().flat_map(|line| [if is_id(line) { "#" } else { "" }, line, "\n"]);
+    lines.chain(["global\n    no strict-limits\n"]).collect()
 }
 
 /// Scripts, certificates and error pages beside a file, if its folder is called as the one in `/etc`. A copy that
