@@ -65,6 +65,8 @@ struct Reader<'a> {
     sections: Vec<Section>,
     /// See [`Outline::uncertain`].
     uncertain: Vec<Span>,
+    /// Masking may have taken a quote away: a line that cannot be read keeps its place in its section.
+    is_masked: bool,
 }
 
 pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Environment) -> Loaded {
@@ -123,6 +125,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
 pub(crate) fn outline(texts: &[(&Path, &str)], environment: &dyn Environment) -> Outline {
     let paths: Vec<PathBuf> = texts.iter().map(|(path, _)| path.to_path_buf()).collect();
     let mut reader = Reader::new(&paths, &Options::default(), environment);
+    reader.is_masked = true;
     for (path, text) in texts {
         reader.text(path, text);
     }
@@ -162,6 +165,7 @@ impl<'a> Reader<'a> {
             environment: Overlay::new(environment, own),
             sections: Vec::new(),
             uncertain: Vec::new(),
+            is_masked: false,
         };
         reader.environment.has_local_peer = options.local_peer.is_some();
         for socket in &options.master_api {
@@ -228,8 +232,11 @@ impl<'a> Reader<'a> {
             };
             let words = match lexer::split(line, place, &variable) {
                 Ok(words) => words,
-                Err((at, message)) => {
+                Err(_) if self.is_masked => {
                     self.uncertain.push(place);
+                    line.split_whitespace().map(|it| Word::made(it, place)).collect()
+                }
+                Err((at, message)) => {
                     let message = format!("{message} at position {}", at + 1);
                     let place = place.part(at, 1);
                     self.findings.push(Finding::error(Syntax::Quoting, message).at(place, ""));

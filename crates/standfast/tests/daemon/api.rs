@@ -586,6 +586,11 @@ fn planned_conditions(stage: &mut Stage) {
         ("defaults\nbackend second", "backend second\ndefaults", "the order of sections changes"),
         (":90", ":91", uncertain),
         ("me:", "you:", uncertain),
+        (
+            " server a 127.0.0.1:1\n stats auth \"me:x y\"\n",
+            " stats auth \"me:x y\"\n server a 127.0.0.1:1\n",
+            "the order of lines changes",
+        ),
     ] {
         stage.write("/run/web.cfg", &before.replace(from, to));
         let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
