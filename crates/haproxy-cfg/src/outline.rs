@@ -7,7 +7,7 @@ use crate::lexer::Word;
 use crate::reader::{Line, Prefix, Section};
 
 /// A text after quotes, variables and `.if`. Two lines that say the same are equal.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
     /// The first line of each section and its other lines, with one space between words.
     pub sections: Vec<(String, Vec<String>)>,

@@ -65,8 +65,8 @@ pub(super) struct Reading {
     lines: Vec<Line>,
     /// The same by the first line of their section.
     sections: BTreeMap<String, Section>,
-    /// See [`Outline::uncertain`].
-    uncertain: Vec<String>,
+    /// What they were made of, with the sockets and servers of sections that do not run.
+    outline: Outline,
 }
 
 impl Reading {
@@ -95,8 +95,9 @@ impl Reading {
         runs: impl Fn(&Part) -> bool,
     ) -> Self {
         let texts: Vec<_> = files.iter().map(|it| (Path::new(&it.path), &*it.text)).collect();
-        let Outline { sections, uncertain } = haproxy_cfg::outline(&texts, world);
-        let mut all = Self { lines: Vec::new(), sections: BTreeMap::new(), uncertain };
+        let outline = haproxy_cfg::outline(&texts, world);
+        let sections = outline.sections.clone();
+        let mut all = Self { lines: Vec::new(), sections: BTreeMap::new(), outline };
         for (head, mut lines) in sections {
             if part(&head).is_some_and(|part| !runs(&part)) {
                 lines.retain(|it| !it.starts_with("bind ") && !is_server(it));
@@ -145,9 +146,13 @@ pub(super) fn compare(
     config: &Config,
     now: &ProxyStatus,
 ) -> Vec<Change> {
+    // With other variables than ours, the proxy runs other sections of the same text. A reload keeps its variables.
+    if old.outline == new.outline {
+        return Vec::new();
+    }
     let mut changes: Vec<Change> = moved(&old.lines, &new.lines).into_iter().collect();
     // The variables of the proxy are not known for sure, and masking may have taken a quote away.
-    let doubt = (old.uncertain != new.uncertain).then(|| {
+    let doubt = (old.outline.uncertain != new.outline.uncertain).then(|| {
         Change::unjudged("the proxy", "lines with conditions, variables or secrets change")
     });
     let (old, new) = (&old.sections, &new.sections);

@@ -32,6 +32,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_plan_compares_a_file_with_its_own_proxy", two_proxies),
     ("a_plan_reads_behind_quotes_and_each_bind_of_an_address", planned_lines),
     ("a_plan_goes_by_the_lines_that_count", planned_conditions),
+    ("a_plan_finds_nothing_in_the_file_that_runs", planned_same),
     ("its_process_comes_with_clients_and_may_die", on_demand),
 ];
 
@@ -536,7 +537,12 @@ fn start_proxy(stage: &Stage, name: &str, port: u16) -> Reaped {
 fn start_proxy_with(stage: &Stage, name: &str, port: u16, lines: &str) -> Reaped {
     let path = format!("/run/{name}.cfg");
     stage.write(&path, &format!("global\n nbthread 1\nlisten {name}\n bind :{port}\n{lines}"));
-    let proxy = Reaped(stage.spawn("haproxy", &["-f", &path], &[]));
+    spawn_proxy(stage, name, &["-f", &path])
+}
+
+/// Starts a proxy, and waits until the API knows its section of this name.
+fn spawn_proxy(stage: &Stage, name: &str, args: &[&str]) -> Reaped {
+    let proxy = Reaped(stage.spawn("haproxy", args, &[]));
     let target = format!("/v1/explain?name={name}");
     let is_known = || (ask(stage, "GET", &target, "").0 == 200).then_some(());
     assert!(wait_until(LIMIT, is_known).is_some(), "the API does not know {name}");
@@ -597,6 +603,17 @@ fn planned_conditions(stage: &mut Stage) {
         let told = text(&output.stdout) + &text(&output.stderr);
         assert!(told.contains(expected), "{to}: {told}");
     }
+}
+
+fn planned_same(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let lines = "global\n nbthread 1\nlisten web\n bind :80\n\
+                 .if !streq(\"$HAPROXY_LOCALPEER\",lb1)\n disabled\n.endif\n";
+    stage.write("/run/web.cfg", lines);
+    let _proxy = spawn_proxy(stage, "web", &["-L", "lb1", "-f", "/run/web.cfg"]);
+    let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
+    let told = text(&output.stdout) + &text(&output.stderr);
+    assert!(told.contains("nothing would change"), "{told}");
 }
 
 fn two_proxies(stage: &mut Stage) {
