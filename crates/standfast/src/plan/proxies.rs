@@ -99,6 +99,7 @@ impl Reading {
         let sections = outline.sections.clone();
         let mut all = Self { lines: Vec::new(), sections: BTreeMap::new(), outline };
         for (head, mut lines) in sections {
+            lines.extend(address_in(&head).map(|address| format!("bind {address}")));
             if part(&head).is_some_and(|part| !runs(&part)) {
                 lines.retain(|it| !it.starts_with("bind ") && !is_server(it));
             }
@@ -115,6 +116,12 @@ fn part(head: &str) -> Option<Part> {
     let front = behind("frontend", head).or_else(|| behind("listen", head));
     let front = front.map(|(name, _)| Part::Frontend(name.to_owned()));
     front.or_else(|| behind("backend", head).map(|(name, _)| Part::Backend(name.to_owned())))
+}
+
+/// The address in the first line of a section, as old files have it: `listen stats :80`.
+fn address_in(head: &str) -> Option<&str> {
+    let (_, rest) = behind("frontend", head).or_else(|| behind("listen", head))?;
+    rest.split(' ').next().filter(|it| !matches!(*it, "" | "from"))
 }
 
 fn is_server(line: &str) -> bool {

@@ -607,13 +607,17 @@ fn planned_conditions(stage: &mut Stage) {
 
 fn planned_same(stage: &mut Stage) {
     stage.start(CONFIG);
-    let lines = "global\n nbthread 1\nlisten web\n bind :80\n\
+    let lines = "global\n nbthread 1\nlisten old :81\nlisten web\n bind :80\n\
                  .if !streq(\"$HAPROXY_LOCALPEER\",lb1)\n disabled\n.endif\n";
     stage.write("/run/web.cfg", lines);
     let _proxy = spawn_proxy(stage, "web", &["-L", "lb1", "-f", "/run/web.cfg"]);
-    let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
-    let told = text(&output.stdout) + &text(&output.stderr);
-    assert!(told.contains("nothing would change"), "{told}");
+    for (address, expected) in [(":81", "nothing would change"), (":82", "connect to :81 any more")]
+    {
+        stage.write("/run/web.cfg", &lines.replace(":81", address));
+        let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
+        let told = text(&output.stdout) + &text(&output.stderr);
+        assert!(told.contains(expected), "{told}");
+    }
 }
 
 fn two_proxies(stage: &mut Stage) {
