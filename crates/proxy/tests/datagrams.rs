@@ -239,6 +239,14 @@ fn a_limit_behind_a_map_bans_nobody() {
     reload_bans_one(rules, rules);
 }
 
+#[test]
+fn a_destination_that_a_later_rule_has_changed_bans_nobody() {
+    let rules = "tcp-request connection reject if { src -f /banned }\n \
+                 tcp-request connection reject unless { dst 127.0.0.2 }\n \
+                 tcp-request connection set-dst ipv4(127.0.0.3)";
+    reload_bans_one(rules, rules);
+}
+
 /// Two clients have filled their limits, and a reload from one rule to the other bans 127.0.0.9.
 fn reload_bans_one(old: &str, new: &str) {
     let free = UdpSocket::bind("127.0.0.1:0").expect("a port");

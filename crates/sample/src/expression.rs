@@ -155,12 +155,12 @@ impl Expression {
             && !args.iter().any(|arg| matches!(arg, Arg::Condition(_)))
     }
 
-    /// It only looks at an end of the client's connection, perhaps through masks and maps. Nothing that the client
-    /// does later changes what it finds.
+    /// It only looks at the client's address, perhaps through masks and maps. Nothing that the client does later
+    /// changes what it finds. The destination does not count: `set-dst` may have changed it since a rule saw it.
     pub(crate) fn is_of_addresses(&self) -> bool {
         let looks_up =
             |step: &Step| matches!(step.args.first(), Some(Arg::Map(..) | Arg::Mask4(_)));
-        self.0.source.is_end() && self.0.steps.iter().all(looks_up)
+        self.0.source.is_client() && self.0.steps.iter().all(looks_up)
     }
 
     /// What it looks at.

@@ -167,10 +167,10 @@ impl Source {
         }
     }
 
-    /// It is an address or a port of the client's connection.
-    pub(crate) fn is_end(self) -> bool {
+    /// It is the client's address.
+    pub(crate) fn is_client(self) -> bool {
         let Self::Row(row) = self else { return false };
-        matches!(row.names[0].trim_start_matches("fc_"), "src" | "src_port" | "dst" | "dst_port")
+        matches!(row.names[0], "src" | "fc_src")
     }
 
     /// It looks at a request that has come in part.
