@@ -40,7 +40,9 @@ pub fn names_file(word: &str) -> bool {
     const SHORTEST_SECRET: usize = 20;
     let folders =
         ["/etc/", "/home/", "/opt/", "/root/", "/run/", "/srv/", "/tmp/", "/usr/", "/var/"];
-    let looks_random = word.len() >= SHORTEST_SECRET && word.contains(char::is_uppercase);
+    let looks_random = word.len() >= SHORTEST_SECRET
+        && word.contains(char::is_uppercase)
+        && !word.contains(['.', '_', '-']);
     folders.iter().any(|it| word.starts_with(it)) || word.starts_with('/') && !looks_random
 }
 

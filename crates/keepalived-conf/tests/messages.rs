@@ -195,6 +195,7 @@ fn a_secret_behind_a_misspelt_keyword_is_not_shown() {
         "alert https://me:XX@a.example/",
         "# keep it so",
         "webhook_secret /etc/secret",
+        "api_token /data/Keepalived/api.token",
         "chk_pass weight 20",
     ] {
         assert_eq!(whole::<Keepalived>(text, &[]), text.replace("XX", "**") + "\n");
