@@ -205,6 +205,13 @@ fn a_secret_behind_a_misspelt_keyword_is_not_shown() {
 }
 
 #[test]
+fn a_token_that_a_definition_puts_in_place_of_its_file_is_not_shown() {
+    let text =
+        "$A=XX\n$B=/etc/token\n$C=XX\napi_token $A\napi_read_token $B\nwebhook_secret \"${C}\"\n";
+    assert_eq!(whole::<Keepalived>(text, &[]), text.replace("XX", "**"));
+}
+
+#[test]
 fn a_line_full_of_braces_is_masked_at_once() {
     let began = std::time::Instant::now();
     for unit in ["{", "a)"] {

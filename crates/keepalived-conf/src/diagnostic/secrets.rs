@@ -29,6 +29,9 @@ const BEFORE_SECRETS: [&str; 8] = [
     "api_read_token",
 ];
 
+/// Those of them that take the file of a secret.
+const BEFORE_FILES: [&str; 3] = ["api_token", "api_read_token", "webhook_secret"];
+
 /// So many braces of one word, and so many conditions, are looked behind for a setting. Each costs the time to read the
 /// next words, which may be the whole line.
 const LOOKS: usize = 8;
@@ -52,6 +55,7 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
     // What looks like a password in a command or a list may be an address or a priority, which `plan` must see.
     let open = in_open_settings(text);
     let mut definitions = &in_passwords_of_commands(text) - &open;
+    definitions.extend(in_place_of_files(text));
     let in_lists = |line: &str, definitions: &HashSet<&str>| -> Vec<Range<usize>> {
         let values = listed(line).into_iter().filter(|(name, _)| !open.contains(name));
         values.filter(|(name, _)| is_secret(name, definitions)).map(|(_, value)| value).collect()
@@ -99,6 +103,28 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
 fn in_passwords_of_commands(text: &str) -> HashSet<&str> {
     let lines = text.lines().filter(|line| line.contains('$'));
     lines.flat_map(|line| in_command(line).into_iter().flat_map(|it| used(&line[it]))).collect()
+}
+
+/// The definitions that stand for the file of a secret, and hold the secret itself.
+fn in_place_of_files(text: &str) -> HashSet<&str> {
+    let mut names = HashSet::new();
+    for line in text.lines().filter(|line| line.contains('$')) {
+        let words = line.split_ascii_whitespace();
+        let file = words.skip_while(|word| !BEFORE_FILES.contains(word)).nth(1);
+        let name = file.and_then(|it| it.trim_matches('"').strip_prefix('$'));
+        names.extend(name.map(|it| it.trim_matches(['{', '}'])));
+    }
+    let holds_secret = |line| {
+        let name = defined(line).filter(|name| names.contains(name))?;
+        is_no_file(line.split_once('=')?.1.trim()).then_some(name)
+    };
+    text.lines().filter_map(holds_secret).collect()
+}
+
+/// Whether what stands for the file of a secret may be the secret itself.
+fn is_no_file(word: &str) -> bool {
+    let name = word.trim_start_matches('"');
+    !name.starts_with('$') && !arguments::names_file(name)
 }
 
 /// The definitions that settings use which are neither secrets nor commands.
@@ -208,9 +234,8 @@ fn secret_of_setting(text: &str) -> Option<usize> {
         // Its number was forgotten; in `SSL` it is a path.
         ["key", secret] if !secret.starts_with(['/', '"']) => Some(position(secret)),
         // The secret itself, in place of its file.
-        ["api_token" | "api_read_token" | "webhook_secret", file, ..] => {
-            let name = file.trim_start_matches('"');
-            (!name.starts_with('$') && !arguments::names_file(name)).then(|| position(file))
+        [keyword, file, ..] if BEFORE_FILES.contains(&keyword) => {
+            is_no_file(file).then(|| position(file))
         }
         // Many services put a token into the path or the query.
         ["webhook", url, ..] if url.starts_with('$') => Some(position(url)),
