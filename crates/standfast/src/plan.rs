@@ -457,6 +457,13 @@ mod tests {
     }
 
     #[test]
+    fn nothing_is_promised_of_a_new_virtual_server() {
+        let new = "virtual_server 198.51.100.1 443 {\n real_server 10.0.0.1 443 {\n }\n}\n";
+        let said = text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), false);
+        assert!(said.starts_with("+ virtual_server") && said.ends_with("is not examined\n"));
+    }
+
+    #[test]
     fn the_last_weight_that_becomes_0_interrupts() {
         let drained = |count| BEFORE.replacen("80 {\n }", "80 {\n weight 0\n }", count);
         let one = "~ virtual_server 198.51.100.1:80: real_server 10.0.0.1:80: weight 1 → 0";

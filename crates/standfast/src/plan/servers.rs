@@ -26,7 +26,8 @@ pub(super) fn compare(old: &Model, new: &Model, now: Option<&Balancing>) -> Vec<
     let known = |it: &&VirtualServer| old.virtual_servers.iter().any(|old| same(old, it));
     for after in new.virtual_servers.iter().filter(|it| !known(it)) {
         let what = format!("new, with {} real servers", after.real_servers.len());
-        changes.push(Change::added(subject(after), what));
+        // It takes the clients of whatever listens on that port now.
+        changes.push(Change { judged: false, ..Change::added(subject(after), what) });
     }
     changes
 }
