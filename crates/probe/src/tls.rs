@@ -147,6 +147,10 @@ impl From<TlsFailure> for Cause {
 /// Converts an I/O error, from TLS or not, to a cause.
 pub fn cause(error: &io::Error) -> Cause {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        // We offer its schemes for the sake of TLS 1.3; rustls takes them only there.
+        Some(rustls::Error::PeerMisbehaved(rustls::PeerMisbehaved::SignedKxWithWrongAlgorithm)) => {
+            TlsFailure::Outdated("TLS 1.2 with a key of the type RSA-PSS".to_owned()).into()
+        }
         Some(inner) => TlsFailure::Session(inner.clone()).into(),
         None => Cause::of(error),
     }

@@ -326,6 +326,9 @@ fn a_server_may_have_a_key_of_the_type_rsa_pss() {
     certificates.good_with_key("rsa-pss");
     let server = OpenSsl::start(&certificates, "-www");
     get(server.address, "/").tls().run().expect("it is fine");
+    let older = OpenSsl::start(&certificates, "-www -tls1_2");
+    let failure = get(older.address, "/").tls().run().expect_err("it cannot be judged");
+    assert!(failure.cause.is_lasting(), "{}", failure.cause);
 }
 
 /// It would choose CBC if it could, but it speaks with us.
