@@ -205,6 +205,8 @@ pub struct Program {
     pub lost_file: Option<PathBuf>,
     /// Where it listens for TCP.
     pub listens: Vec<SocketAddr>,
+    /// The addresses that stand in the file of a Keepalived; none where they cannot be known.
+    pub named: Vec<IpAddr>,
     /// Descriptors in use, and how many it may use.
     pub descriptors: Option<(u64, u64)>,
 }

@@ -93,8 +93,14 @@ fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
 }
 
 /// The process of the original that is in our way, where `first` is one of the original. A HAProxy that listens
-/// elsewhere than ours has a task of its own, such as a database's.
-fn rival<'a>(facts: &'a Facts, first: &'a Program) -> Option<&'a Program> {
+/// elsewhere than ours has a task of its own, such as a database's, and so has a Keepalived with other addresses.
+fn rival<'a>(subject: &Subject<'a>, first: &'a Program) -> Option<&'a Program> {
+    let facts = subject.facts;
+    if first.role == "keepalived" && !subject.model.vrrp.is_empty() {
+        let mut theirs = facts.programs.iter().filter(|it| it.role == first.role && !it.is_ours);
+        return theirs
+            .find(|it| it.named.is_empty() || it.named.iter().any(|ip| subject.is_virtual(*ip)));
+    }
     let of = |is_ours| {
         let all =
             facts.programs.iter().filter(move |it| it.role == "haproxy" && it.is_ours == is_ours);
@@ -122,10 +128,11 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             facts.programs.iter().find(move |it| it.role == original && it.is_ours == is_ours)
         };
         if let (Some(theirs), Some(ours)) = (running(false), running(true))
-            && let Some(theirs) = rival(facts, theirs)
+            && let Some(theirs) = rival(subject, theirs)
         {
             let why = if original == "keepalived" {
-                "Both hold the same addresses: each takes away or puts back what the other does."
+                "Where both hold the same addresses, each takes away or puts back what the other does. Look into its file \
+                 before you end it: addresses that only it has go with it."
             } else {
                 "The system gives each new connection to one of them, as it likes."
             };

@@ -296,9 +296,14 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
     let most = most.and_then(|it| it.split_whitespace().next()?.parse().ok());
     let used = fs::read_dir(folder.join("fd")).ok().map(|it| it.count() as u64);
     let service = read(folder.join("cgroup")).and_then(|groups| service(&groups));
-    // Where Keepalived looks for its file depends on how it was built.
-    let command_line = read(folder.join("cmdline")).filter(|_| role == "haproxy" || is_ours(&file));
-    let lost_file = command_line.and_then(|it| lost_file(role, &it, &folder.join("root")));
+    let files = read(folder.join("cmdline")).and_then(|it| files(role, &it)).unwrap_or_default();
+    let root = folder.join("root");
+    let (lost_file, named) = if role == "haproxy" || is_ours(&file) {
+        (lost_file(files, &root), None)
+    } else {
+        // Where Keepalived looks for its file depends on how it was built, so none is called lost.
+        (None, files.first().and_then(|it| named(it, &root)))
+    };
     Some(Program {
         role,
         pid,
@@ -307,6 +312,7 @@ fn program(pid: u32, role: &'static str) -> Option<Program> {
         service,
         lost_file,
         listens: if role == "haproxy" { listens(&folder) } else { Vec::new() },
+        named: named.unwrap_or_default(),
         descriptors: used.zip(most),
     })
 }
@@ -348,19 +354,33 @@ fn is_replaced(program: &Path) -> bool {
     name.is_some_and(|it| Path::new(it).exists())
 }
 
-/// The first file of a daemon's command line that is gone: here, and below its `root`, which may be a container's.
-fn lost_file(role: &str, command_line: &str, root: &Path) -> Option<PathBuf> {
+/// The files of a daemon's command line.
+fn files(role: &str, command_line: &str) -> Option<Vec<PathBuf>> {
     let args: Vec<String> =
         command_line.split_terminator('\0').skip(1).map(str::to_owned).collect();
-    let files = if role == "haproxy" {
+    if role == "haproxy" {
         let Ok(haproxy::Action::Run(options)) = haproxy::parse(&args) else { return None };
-        options.files
+        Some(options.files)
     } else {
         let Ok(keepalived::Action::Run(options)) = keepalived::parse(&args) else { return None };
         // `keepalived role …` reads no file, and a pattern is not the name of one.
         let is_pattern = options.config.to_string_lossy().contains(['*', '?', '[', '{']);
-        (options.unexpected.is_empty() && !is_pattern).then(|| vec![options.config])?
-    };
+        (options.unexpected.is_empty() && !is_pattern).then(|| vec![options.config])
+    }
+}
+
+/// The addresses in a file of Keepalived below its `root`; `None` if more may come from other files or variables.
+fn named(file: &Path, root: &Path) -> Option<Vec<IpAddr>> {
+    let file = Some(root.join(file.strip_prefix("/").ok()?)).filter(|it| it.is_file())?;
+    let text = read(file)?;
+    let lines = text.lines().filter_map(|line| line.split(['#', '!']).next());
+    let words = lines.flat_map(|it| it.split([' ', '\t', '/', '{', '}', '"']));
+    let is_open = words.clone().any(|it| it.starts_with("include") || it.contains(['$', '~']));
+    (!is_open).then(|| words.filter_map(|it| it.parse().ok()).collect())
+}
+
+/// The first of a daemon's files that is gone: here, and below its `root`, which may be a container's.
+fn lost_file(files: Vec<PathBuf>, root: &Path) -> Option<PathBuf> {
     let is_gone = |file: &Path| matches!(file.try_exists(), Ok(false));
     files.into_iter().find(|file| {
         file.strip_prefix("/").is_ok_and(|below| is_gone(file) && is_gone(&root.join(below)))
@@ -408,7 +428,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         fs::write(root.path().join("inside.conf"), "").unwrap();
         let is_lost = |file| {
-            lost_file("keepalived", &format!("keepalived\0-f\0{file}\0"), root.path()).is_some()
+            let files = files("keepalived", &format!("keepalived\0-f\0{file}\0"));
+            lost_file(files.unwrap_or_default(), root.path()).is_some()
         };
         let files = ["/gone.conf", "/inside.conf", "/etc/*.conf", "relative.conf"];
         assert_eq!(files.map(is_lost), [true, false, false, false]);

@@ -25,6 +25,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_owner_keeps_its_address", owner),
     ("two_masters_that_cannot_be_told_apart", twins),
     ("another_proxy_with_a_task_of_its_own", neighbour),
+    ("a_keepalived_with_addresses_of_its_own", other_router),
     ("forwarding_keeps_the_advertised_default_route", forwarding),
     ("a_file_with_which_no_client_is_served", hindered),
     ("a_file_of_the_service_that_is_gone", gone),
@@ -153,6 +154,29 @@ fn unreachable_as(stage: &mut Stage, name: &str) {
     assert!(!errors(stage).contains(&"both-run".to_owned()));
     let said = text(&stage.run("standfast", &["top"]).stdout);
     assert!(said.contains("cannot be reached") && said.contains("its socket"), "{said}");
+}
+
+fn other_router(stage: &mut Stage) {
+    stage.write(PATH, CONFIG);
+    stage.write("/run/o.conf", "");
+    for line in [
+        "mkdir /run/ours",
+        "ln -s ../lab/standfast /run/ours/keepalived",
+        "cp /usr/bin/tail /run/keepalived",
+    ] {
+        stage.lab.node(1).command(line).expect(line);
+    }
+    let _ours = Reaped(stage.spawn("../ours/keepalived", &["-n", "-f", PATH], &[]));
+    // It has the name and the command line of the original.
+    let _other = Reaped(stage.spawn("../keepalived", &["-f", "/run/o.conf"], &[]));
+    let is_rival = |text: &str| {
+        stage.write("/run/o.conf", text);
+        crate::stage::text(&stage.run("standfast", &["doctor", PATH]).stdout).contains("both-run")
+    };
+    wait_until(LIMIT, || is_rival(CONFIG).then_some(())).expect("the same address");
+    let apart = CONFIG.replace(&VIP.to_string(), "203.0.113.9");
+    assert!(!is_rival(&apart));
+    assert!(is_rival(&format!("{apart}\ninclude more.conf\n")));
 }
 
 fn hanging(stage: &mut Stage) {
