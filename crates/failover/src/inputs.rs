@@ -28,13 +28,15 @@ fn keep_off(program: Option<&str>) -> &'static str {
             "in the .network file of the interface: KeepConfiguration=yes, and ManageForeignRoutes=no in \
              networkd.conf"
         }
+        // Nobody renews the lease of an unmanaged interface, or sets its address at the next start.
         Some("NetworkManager") => {
-            "leave the interface unmanaged: nmcli device set INTERFACE managed no"
+            "see why it reconfigures: journalctl -u NetworkManager; leave the interface unmanaged only if \
+             something else gives it its own address"
         }
         Some(_) => "find out why it does so, or stop it",
         None => {
             "systemd-networkd and NetworkManager do this when they reconfigure: set KeepConfiguration= or \
-             ManageForeignRoutes=no, or leave the interface unmanaged"
+             ManageForeignRoutes=no for the former, and see the journal of the latter"
         }
     }
 }
