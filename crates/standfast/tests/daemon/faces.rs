@@ -138,7 +138,7 @@ fn check(stage: &mut Stage) {
     stage.write("/run/i.cfg", &proxy.replace("bind", "bimd"));
     let cases: [(&[&str], i32, &str); 16] = [
         (&["h.cfg"], 0, "warning[SH0405]"),
-        (&["a.conf", "--strict", "h.cfg"], 1, "option mysql-check user haproxy"),
+        (&["a.conf", "--strict", "h.cfg"], 1, "CREATE USER 'haproxy'@'%', then write `option"),
         (&["j.cfg"], 0, "no interface has 198.51.100.77"),
         (&["--elsewhere", "j.cfg"], 0, "j.cfg: 1 warning"),
         (&["i.cfg"], 2, "'bind' maybe"),
