@@ -387,7 +387,11 @@ impl Session {
                     stream.begin_script(&parameters, head_only, framing);
                 }
                 None if upgrade => stream.begin(&self.txn.request, Framing::UntilClose),
-                None => stream.begin(&self.txn.request, framing),
+                None => {
+                    // Only a client can ask for a tunnel. Fields that rules have added must not make a `CONNECT` of it.
+                    self.txn.request.remove(b"upgrade");
+                    stream.begin(&self.txn.request, framing);
+                }
             }
         } else {
             if framing == Framing::Chunked {
