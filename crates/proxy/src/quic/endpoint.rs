@@ -238,6 +238,14 @@ fn config(context: &ListenerContext) -> Option<Arc<ServerConfig>> {
     Some(Arc::new(config))
 }
 
+/// How often a client that waits gets a ping, with this `max-idle-timeout`. The client has a limit of its own, usually
+/// 30 s, and the shorter one counts.
+fn rhythm(idle: Duration) -> Duration {
+    let theirs = Duration::from_secs(30);
+    let shorter = if idle.is_zero() { theirs } else { idle.min(theirs) };
+    shorter / 3
+}
+
 impl Socket {
     fn new(
         shared: SharedContext,
@@ -425,12 +433,7 @@ impl Socket {
             waiting,
             endpoint: self.sender.clone(),
             timer: None,
-            // Without a limit of ours the client has its own, usually 30 s.
-            rhythm: if tune.quic.idle.is_zero() {
-                Duration::from_secs(10)
-            } else {
-                tune.quic.idle / 3
-            },
+            rhythm: rhythm(tune.quic.idle),
             ping: None,
             unsent: None,
             window: Window::new(tune),
@@ -442,5 +445,16 @@ impl Socket {
             _entry: entry,
         };
         admit(&context, connection.into(), ends, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pings_come_within_the_limits_of_both_sides() {
+        let seconds = [0, 3, 30, 300].map(|idle| rhythm(Duration::from_secs(idle)).as_secs());
+        assert_eq!(seconds, [10, 1, 10, 10]);
     }
 }
