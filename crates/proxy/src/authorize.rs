@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use balance::hash::digest;
 use haproxy_cfg::model::action::AuthRequest;
 use haproxy_cfg::model::proxy::{ConnectionMode, Reuse};
 use http::h1::{self, Framing};
@@ -129,6 +130,7 @@ impl Session {
         let status = judged.as_ref().map_or(0, |it| it.head.status());
         let allowed = (200..300).contains(&status);
         let txn = &mut self.txn;
+        txn.verdicts = digest((txn.verdicts, &service.backend, service.path.text(), status));
         // Nothing is left of what another service has said.
         txn.variables.get_mut().unset_all(Scope::Transaction, "auth_response_");
         tell(txn, "successful", Value::Bool(allowed));

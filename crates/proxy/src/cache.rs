@@ -6,6 +6,7 @@
 //! | `Vary` | `variant` |
 //! | what is kept, in the order in which it was used | `shelf` |
 //! | a request on its way past the cache | `visit` |
+//! | who may have a page from behind `auth-request` | `way` |
 //!
 //! A thread holds the lock for the moment in which it looks or puts; bodies are copied without it. A
 //! response is seen by others when it is complete, and never before.
@@ -14,6 +15,7 @@ mod policy;
 mod shelf;
 mod variant;
 mod visit;
+mod way;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -28,7 +30,7 @@ use crate::state::lock;
 use policy::{Key, Life};
 use shelf::Shelf;
 use variant::{Accepts, Variant};
-use visit::Guard;
+use way::Way;
 
 pub(crate) use visit::{Reader, Visit, store, visit};
 
@@ -91,10 +93,8 @@ pub(crate) struct Object {
     until: Millis,
     /// When it was changed last, in seconds since 1970.
     modified: u64,
-    /// The proxies that it came through and that ask a service who may have it.
-    guards: Vec<Guard>,
-    /// If there are any: a digest of the names by which its request called the site.
-    site: Option<Key>,
+    /// If it is from behind `auth-request`: how its request came there.
+    way: Option<Box<Way>>,
     claim: Claim,
 }
 
@@ -160,8 +160,7 @@ impl Cache {
         head.remove(b"age");
         let object = Object {
             modified: policy::modified(&head, now),
-            guards: Vec::new(),
-            site: None,
+            way: None,
             head,
             body: Vec::new(),
             framing: Framing::None,
@@ -206,10 +205,10 @@ impl Copying {
         self.make_room(length);
     }
 
-    /// Only requests that pass all of these, and call the site alike, will find it.
-    fn guarded_by(mut self, guards: Vec<Guard>, site: Option<Key>) -> Self {
+    /// With a way, it will answer only requests that take it too.
+    fn fetched_by(mut self, way: Option<Way>) -> Self {
         if let Some(object) = &mut self.object {
-            (object.guards, object.site) = (guards, site);
+            object.way = way.map(Box::new);
         }
         self
     }

@@ -271,6 +271,7 @@ impl Session {
             self.announce(Some(&back), Event::BackendHttp, Arrived(None, rest.body)).await;
             self.rules(&back, rest).await?;
         }
+        self.txn.admit_to_cache(&back.config);
         self.prepare(&front, &back);
         Ok((back, session))
     }

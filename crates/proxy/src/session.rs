@@ -422,7 +422,8 @@ impl Session {
         Ok(false)
     }
 
-    /// `use_backend` and `default_backend`; a `listen` serves itself.
+    /// `use_backend` and `default_backend`; a `listen` serves itself. So does a frontend whose cache has a guarded page of
+    /// that backend for this request.
     ///
     /// # Errors
     /// There is no backend for this request.
@@ -461,6 +462,10 @@ impl Session {
                 return Err(self.error(503));
             }
         };
+        self.txn.admit_to_cache(&back.config);
+        if self.txn.is_cached() {
+            return Ok(Arc::clone(&self.txn.front));
+        }
         self.txn.record.backend = Some(Arc::clone(&back.config.name));
         if let Some(served) = &self.txn.served {
             served.goes_to(&back, None);

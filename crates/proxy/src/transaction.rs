@@ -85,6 +85,8 @@ pub struct Transaction {
     pub(crate) given: Option<Box<Head>>,
     /// `auth-request … take`: servers believe some fields, which the client must not bring behind the body.
     pub(crate) drops_trailers: bool,
+    /// `auth-request`: a digest of the questions so far, each with the status of its answer.
+    pub(crate) verdicts: u64,
     /// What `cache-use` found out.
     pub(crate) visit: Option<Box<Visit>>,
     /// What `filter spoe` did for this request.
@@ -593,6 +595,7 @@ impl SessionState {
             hints: Head::default(),
             given: None,
             drops_trailers: false,
+            verdicts: 0,
             visit: None,
             engine_runs: Vec::new(),
             payload: Vec::new(),

@@ -2,16 +2,17 @@
 //! server gave.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::task::{Context, Waker};
 use std::time::UNIX_EPOCH;
 
-use haproxy_cfg::model::action::Action;
-use haproxy_cfg::model::proxy::Kind;
+use haproxy_cfg::model::Proxy;
 use http::h1::{Framing, write_chunk_size};
 use tokio::io::ReadBuf;
 
 use super::policy::{self, Key, Purpose};
 use super::variant::Accepts;
+use super::way::{Way, site};
 use super::{Cache, Copying, Object};
 use crate::ask::Asked;
 use crate::checkcache::is_lasting;
@@ -31,11 +32,16 @@ pub(crate) struct Visit {
     site: Option<Key>,
     accepts: Option<Accepts>,
     purpose: Purpose,
-    /// The answer, and the cache that had it.
-    found: Option<(Arc<Cache>, Arc<Object>)>,
+    /// The answer.
+    found: Option<Found>,
+    /// An answer from behind `auth-request`, until the request's [`Way`] is known.
+    guarded: Option<Found>,
     /// What is to be copied of the response.
     copies: Vec<Copying>,
 }
+
+/// An object, and the cache that had it.
+type Found = (Arc<Cache>, Arc<Object>);
 
 fn seconds_since_1970() -> u64 {
     clock::date(clock::now()).duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
@@ -51,32 +57,36 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
     let request = &txn.request;
     let (key, site) = (policy::key(request), site(txn));
     let accepts = cache.settings.varies.then(|| Accepts::of(request));
-    let mut found = None;
+    let (mut found, mut guarded) = (None, None);
     if matches!(purpose, Purpose::Read { answer: true, .. }) {
-        let [lookups, hits] = match &txn.back {
-            Some(back) => &back.back.cache,
-            None => &txn.front.front.cache,
-        };
-        count(lookups);
-        // What is found goes to the client past the `auth-request` of other frontends, and of backends that are not chosen yet.
-        let is_passed = |guard: &Guard| guards(txn).any(|it| it == *guard);
-        let is_open = |it: &Arc<Object>| {
-            it.guards.is_empty() || it.site == site && it.guards.iter().all(is_passed)
-        };
-        let object = cache.find(&key, accepts).filter(is_open);
-        found = object.map(|object| (Arc::clone(cache), object));
-        if found.is_some() {
-            count(hits);
-        }
         // What another cache has for the same request still counts.
-        found = found.or_else(|| before.filter(|it| it.key == key)?.found);
+        if let Some(before) = before.filter(|it| it.key == key) {
+            (found, guarded) = (before.found, before.guarded);
+        }
+        let [lookups, hits] = counters(txn);
+        count(lookups);
+        match cache.find(&key, accepts) {
+            Some(object) if object.way.is_some() => guarded = Some((Arc::clone(cache), object)),
+            Some(object) => {
+                count(hits);
+                found = Some((Arc::clone(cache), object));
+            }
+            None => {}
+        }
     }
-    txn.visit = Some(Box::new(Visit { key, site, accepts, purpose, found, copies: Vec::new() }));
+    let copies = Vec::new();
+    txn.visit = Some(Box::new(Visit { key, site, accepts, purpose, found, guarded, copies }));
+}
+
+/// Of lookups and of hits.
+fn counters(txn: &Transaction) -> &[AtomicU64; 2] {
+    txn.back.as_ref().map_or(&txn.front.front.cache, |back| &back.back.cache)
 }
 
 /// `cache-store`
 pub(crate) fn store(txn: &mut Transaction, name: &str) {
-    let guards = guards(txn).collect();
+    let site = txn.visit.as_ref().and_then(|visit| visit.site);
+    let way = Way::of(txn, site, &txn.back.as_ref().unwrap_or(&txn.front).config);
     let Some(visit) = txn.visit.as_mut().filter(|_| txn.record.cache.is_none()) else { return };
     let Some(cache) = txn.world.caches.get(name) else { return };
     match visit.purpose {
@@ -85,33 +95,27 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
             let copy = cache.copy(visit.key, visit.accepts, &txn.response, now);
-            visit.copies.extend(copy.map(|copy| copy.guarded_by(guards, visit.site)));
+            visit.copies.extend(copy.map(|copy| copy.fetched_by(way)));
         }
         _ => {}
     }
 }
 
-/// A proxy with `auth-request`. A frontend and a backend may have the same name.
-pub(super) type Guard = (Kind, Arc<str>);
-
-/// Those on the request's way so far. The rule's condition does not count: it may spare one client and not the next.
-fn guards(txn: &Transaction) -> impl Iterator<Item = Guard> {
-    let proxies = [&txn.front].into_iter().chain(&txn.back).map(|it| &it.config);
-    proxies
-        .filter(|it| it.request_rules.iter().any(|it| matches!(it.action, Action::AskService(_))))
-        .map(|it| (it.kind, Arc::clone(&it.name)))
-}
-
-/// Behind a guard: a digest of `Host` and SNI. The rule's condition may go by them, and the key does not hold them: who
-/// asks for the same URL by other names would be spared the question.
-fn site(txn: &Transaction) -> Option<Key> {
-    guards(txn).next()?;
-    let host = txn.request.get(b"host").unwrap_or_default();
-    let sni = txn.client.tls.as_ref().and_then(|it| it.sni.as_deref()).unwrap_or_default();
-    Some(policy::digest(&[host, b"\n", sni.as_bytes()]))
-}
-
 impl Transaction {
+    /// The rules of a proxy have run, and the request would go to `backend`. A guarded page that they have found becomes the
+    /// answer if it came the same way.
+    pub(crate) fn admit_to_cache(&mut self, backend: &Proxy) {
+        let Some(mut visit) = self.visit.take() else { return };
+        if let Some((cache, object)) = visit.guarded.take()
+            && object.way.as_deref() == Way::of(self, visit.site, backend).as_ref()
+        {
+            let [_, hits] = counters(self);
+            count(hits);
+            visit.found = Some((cache, object));
+        }
+        self.visit = Some(visit);
+    }
+
     /// A cache has the answer.
     pub(crate) fn is_cached(&self) -> bool {
         self.visit.as_ref().is_some_and(|visit| visit.found.is_some())
