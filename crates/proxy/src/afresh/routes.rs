@@ -27,17 +27,22 @@ pub(super) fn wanted<'a>(
     if weak.is_empty() {
         return HashSet::new();
     }
-    let [known, routes] =
-        [before, now].map(|it| lines(it).chain(entries(it, weak)).collect::<HashSet<_>>());
-    // Whom no line takes any more goes to `default_backend`.
+    let [known, routes] = [before, now].map(|it| lines(it).collect::<Vec<_>>());
+    // Whom no line takes any more goes on to the lines below, and at last to `default_backend`.
     let taken: HashSet<_> = routes.iter().map(|route| (route.from, route.whom)).collect();
-    let gone = known.iter().filter(|route| !taken.contains(&(route.from, route.whom)));
-    let narrowed: HashSet<_> = gone.filter_map(|route| route.from).collect();
-    let is_wanted = |route: &&Route<'_>| {
-        !known.contains(route)
-            || route.whom.is_none() && route.from.is_some_and(|from| narrowed.contains(from))
-    };
-    routes.iter().filter(is_wanted).map(|route| route.to).filter(|to| weak.contains(to)).collect()
+    let (mut narrowed, mut unchanged) = (HashSet::new(), HashSet::new());
+    for route in &known {
+        if !taken.contains(&(route.from, route.whom)) {
+            narrowed.insert(route.from);
+        }
+        if !narrowed.contains(&route.from) {
+            unchanged.insert(route);
+        }
+    }
+    let [known_entries, entries] = [before, now].map(|it| entries(it, weak));
+    unchanged.extend(&known_entries);
+    let changed = routes.iter().chain(&entries).filter(|route| !unchanged.contains(route));
+    changed.map(|route| route.to).filter(|to| weak.contains(to)).collect()
 }
 
 fn fronts(config: &Config) -> impl Iterator<Item = &Proxy> {
