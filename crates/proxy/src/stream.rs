@@ -1,9 +1,10 @@
 //! Connections as the proxy sees them: TCP or unix sockets, plain or with TLS.
 
+mod fresh;
 mod heard;
 
 use std::future::poll_fn;
-use std::io::{self, IoSlice, Read as _, Write as _};
+use std::io::{self, IoSlice, Read as _};
 use std::mem::MaybeUninit;
 use std::os::fd::AsFd as _;
 use std::pin::Pin;
@@ -17,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UdpSocket, UnixStream};
 use tokio_rustls::TlsStream;
 
+use fresh::Fresh;
 pub(crate) use heard::Heard;
 
 use crate::cache::Reader;
@@ -122,9 +124,7 @@ impl From<Kind> for Socket {
 
 #[derive(Debug)]
 enum Kind {
-    /// Not in the event loop yet: many connections end before they have to wait for anything. So many
-    /// times more it is tried without: then the loop sees to it that everybody has a turn.
-    Fresh(std::net::TcpStream, u8),
+    Fresh(Fresh),
     Tcp(Tcp),
     Unix(Box<UnixStream>),
     /// Datagrams of a client.
@@ -144,7 +144,7 @@ enum Kind {
 /// A connection that was just accepted and does not block.
 impl From<std::net::TcpStream> for Socket {
     fn from(stream: std::net::TcpStream) -> Self {
-        Kind::Fresh(stream, 16).into()
+        Kind::Fresh(stream.into()).into()
     }
 }
 
@@ -194,7 +194,7 @@ impl Socket {
     /// To set options of the socket, as long as there is one.
     pub fn options(&self) -> Option<socket2::SockRef<'_>> {
         Some(match &self.kind {
-            Kind::Fresh(stream, _) => stream.into(),
+            Kind::Fresh(fresh) => (&fresh.stream).into(),
             Kind::Tcp(stream) => stream.socket(),
             Kind::Unix(stream) => (&**stream).into(),
             Kind::Udp(outlet) => (&*outlet.socket).into(),
@@ -209,18 +209,13 @@ impl Socket {
     /// says when.
     fn at_once<T>(
         &mut self,
-        mut what: impl FnMut(&mut std::net::TcpStream) -> io::Result<T>,
+        what: impl FnMut(&mut Fresh) -> io::Result<T>,
     ) -> Option<io::Result<T>> {
-        let Kind::Fresh(stream, left) = &mut self.kind else { return None };
-        while *left > 0 {
-            *left -= 1;
-            match what(stream) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                done => return Some(done),
-            }
+        let Kind::Fresh(fresh) = &mut self.kind else { return None };
+        if let Some(done) = fresh.attempt(what) {
+            return Some(done);
         }
-        if let Kind::Fresh(stream, _) = std::mem::replace(&mut self.kind, Kind::Lost) {
+        if let Kind::Fresh(Fresh { stream, .. }) = std::mem::replace(&mut self.kind, Kind::Lost) {
             match TcpStream::from_std(stream) {
                 Ok(stream) => self.kind = Kind::Tcp(stream.into()),
                 Err(error) => return Some(Err(error)),
@@ -275,7 +270,7 @@ impl Socket {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if let Some(written) = self.at_once(|stream| stream.write_vectored(parts)) {
+        if let Some(written) = self.at_once(|fresh| fresh.send(parts)) {
             return Poll::Ready(written);
         }
         match &mut self.kind {
@@ -317,7 +312,7 @@ impl Socket {
             }
             return Poll::Ready(Ok(()));
         }
-        if let Some(read) = self.at_once(|stream| stream.read(buffer.initialize_unfilled())) {
+        if let Some(read) = self.at_once(|fresh| fresh.stream.read(buffer.initialize_unfilled())) {
             return Poll::Ready(read.map(|length| buffer.advance(length)));
         }
         match &mut self.kind {
@@ -357,7 +352,7 @@ impl AsyncWrite for Socket {
         if this.listens_in() {
             return Pin::new(this).poll_write_vectored(context, &[IoSlice::new(bytes)]);
         }
-        if let Some(written) = this.at_once(|stream| stream.write(bytes)) {
+        if let Some(written) = this.at_once(|fresh| fresh.send(&[IoSlice::new(bytes)])) {
             return Poll::Ready(written);
         }
         match &mut this.kind {
@@ -401,7 +396,7 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().kind {
-            Kind::Fresh(stream, _) => Poll::Ready(stream.shutdown(std::net::Shutdown::Write)),
+            Kind::Fresh(fresh) => Poll::Ready(fresh.stream.shutdown(std::net::Shutdown::Write)),
             Kind::Tcp(stream) => stream.poll_shutdown(context),
             Kind::Unix(stream) => Pin::new(stream).poll_shutdown(context),
             Kind::Inside(stream) => Pin::new(stream).poll_shutdown(context),
@@ -533,7 +528,11 @@ impl Stream {
     }
 
     /// The system sends only full packets until [`Self::uncork`]. `false`: it is no connection of TCP.
-    pub(crate) fn cork(&self) -> bool {
+    pub(crate) fn cork(&mut self) -> bool {
+        if let Self::Plain(Socket { kind: Kind::Fresh(fresh), .. }) = self {
+            fresh.cork();
+            return true;
+        }
         self.options().is_some_and(|socket| socket.set_tcp_cork(true).is_ok())
     }
 
@@ -575,6 +574,11 @@ impl Stream {
             Ok(length) => length > 0 && matches!(self, Self::Tls(..)),
             Err(error) => error.kind() == io::ErrorKind::WouldBlock,
         }
+    }
+
+    /// It is plain TCP outside of the event loop, and keeps no bytes. A read that finds nothing would take it in.
+    pub(crate) fn is_fresh(&self) -> bool {
+        matches!(self, Self::Plain(Socket { kind: Kind::Fresh(_), kept: None }))
     }
 
     /// Something has come that nobody has read, whatever an event loop knows by now.
@@ -633,6 +637,8 @@ impl Stream {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
     use super::*;
 
     #[test]

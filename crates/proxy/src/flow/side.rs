@@ -79,8 +79,11 @@ impl Side {
         may_come
     }
 
-    /// Something came that was not used. It does not wait, and asks the system only if the event loop knows of news.
+    /// Something came that was not used. It does not wait, and does not ask the system if the event loop knows of no news.
     pub(crate) async fn has_said_more(&mut self) -> bool {
+        if self.stream.is_fresh() {
+            return !self.input.is_empty() || self.stream.has_unread();
+        }
         let _ =
             poll_fn(|context| Poll::Ready(self.input.poll_fill(context, &mut self.stream))).await;
         !self.input.is_empty()

@@ -21,6 +21,18 @@ fn side(stream: TcpStream) -> Side {
 }
 
 #[tokio::test]
+async fn a_connection_with_one_request_stays_out_of_the_event_loop() {
+    let (mut user, client) = pair();
+    let mut client = side(client);
+    assert!(client.stream.cork());
+    client.stream.send(b"answer").await.unwrap();
+    client.stream.uncork();
+    assert!(!client.has_said_more().await);
+    assert!(client.stream.is_fresh());
+    assert_eq!(std::io::read_to_string(&mut user).unwrap(), "answer");
+}
+
+#[tokio::test]
 async fn the_last_words_of_a_server_reach_a_client_that_still_sends() {
     let ((mut user, client), (mut server, mut peer)) = (pair(), pair());
     server.write_all(b"unread").unwrap();
