@@ -297,6 +297,12 @@ impl Session {
     pub(crate) async fn answer(&mut self, end: End, rest: &mut Rest) {
         let before = self.txn.response.status();
         let End::Answer(Some(body)) = self.own_rules(end) else {
+            // A stream that just closes counts as refused, and its client sends again what a server has carried out.
+            if let Stream::Http2(stream) = &self.client.stream
+                && self.txn.record.server_status != 0
+            {
+                stream.fail();
+            }
             rest.keep_alive = false;
             self.txn.record.active = self.since_request();
             self.conclude(0, 0);

@@ -486,7 +486,7 @@ impl Stream {
     /// Breaks it off because of a failure, and not because somebody has lost interest.
     pub(crate) fn fail(&self) {
         let mut shared = lock(&self.shared);
-        if !self.sends.is_done() {
+        if !self.begun || !self.sends.is_done() {
             shared.connection.reset(self.id, Reason::Internal);
             shared.wake_carrier();
         }
