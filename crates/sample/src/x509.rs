@@ -176,11 +176,18 @@ pub fn numbers(der: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// The first block of this name in a PEM file, as DER. `None`: there is none.
 pub fn block(pem: &[u8], name: &str) -> Option<Vec<u8>> {
-    let text = std::str::from_utf8(pem).ok()?;
-    let (_, rest) = text.split_once(&format!("-----BEGIN {name}-----"))?;
-    let (digits, _) = rest.split_once("-----END")?;
-    let digits: Vec<u8> = digits.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    from_base64(&digits, STANDARD)
+    blocks(pem, name).into_iter().next()
+}
+
+/// All blocks of this name in a PEM file, as DER, up to the first that is damaged.
+pub fn blocks(pem: &[u8], name: &str) -> Vec<Vec<u8>> {
+    let decode = |rest: &str| {
+        let (digits, _) = rest.split_once("-----END")?;
+        let digits: Vec<u8> = digits.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
+        from_base64(&digits, STANDARD)
+    };
+    let text = String::from_utf8_lossy(pem);
+    text.split(&format!("-----BEGIN {name}-----")).skip(1).map_while(decode).collect()
 }
 
 /// Seconds since 1970 of `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ`.

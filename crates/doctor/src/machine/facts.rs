@@ -85,7 +85,7 @@ pub struct Facts {
     pub certificates: Vec<Certificate>,
     /// Files of these in which the certificate of the issuer has expired.
     pub expired_chains: Vec<PathBuf>,
-    /// Files of `crl-file`, by which clients are judged, with a list that has expired.
+    /// Files of `crl-file`, by which clients or servers are judged, with a list that has expired.
     pub expired_lists: Vec<PathBuf>,
     /// Folders that the configuration needs and that are not there.
     pub missing_folders: Vec<Folder>,

@@ -113,10 +113,12 @@ pub(super) fn interfaces(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
 }
 
-/// The interfaces that its addresses name with `dev`: it is in FAULT without them.
+/// The interfaces that its addresses name with `dev`, and those that it tracks without a weight: it is in FAULT without them.
 fn needed(instance: &Instance) -> impl Iterator<Item = &str> {
-    let tracked = instance.all_addresses().filter(|it| !it.no_track);
-    tracked.filter_map(|it| it.interface.as_deref())
+    let addresses = instance.all_addresses().filter(|it| !it.no_track);
+    let tracked =
+        instance.tracks.interfaces.iter().filter(|it| it.weight.value == 0 && !it.weight.reverse);
+    addresses.filter_map(|it| it.interface.as_deref()).chain(tracked.map(|it| &*it.name))
 }
 
 fn state(interface: &Interface, found: &mut Vec<Complaint>) {

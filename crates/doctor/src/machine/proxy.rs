@@ -122,7 +122,7 @@ fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
             Complaint::error(
                 "revocation-list-expired",
                 format!("a revocation list in {} has expired", path.display()),
-                "Every client with a certificate of that authority is refused, revoked or not.",
+                "Every client or server with a certificate of that authority is refused, revoked or not.",
             )
             .mend("put the authority's present list there")
             .mend(&reload),

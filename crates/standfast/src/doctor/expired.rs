@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Verify};
-use sample::x509::{self, Certificate, RevocationList};
+use sample::x509::{self, Certificate, RevocationList, blocks};
 
 /// Files of certificates in which the issuer has expired. Those above it do not count: chains keep old
 /// cross-signatures on purpose.
@@ -21,8 +22,12 @@ pub(super) fn chains<'a>(binds: impl Iterator<Item = &'a Bind>, now: i64) -> Vec
     paths.into_iter().cloned().collect()
 }
 
-/// Files of `crl-file` in which the newest list of an authority has expired, where that keeps clients out.
-pub(super) fn lists<'a>(binds: impl Iterator<Item = &'a Bind>, now: i64) -> Vec<PathBuf> {
+/// Files of `crl-file` in which the newest list of an authority has expired, where that keeps clients or servers out.
+pub(super) fn lists<'a>(
+    config: &'a Config,
+    binds: impl Iterator<Item = &'a Bind>,
+    now: i64,
+) -> Vec<PathBuf> {
     /// OpenSSL's number, as `crt-ignore-err` has it.
     const LIST_EXPIRED: u32 = 12;
     let is_ignored = |errors: &Vec<u32>| errors.is_empty() || errors.contains(&LIST_EXPIRED);
@@ -37,6 +42,9 @@ pub(super) fn lists<'a>(binds: impl Iterator<Item = &'a Bind>, now: i64) -> Vec<
             files.extend(file.filter(|_| verify != Verify::None).map(|it| (&*it.path, &*it.pem)));
         }
     }
+    let servers = config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.servers);
+    let verified = servers.filter_map(|it| it.tls.as_ref()).filter(|it| it.verify != Verify::None);
+    files.extend(verified.filter_map(|it| it.revoked.as_ref()).map(|it| (&*it.path, &*it.pem)));
     let is_expired = |pem: &[u8]| {
         let mut newest = BTreeMap::new();
         for list in blocks(pem, "X509 CRL").iter().filter_map(|der| RevocationList::parse(der)) {
@@ -47,10 +55,4 @@ pub(super) fn lists<'a>(binds: impl Iterator<Item = &'a Bind>, now: i64) -> Vec<
         newest.into_values().any(|end| end < now)
     };
     files.into_iter().filter(|(_, pem)| is_expired(pem)).map(|(path, _)| path.into()).collect()
-}
-
-/// All blocks of this name in a PEM file, as DER.
-fn blocks(pem: &[u8], name: &str) -> Vec<Vec<u8>> {
-    let text = String::from_utf8_lossy(pem);
-    text.split_inclusive("-----END").filter_map(|it| x509::block(it.as_bytes(), name)).collect()
 }

@@ -78,7 +78,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
     if let Some(config) = proxy {
         facts.certificates = certificates(config);
         facts.expired_chains = expired::chains(binds(config), facts.now);
-        facts.expired_lists = expired::lists(binds(config), facts.now);
+        facts.expired_lists = expired::lists(config, binds(config), facts.now);
         facts.missing_folders = folders(config);
     }
     facts

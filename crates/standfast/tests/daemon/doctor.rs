@@ -378,7 +378,12 @@ fn mangle(stage: &mut Stage) {
 
 fn device(stage: &mut Stage) {
     stage.lab.node(1).command("ip link add inner type bridge").expect("an interface");
-    for (words, is_told) in [("dev inner", true), ("dev inner no_track", false)] {
+    for (words, is_told) in [
+        ("dev inner", true),
+        ("dev inner no_track", false),
+        ("\n}\ntrack_interface {\ninner", true),
+        ("\n}\ntrack_interface {\ninner weight -9", false),
+    ] {
         stage.write(PATH, &CONFIG.replace(".100/24", &format!(".100/24 {words}")));
         let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
         assert_eq!(said.contains("inner is switched off"), is_told, "{said}");
@@ -425,6 +430,12 @@ fn expired(stage: &mut Stage) {
             told,
             "{said}"
         );
+    }
+    for (verify, told) in [("required", true), ("none", false)] {
+        let server = format!("ssl verify {verify} ca-file /run/new.crt crl-file /run/old.crl");
+        let said =
+            with_proxy(stage, &format!("listen web\n bind :80\n server a 127.0.0.1:1 {server}\n"));
+        assert_eq!(said.contains("revocation-list-expired"), told, "{said}");
     }
 }
 
