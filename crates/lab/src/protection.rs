@@ -108,8 +108,12 @@ fn cover_folders() -> io::Result<()> {
         .flat_map(split)
         .filter(|it| !has_mounts(it));
     for (number, folder) in folders.enumerate() {
+        // A script that `noexec` keeps from running on the real machine must not pass here.
+        let below = mounts.iter().filter(|(it, _)| folder.starts_with(it));
+        let nearest = below.max_by_key(|(it, _)| it.as_os_str().len());
+        let kept = nearest.map_or(MsFlags::empty(), |(_, kept)| *kept);
         // Where the kernel refuses, the folder stays read-only.
-        let _ = cover(&folder, &format!("{CHANGES}/{number}"));
+        let _ = cover(&folder, kept, &format!("{CHANGES}/{number}"));
     }
     Ok(())
 }
@@ -120,7 +124,7 @@ fn folders_in(parent: &Path) -> Vec<PathBuf> {
     folders.map(|it| it.path()).filter(|it| !UNCOVERED.map(Path::new).contains(&&**it)).collect()
 }
 
-fn cover(folder: &Path, changes: &str) -> io::Result<()> {
+fn cover(folder: &Path, kept: MsFlags, changes: &str) -> io::Result<()> {
     // These mean something in the options.
     let lower = folder.to_str().filter(|it| !it.contains([',', ':', '\\']));
     let lower = lower.ok_or(io::ErrorKind::InvalidInput)?;
@@ -132,7 +136,7 @@ fn cover(folder: &Path, changes: &str) -> io::Result<()> {
     // Without root there is only one user.
     let _ = chown(&upper, Some(real.uid()), Some(real.gid()));
     let layers = format!("lowerdir={lower},upperdir={upper},workdir={work}");
-    Ok(mount(Some("changes"), folder, Some("overlay"), MsFlags::empty(), Some(layers.as_str()))?)
+    Ok(mount(Some("changes"), folder, Some("overlay"), kept, Some(layers.as_str()))?)
 }
 
 fn make_read_only(target: &Path, kept: MsFlags) -> nix::Result<()> {
