@@ -10,7 +10,9 @@ use findings::source::Span;
 use crate::lexer;
 
 /// Keywords that begin a line with a secret, and those that look like them without being misspelt.
-const FIRST_WORDS: [&str; 7] = [
+const FIRST_WORDS: [&str; 9] = [
+    "set-var",
+    "set-var-fmt",
     "setenv",
     "presetenv",
     "ca-sign-pass",
@@ -122,10 +124,12 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             }
             "replace-header" | "replace-value" if names_secret(name) => hidden.push(next(3)),
             // In `global`: `set-var proc.token str(TOKEN)`
-            "set-var" | "set-var-fmt" if names_secret(name) => {
-                hidden.extend(assigned(line, written, next(2)));
+            action @ ("set-var" | "set-var-fmt") if names_secret(name) => {
+                hidden.extend(assigned(line, action, next(2)));
             }
-            text if sets_secret(text) => hidden.extend(assigned(line, written, next(1))),
+            text if let Some(action) = setter_of_secret(text) => {
+                hidden.extend(assigned(line, action, next(1)))
+            }
             // `tcp-check send AUTH\ PASSWORD\r\n`
             "send" | "send-lf" if begins_login(name) => {
                 hidden.extend(behind(line, next(1), ' '));
@@ -185,10 +189,12 @@ fn fetches_secret(word: &str) -> bool {
         || fetch.is_some_and(is_named)
 }
 
-/// Whether a word is an action that sets a variable whose name says that it is secret: `set-var(txn.token)`.
-fn sets_secret(word: &str) -> bool {
-    let rest = word.strip_prefix("set-var(").or_else(|| word.strip_prefix("set-var-fmt("));
-    rest.and_then(|it| it.split([',', ')']).next()).is_some_and(names_secret)
+/// The action that a word means, if it sets a variable whose name says that it is secret: `set-var(txn.token)`.
+fn setter_of_secret(word: &str) -> Option<&'static str> {
+    let (action, rest) = word.split_once('(')?;
+    rest.split([',', ')']).next().filter(|name| names_secret(name))?;
+    closest(action, ["set-var", "set-var-fmt", "unset-var", "var"])
+        .filter(|it| it.starts_with("set"))
 }
 
 /// What is written out in the `value` of `set-var` or `set-var-fmt`, which is the `action`.
@@ -317,6 +323,11 @@ mod tests {
             (r"tcp-check sned AUTH\ xyz", r"tcp-check sned AUTH\ ***"),
             ("setnev DB_PASSWORD xyz", "setnev DB_PASSWORD ***"),
             ("unsetenv DB_PASSWORD HOME", "unsetenv DB_PASSWORD HOME"),
+            (
+                "http-request set-vra(txn.token) str(xyz)",
+                "http-request set-vra(txn.token) str(***)",
+            ),
+            ("set-var-ftm proc.token xyz", "set-var-ftm proc.token ***"),
             ("cluster-secert xyz", "cluster-secert ***"),
             ("cluster-secret xyz", "cluster-secret ***"),
             ("setenv DB_PASSWORD xyz", "setenv DB_PASSWORD ***"),
