@@ -39,7 +39,10 @@ demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, w
 	$(CARGO) build --release --locked -p standfast
 	@target/release/standfast demo
 
-test: deps fmt clippy unit simulation differential balancing proxy tutorials packages monitoring docs deny ## Everything that CI runs
+# Lints have a folder of their own: cargo lets only one command build in each.
+test: deps fmt ## Everything that CI runs
+	@tools/beside 'CARGO_TARGET_DIR="$${CARGO_TARGET_DIR:-target}/lints" $(MAKE) clippy docs deny' \
+		$(MAKE) unit simulation differential balancing proxy tutorials packages monitoring
 
 fmt: ## Is everything formatted?
 	$(CARGO) fmt --all --check
@@ -106,7 +109,7 @@ docs: ## Build the documentation; warnings are errors
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --locked
 
 deny: ## Licences, sources and bans of dependencies
-	@command -v cargo-deny >/dev/null || $(CARGO) install cargo-deny --locked
+	@command -v cargo-deny >/dev/null || CARGO_PROFILE_DEV_DEBUG=0 $(CARGO) install cargo-deny --locked --debug
 	$(CARGO) deny --workspace --locked check --hide-inclusion-graph bans licenses sources
 
 bench: ## Side by side with Keepalived, as ratios (minutes)
