@@ -261,8 +261,8 @@ fn httpchk(
             .findings
             .push(finding.help("Please, consider to use 'http-check send' directive instead"));
     }
-    if let Some(host) = text(3) {
-        headers.push(("host".to_owned(), sample::Format::literal(host)));
+    if let Some(host) = words.get(3) {
+        headers.push(("host".to_owned(), context.format(host)?));
     }
     it.begin_http();
     // What this line says goes before what an earlier `http-check send` has said.
