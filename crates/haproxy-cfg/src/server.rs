@@ -32,6 +32,10 @@ pub(crate) struct Draft {
     verify: Option<Verify>,
     /// `no-tls-tickets` and `tls-tickets`
     no_tickets: Option<bool>,
+    /// `sni-auto` and `no-sni-auto`
+    auto_sni: Option<bool>,
+    /// `check-sni-auto` and `no-check-sni-auto`
+    check_auto_sni: Option<bool>,
     /// `ca-file` was there, perhaps for the system's authorities.
     authorities: bool,
     /// The port in `addr`, which counts without `port`.
@@ -105,6 +109,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("check-ssl", ON, |it| &mut it.server.check.tls),
     field("no-check-ssl", OFF, |it| &mut it.server.check.tls),
     field("check-sni", NAME, |it| &mut it.server.check.sni),
+    field("check-sni-auto", ON, |it| &mut it.check_auto_sni),
+    field("no-check-sni-auto", OFF, |it| &mut it.check_auto_sni),
     field("check-proto", text("h1|h2|fcgi", "a protocol"), |it| &mut it.server.check.protocol),
     field("check-alpn", PROTOCOLS, |it| &mut it.server.check.alpn),
     field("check-send-proxy", ON, |it| &mut it.server.check.send_proxy),
@@ -304,6 +310,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     field("sni", EXPRESSION, |it| &mut it.tls.sni),
+    field("sni-auto", ON, |it| &mut it.auto_sni),
+    field("no-sni-auto", OFF, |it| &mut it.auto_sni),
     field("alpn", PROTOCOLS, |it| &mut it.tls.alpn),
     field("no-ssl-reuse", ON, |it| &mut it.tls.no_reuse),
     field("ssl-reuse", OFF, |it| &mut it.tls.no_reuse),
@@ -321,15 +329,11 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("ktls", "<on>"),
     ignored_option("log-bufsize", "<size>"),
     ignored_option("no-check-reuse-pool", ""),
-    ignored_option("no-sni-auto", ""),
-    ignored_option("no-check-sni-auto", ""),
     ignored_option("no-strict-maxconn", ""),
     ignored_option("npn", "<protocols>"),
     ignored_option("renegotiate", ""),
     ignored_option("no-renegotiate", ""),
     ignored_option("shard", "<number>"),
-    ignored_option("sni-auto", ""),
-    ignored_option("check-sni-auto", ""),
     ignored_option("strict-maxconn", ""),
     ignored_option("tcp-md5sig", "<key>"),
 ];
@@ -473,6 +477,12 @@ impl Draft {
                 );
                 return Err(fault);
             }
+            let is_usual = context.global.written_for.is_at_least("3.3");
+            if self.auto_sni.unwrap_or(is_usual) {
+                let host = word.with_text("req.hdr(host),field(1,:)");
+                server.auto_sni = Some(context.expression(&host)?);
+            }
+            server.check.auto_sni = self.check_auto_sni.unwrap_or(is_usual);
             server.tls = Some(Box::new(self.tls));
         }
         Ok(self.server)

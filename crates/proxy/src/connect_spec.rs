@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::Verify;
-use haproxy_cfg::model::proxy::{Dispatch, TcpProbes};
+use haproxy_cfg::model::proxy::{Dispatch, Mode, TcpProbes};
 use haproxy_cfg::model::server::{
     Address, Host, Port, ProxyProtocol, Server, UseSource, WebSocket,
 };
@@ -244,7 +244,8 @@ impl ConnectSpec {
         if let Some(tls) = &server.tls {
             spec.tls = Some(tls.clone().map_err(io::Error::other)?);
             let settings = server.config.tls.as_ref();
-            let sni = settings.and_then(|tls| tls.sni.as_ref());
+            let host = server.config.auto_sni.as_ref().filter(|_| back.config.mode == Mode::Http);
+            let sni = settings.and_then(|tls| tls.sni.as_ref()).or(host);
             spec.name = sni.and_then(|sni| match sni.eval(&txn.plain()) {
                 Found::Value(value) => {
                     // What is no text is a name all the same: one that no server has.

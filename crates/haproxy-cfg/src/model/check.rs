@@ -194,6 +194,8 @@ pub struct ServerCheck {
     pub tls: Option<bool>,
     /// `check-sni`
     pub sni: Option<String>,
+    /// `check-sni-auto`: the `Host` of a request without a `connect` line stands in for `check-sni`.
+    pub auto_sni: bool,
     /// `check-alpn`
     pub alpn: Vec<Vec<u8>>,
     /// `check-proto`; `None`: as traffic.
@@ -219,6 +221,7 @@ impl Default for ServerCheck {
             address: None,
             tls: None,
             sni: None,
+            auto_sni: false,
             alpn: Vec::new(),
             protocol: None,
             send_proxy: false,

@@ -80,6 +80,8 @@ pub struct Server {
     pub shut_backups_when_up: bool,
     /// `ssl` and what belongs to it.
     pub tls: Option<Box<ClientTls>>,
+    /// `sni-auto`: what stands in for `sni` in `mode http`.
+    pub auto_sni: Option<Expression>,
     /// `ssl` was written, even if `no-ssl` followed: an operator may switch it on.
     pub had_tls: bool,
     /// `no-ssl` was written, which the state of servers shows until an operator says something else.

@@ -141,6 +141,7 @@ fn read_line(
     let here = library.with(&path, text);
     let options = Options {
         trusts_servers: global.trusts_servers,
+        written_for: Some(global.written_for),
         checks_name_ports: backend.checks.name_all_ports(),
         ..Options::default()
     };

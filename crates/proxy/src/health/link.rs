@@ -173,6 +173,12 @@ impl<'a> ConnectSpec<'a> {
         Ok(Self { via, header, values, tls, protocol, application, ..Self::plain(subject, to) })
     }
 
+    /// With this name for TLS, unless it has one.
+    pub(super) fn or_named(self, name: Option<&'a str>) -> Self {
+        let tls = self.tls.map(|tls| Tls { name: tls.name.or(name), ..tls });
+        Self { tls, ..self }
+    }
+
     /// To the server's agent.
     pub(super) fn to_agent(subject: &'a Subject, agent: &Agent) -> Result<Self, Verdict> {
         let ip = agent

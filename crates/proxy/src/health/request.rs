@@ -33,6 +33,13 @@ pub(super) fn write(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
     out
 }
 
+/// The `Host` of a request, without its port.
+pub(super) fn host(run: &Run<'_>, request: &HttpRequest) -> Option<String> {
+    let (_, value) = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
+    let value = String::from_utf8(run.render(value)).ok()?;
+    value.split(':').next().filter(|host| !host.is_empty()).map(str::to_owned)
+}
+
 /// The fields of a request whose body has this length.
 fn fields(
     run: &Run<'_>,

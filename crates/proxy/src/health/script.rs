@@ -108,6 +108,10 @@ impl Run<'_> {
                 self.send(&bytes, deadline).await?;
             }
             StepAction::Request(wanted) => {
+                if self.link.is_none() && self.subject.server.config.check.auto_sni {
+                    let host = request::host(self, wanted);
+                    self.connect_as(None, host.as_deref(), deadline).await?;
+                }
                 let bytes = request::write(self, wanted);
                 self.method = wanted.method.clone().into_bytes();
                 self.send(&bytes, deadline).await?;
@@ -138,9 +142,19 @@ impl Run<'_> {
         line: Option<&Connect>,
         deadline: &mut Deadline,
     ) -> Result<&mut Link, Verdict> {
+        self.connect_as(line, None, deadline).await
+    }
+
+    /// `host`: the server's name for TLS, unless a line gives it one.
+    async fn connect_as(
+        &mut self,
+        line: Option<&Connect>,
+        host: Option<&str>,
+        deadline: &mut Deadline,
+    ) -> Result<&mut Link, Verdict> {
         let port = line.and_then(|line| line.port.as_ref()).and_then(|port| self.number(port));
         let port = port.and_then(|port| u16::try_from(port).ok());
-        let spec = ConnectSpec::new(self.subject, line, (port, self.http))?;
+        let spec = ConnectSpec::new(self.subject, line, (port, self.http))?.or_named(host);
         let in_order = line.is_some_and(|line| line.linger);
         let link = Link::open(&spec, in_order, deadline).await?;
         self.forget();
