@@ -7,6 +7,7 @@ pub(crate) mod mysql;
 mod postgresql;
 mod redis;
 mod script;
+pub(crate) mod section;
 mod smtp;
 mod spop;
 mod ssl_hello;

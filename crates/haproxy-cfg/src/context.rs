@@ -19,6 +19,7 @@ use crate::keyword::Indexes;
 use crate::lexer::Word;
 use crate::model::acme::Managed;
 use crate::model::bind::{Certificate, PemFile, ServerTls, Versions};
+use crate::model::check::Checks;
 use crate::model::fcgi::Application;
 use crate::model::proxy::Capture;
 use crate::model::section::Cache;
@@ -43,6 +44,8 @@ pub(crate) struct Context<'a> {
     pub(crate) http_errors: Vec<(String, Vec<Answer>)>,
     /// `cache` sections.
     pub(crate) caches: Vec<Arc<Cache>>,
+    /// `healthcheck` sections.
+    pub(crate) health_checks: BTreeMap<String, Arc<Checks>>,
     /// `fcgi-app` sections.
     pub(crate) applications: Vec<Arc<Application>>,
     /// Certificates of `crt-store` sections.
@@ -136,6 +139,7 @@ impl<'a> Context<'a> {
             global: Global::default(),
             http_errors: Vec::new(),
             caches: Vec::new(),
+            health_checks: BTreeMap::new(),
             applications: Vec::new(),
             stored: Vec::new(),
             certificates: Vec::new(),

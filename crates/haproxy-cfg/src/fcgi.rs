@@ -174,7 +174,7 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
             "proxy '{name}': server '{}' uses an incompatible MUX protocol for the selected check type",
             server.name
         );
-        if !matches!(proxy.checks.kind, crate::model::check::CheckKind::Http(_)) {
+        if !matches!(proxy.checks_of(server).kind, crate::model::check::CheckKind::Http(_)) {
             wrong(server.place, message);
         }
     }

@@ -368,11 +368,13 @@ fn services(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
 
 /// Checks that speak TLS by a `connect` line of their own must know whom to trust, as traffic must.
 fn check_authorities(proxy: &Proxy, context: &mut Context<'_>) {
-    let (CheckKind::Http(steps) | CheckKind::Tcp(steps)) = &proxy.checks.kind else { return };
-    if !steps.iter().any(|step| matches!(&step.action, StepAction::Connect(it) if it.tls)) {
-        return;
-    }
     for server in &proxy.servers {
+        let (CheckKind::Http(steps) | CheckKind::Tcp(steps)) = &proxy.checks_of(server).kind else {
+            continue;
+        };
+        if !steps.iter().any(|step| matches!(&step.action, StepAction::Connect(it) if it.tls)) {
+            continue;
+        }
         let trusts = match &server.tls {
             Some(tls) => tls.verify == Verify::None || tls.authorities.is_some(),
             None => !context.verify_servers,

@@ -96,6 +96,9 @@ pub(crate) fn configuration(
     for section in entered().filter(|it| kind(it) == "fcgi-app") {
         fcgi::section(section, &mut context);
     }
+    for section in entered().filter(|it| kind(it) == "healthcheck") {
+        crate::check::section::read(section, &mut context);
+    }
     let mut drafts = Vec::new();
     let mut defaults = Vec::new();
     let mut names = Names::default();
@@ -148,7 +151,9 @@ fn twice(sections: &[Section], context: &mut Context<'_>) {
     for head in sections.iter().map(|section| &section.head.words) {
         let [kind, name, ..] = &head[..] else { continue };
         let kind = kind.text.as_str();
-        if !["http-errors", "mailers", "peers", "program", "resolvers", "ring"].contains(&kind) {
+        let named =
+            ["healthcheck", "http-errors", "mailers", "peers", "program", "resolvers", "ring"];
+        if !named.contains(&kind) {
             continue;
         }
         match seen.entry((kind, name.text.as_str())) {
@@ -235,7 +240,8 @@ fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config
             config.forwards.push(made);
         }
         "acme" => acme::section(section, context, config),
-        "global" | "defaults" | "frontend" | "backend" | "listen" | "fcgi-app" | "crt-store" => {}
+        "global" | "defaults" | "frontend" | "backend" | "listen" | "fcgi-app" | "crt-store"
+        | "healthcheck" => {}
         _ => context.not_acted_on(&head.text, head.place),
     }
 }

@@ -94,6 +94,9 @@ impl tls::HasVersions for Draft {
 static OPTIONS: &[Keyword<Draft>] = &[
     field("check", ON, |it| &mut it.server.check.enabled),
     field("no-check", OFF, |it| &mut it.server.check.enabled),
+    option("healthcheck", "<section>", |context, it, args| {
+        set(&mut it.server.check.section, crate::check::section::named(context, args))
+    }),
     field("inter", DELAY, |it| &mut it.server.check.interval),
     field("fastinter", DELAY, |it| &mut it.server.check.fast),
     field("downinter", DELAY, |it| &mut it.server.check.down),
@@ -324,7 +327,6 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("check-reuse-pool", ""),
     ignored_option("ech", "<file>"),
     ignored_option("guid", "<text>"),
-    ignored_option("healthcheck", "<section>"),
     ignored_option("idle-ping", "<time>"),
     ignored_option("ktls", "<on>"),
     ignored_option("log-bufsize", "<size>"),

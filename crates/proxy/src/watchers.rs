@@ -395,7 +395,9 @@ fn last_check(health: &HealthView) -> Option<String> {
 /// A command that asks a server that is down what its HTTP check asks.
 fn by_hand(object: &Object<'_>) -> Option<String> {
     let server = object.server.filter(|_| object.status().starts_with("DOWN"))?;
-    let CheckKind::Http(steps) = &object.proxy.config.checks.kind else { return None };
+    let CheckKind::Http(steps) = &object.proxy.config.checks_of(&server.config).kind else {
+        return None;
+    };
     let request = steps.iter().find_map(|step| match &step.action {
         StepAction::Request(request) => Some(request),
         _ => None,

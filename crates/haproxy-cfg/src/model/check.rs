@@ -1,6 +1,7 @@
 //! Health checks: what is asked (of a backend's servers) and when (of one server).
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use sample::{Expression, Format, variables};
@@ -176,6 +177,8 @@ pub enum Wanted {
 pub struct ServerCheck {
     /// `check`
     pub enabled: bool,
+    /// `healthcheck`: what is asked; `None`: what the backend says.
+    pub section: Option<Arc<Checks>>,
     /// `inter`
     pub interval: Duration,
     /// `fastinter`; `None`: as `inter`.
@@ -212,6 +215,7 @@ impl Default for ServerCheck {
     fn default() -> Self {
         Self {
             enabled: false,
+            section: None,
             interval: Duration::from_secs(2),
             fast: None,
             down: None,

@@ -193,6 +193,11 @@ pub enum Kind {
 }
 
 impl Proxy {
+    /// What is asked of one of its servers.
+    pub fn checks_of<'a>(&'a self, server: &'a Server) -> &'a Checks {
+        server.check.section.as_deref().unwrap_or(&self.checks)
+    }
+
     /// What is looked at to choose a backend.
     pub fn backend_needs(&self) -> Needs {
         self.switching.iter().fold(Needs::empty(), |all, switch| all | switch.needs())

@@ -17,22 +17,24 @@ use crate::saved;
 
 /// Checks of servers without a port need one from somewhere else.
 pub(super) fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
-    if proxy.checks.name_all_ports() || context.options.checks_name_ports {
+    if context.options.checks_name_ports {
         return;
     }
     for server in &proxy.servers {
+        let checks = proxy.checks_of(server);
         // A name may be one of a service, whose records tell the port.
         let lacks = matches!(server.address.host, Host::Ip(_))
             && matches!(server.address.port, Port::Offset(_))
-            && server.check.port.is_none();
+            && server.check.port.is_none()
+            && !checks.name_all_ports();
         if lacks && server.check.enabled && server.track.is_none() {
             let message = format!(
                 "'server {}/{}' : has neither service port nor check port{}",
                 proxy.name,
                 server.name,
-                match &proxy.checks.kind {
+                match &checks.kind {
                     CheckKind::Connect | CheckKind::External { .. } => "",
-                    _ if proxy.checks.named_ports().any(|is_named| is_named) => {
+                    _ if checks.named_ports().any(|is_named| is_named) => {
                         ", and a tcp_check rule 'connect' with no port information"
                     }
                     _ => " nor tcp_check rule 'connect' with port information",

@@ -127,7 +127,7 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
     if status == 0 {
         return None;
     }
-    let checks = &run.subject.proxy.config.checks;
+    let checks = run.subject.checks();
     if status == 404 && checks.disable_on_404 && run.subject.is_up() {
         return Some(Ok(Verdict::new(Status::L7Conditional).code(404)));
     }

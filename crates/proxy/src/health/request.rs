@@ -66,7 +66,7 @@ fn fields(
     let lacks_key = value("upgrade").is_some_and(|it| it.eq_ignore_ascii_case(b"websocket"))
         && value("sec-websocket-key").is_none();
     let mut add = |name: &str, value: Vec<u8>| all.push((name.to_owned(), value));
-    if run.subject.proxy.config.checks.send_state {
+    if run.subject.checks().send_state {
         add("x-haproxy-server-state", state(run.subject).into_bytes());
     }
     if length > 0 || matches!(request.method.as_str(), "POST" | "PUT" | "PATCH") {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use balance::health::{Status, Verdict};
 use balance::select::Usable;
-use haproxy_cfg::model::check::{CheckKind, Conversation, ConversationStep as Step};
+use haproxy_cfg::model::check::{CheckKind, Checks, Conversation, ConversationStep as Step};
 use haproxy_cfg::model::server::{ClientTls, Source};
 use tokio::time::Instant;
 
@@ -98,6 +98,11 @@ impl Subject {
         self.server.config.namespace.as_deref().filter(|name| *name != "*")
     }
 
+    /// What is asked of it.
+    pub(super) fn checks(&self) -> &Checks {
+        self.proxy.config.checks_of(&self.server.config)
+    }
+
     /// It gets requests now.
     pub(super) fn is_up(&self) -> bool {
         lock(&self.server.health).usable() != Usable::No
@@ -113,8 +118,7 @@ impl Subject {
         let began = Instant::now();
         let interval = self.server.config.check.interval;
         let mut deadline = Deadline::new(self, interval);
-        let checks = &self.proxy.config.checks;
-        let result = match &checks.kind {
+        let result = match &self.checks().kind {
             CheckKind::Http(steps) => script::run(self, steps, true, &mut deadline).await,
             CheckKind::Tcp(steps) => script::run(self, steps, false, &mut deadline).await,
             CheckKind::External { command, path } => {

@@ -1,0 +1,53 @@
+//! `healthcheck` sections: checks that single servers name, in the place of their backend's.
+
+use std::sync::Arc;
+
+use super::{CheckKind, OPTIONS, http_check, tcp_check};
+use crate::arguments::{Args, Fault, bad};
+use crate::context::Context;
+use crate::keyword::place::ANY;
+use crate::keyword::{Keyword, SectionInfo, Table, apply, key};
+use crate::model::check::Checks;
+use crate::proxy::Draft;
+use crate::reader::{Line, Section};
+
+static TABLES: Table<Draft> = &[OPTIONS, STEPS];
+
+static STEPS: &[Keyword<Draft>] = &[
+    key("http-check", "<action> …", ANY, |context, draft, args| {
+        http_check(context, &mut draft.checks, args)
+    }),
+    key("tcp-check", "<action> …", ANY, |context, draft, args| {
+        tcp_check(context, &mut draft.checks, args)
+    }),
+];
+
+/// Reads one, and keeps it for the servers.
+pub(crate) fn read(section: &Section, context: &mut Context<'_>) {
+    // That it lacks a name has been told.
+    let Some(name) = section.head.words.get(1) else { return };
+    context.begin("healthcheck", &name.text);
+    let site = SectionInfo { place: ANY, section: "healthcheck", name: &name.text };
+    let mut draft = Draft::new();
+    for line in &section.lines {
+        // `type httpchk` is `option httpchk` of a backend.
+        let mut words = line.words.clone();
+        if words[0].text == "type" {
+            words[0] = words[0].with_text("option");
+        }
+        apply(TABLES, site, context, &mut draft, &Line { words, prefix: line.prefix });
+    }
+    let checks = draft.checks.finish().unwrap_or_default();
+    if matches!(checks.kind, CheckKind::Connect) {
+        let message = format!("healthcheck '{}' needs a type, such as 'type httpchk'", name.text);
+        context.findings.push(*bad(name, message));
+    }
+    context.health_checks.insert(name.text.clone(), Arc::new(checks));
+}
+
+/// The one that the next word names.
+pub(crate) fn named(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<Checks>, Fault> {
+    let word = args.need("a 'healthcheck' section")?;
+    let found = context.health_checks.get(&word.text).cloned();
+    found.ok_or_else(|| bad(word, format!("unknown healthcheck section '{}'", word.text)))
+}
