@@ -254,6 +254,10 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         draft.proxy.persistence.push((false, needed(context, args)?));
         Ok(())
     }),
+    field_in("be-unpublished", BACK & OWN, ON, |it| &mut it.proxy.is_unpublished),
+    key("force-be-switch", "if|unless <condition>", FRONT & OWN, |context, draft, args| {
+        push(&mut draft.proxy.forced_switches, needed(context, args))
+    }),
     field_in("monitor-uri", FRONT, text("<path>", "an URI"), |it| &mut it.monitor.0),
     key("monitor fail", "if|unless <condition>", FRONT & OWN, |context, draft, args| {
         push(&mut draft.monitor.1, needed_condition(context, args))
@@ -534,19 +538,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     }),
     key("use-fcgi-app", "<name>", ALL, |context, draft, args| fcgi::used(context, draft, args)),
     // ---- known, and without effect here -------------------------------------------------------
-    ignored(
-        &[
-            "be-unpublished",
-            "bind-process",
-            "crt",
-            "filter-sequence",
-            "force-be-switch",
-            "grace",
-            "guid",
-            "log-steps",
-        ],
-        ALL,
-    ),
+    ignored(&["bind-process", "crt", "filter-sequence", "grace", "guid", "log-steps"], ALL),
 ];
 
 impl Draft {

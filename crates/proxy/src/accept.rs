@@ -619,7 +619,7 @@ pub(crate) fn admission(
         return None;
     }
     let txn = stranger(context, ends);
-    first_applying(rules, |(_, when)| when, &txn, Received::default()).map(|(it, _)| *it)
+    first_applying(rules, |(_, when)| when, &txn, Received::default(), |(it, _)| Some(*it))
 }
 
 /// Counts and logs a client whose handshake failed before it was anybody's.

@@ -13,6 +13,7 @@
 //! | `handover` | listening sockets for the process that comes after us (`haproxy -x`) |
 
 mod acme;
+mod backend;
 mod command;
 mod cookie;
 mod crt_list;

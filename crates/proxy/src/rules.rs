@@ -113,18 +113,20 @@ pub fn applies(when: &When, txn: &Transaction, received: Received<'_>) -> bool {
 }
 
 /// The first of these lines that counts.
-pub(crate) fn first_applying<'a, T>(
+/// `take` makes the result of it, or passes it over.
+pub(crate) fn first_applying<'a, T, U>(
     lines: &'a [T],
     when: impl Fn(&T) -> &When,
     txn: &Transaction,
     received: Received<'_>,
-) -> Option<&'a T> {
+    take: impl FnMut(&'a T) -> Option<U>,
+) -> Option<U> {
     if lines.is_empty() {
         return None;
     }
     let inputs = received.inputs(txn);
     let mut series = Series::new(&inputs);
-    lines.iter().find(|&line| applies_in(&mut series, when(line), txn))
+    lines.iter().filter(|&line| applies_in(&mut series, when(line), txn)).find_map(take)
 }
 
 fn applies_in<'a>(series: &mut Series<'_, 'a>, when: &'a When, txn: &Transaction) -> bool {

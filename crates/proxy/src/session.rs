@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use haproxy_cfg::model::action::Rule;
 use haproxy_cfg::model::bind::Bind;
-use haproxy_cfg::model::proxy::{BackendChoice, Mode};
+use haproxy_cfg::model::proxy::{BackendChoice, Mode, Switch};
 use http::h1::Framing;
 use pin_project_lite::pin_project;
 use sample::Needs;
@@ -432,20 +432,26 @@ impl Session {
         let txn = &self.txn;
         let payload = Bytes { data: self.client.input.bytes(), complete: true };
         let received = Received { payload: Some(payload), ..Received::default() };
-        let switch = rules::first_applying(&front.config.switching, |it| &it.when, txn, received);
-        let chosen = switch.map(|switch| match &switch.to {
-            BackendChoice::Known(place) => Some(*place),
-            BackendChoice::Named(name) => {
-                let name = text(name, txn, received);
-                std::str::from_utf8(&name)
-                    .ok()
-                    .and_then(|name| txn.world.backends.get(name).copied())
-            }
-        });
+        let is_open = |place: usize| is_open(place, txn, received);
+        let take = |switch: &Switch| {
+            let place = match &switch.to {
+                BackendChoice::Known(place) => Some(*place),
+                BackendChoice::Named(name) => {
+                    let name = text(name, txn, received);
+                    std::str::from_utf8(&name)
+                        .ok()
+                        .and_then(|name| txn.world.backends.get(name).copied())
+                }
+            };
+            place.is_none_or(is_open).then_some(place)
+        };
+        let lines = &front.config.switching;
+        let chosen = rules::first_applying(lines, |it| &it.when, txn, received, take);
+        let usual = || front.config.default_backend.filter(|place| is_open(*place));
+        let place = chosen.flatten().or_else(usual);
         crate::script::catch_up(&mut self.txn);
         self.unless_module_missed()?;
         let txn = &self.txn;
-        let place = chosen.flatten().or(front.config.default_backend);
         // A service of the frontend answers in its place.
         let place = place.filter(|_| self.txn.service.is_none());
         if let (None, Some(trace), Some(line)) =
@@ -582,4 +588,14 @@ impl Session {
             ),
         }
     }
+}
+
+/// Whether a line may lead this request to the backend at this place.
+fn is_open(place: usize, txn: &Transaction, received: Received<'_>) -> bool {
+    let is_hidden = txn.world.proxies.get(place).is_some_and(|back| {
+        back.config.is_unpublished
+            || back.config.disabled && txn.world.config.global.written_for.is_at_least("3.4")
+    });
+    let mut forced = txn.front.config.forced_switches.iter();
+    !is_hidden || forced.any(|when| rules::applies(when, txn, received))
 }

@@ -38,6 +38,8 @@ pub struct Proxy {
     pub disabled: bool,
     /// An operator has said `shutdown frontend`.
     pub is_shut_down: bool,
+    /// `be-unpublished`, `unpublish backend`: lines that lead to it are passed over.
+    pub is_unpublished: bool,
     /// `description`
     pub description: Option<String>,
     /// `timeout …`
@@ -58,6 +60,8 @@ pub struct Proxy {
     pub default_backend: Option<ProxyIndex>,
     /// `use_backend` in order.
     pub switching: Vec<Switch>,
+    /// `force-be-switch`: who gets to backends that are not published.
+    pub forced_switches: Vec<When>,
     /// `capture request header`, `capture response header`: the slot is the place in the list.
     pub captured_request: Vec<Capture>,
     /// See [`Self::captured_request`].
@@ -200,7 +204,8 @@ impl Proxy {
 
     /// What is looked at to choose a backend.
     pub fn backend_needs(&self) -> Needs {
-        self.switching.iter().fold(Needs::empty(), |all, switch| all | switch.needs())
+        let forced = self.forced_switches.iter().fold(Needs::empty(), |all, it| all | it.needs());
+        self.switching.iter().fold(forced, |all, switch| all | switch.needs())
     }
 
     /// What is looked at to choose a server, and to remember it before it has answered.

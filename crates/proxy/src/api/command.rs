@@ -8,8 +8,8 @@ use haproxy_cfg::model::bind::Level;
 
 use super::talk::{Session, Severity};
 use super::{
-    Running, acme, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files, pem_texts,
-    process, server, sessions, show, sni, table, ticket_keys, variable, wait,
+    Running, acme, backend, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files,
+    pem_texts, process, server, sessions, show, sni, table, ticket_keys, variable, wait,
 };
 use crate::state::World;
 use pem_files::Kind;
@@ -134,6 +134,7 @@ static COMMANDS: &[Command] = &[
     command("operator", Operator, |call| lower(call, Operator), "", "go on with the rights of level operator"),
     command("prepare acl", Operator, pattern::prepare_acl, "<acl>", "begin a list that replaces this one at 'commit acl'"),
     command("prepare map", Operator, pattern::prepare_map, "<acl>", "begin a map that replaces this one at 'commit map'"),
+    command("publish backend", Admin, |call| backend::publish(call, true), "<backend>", "let frontends choose a backend"),
     command("set dynamic-cookie-key backend", Admin, cookie::set_key, "<bk> <k>", "make cookies with another secret"),
     command("set map", Operator, pattern::set_map, "<map> [<key>|#<ref>] <value>", "give a key another value"),
     command("set maxconn frontend", Admin, limit::maxconn_frontend, "<frontend> <value>", "limit the clients of a frontend"),
@@ -180,6 +181,7 @@ static COMMANDS: &[Command] = &[
     command("shutdown session", Admin, sessions::shutdown, "[id]", "cut one session"),
     command("shutdown sessions server", Admin, server::shutdown, "<bk>/<srv>", "cut all sessions of a server"),
     command("trace", Operator, process::trace, "[<module>|0] [cmd [args...]]", "there are no traces here: see 'standfast tail'"),
+    command("unpublish backend", Admin, |call| backend::publish(call, false), "<backend>", "let frontends pass over a backend"),
     command("user", User, |call| lower(call, User), "", "go on with the rights of level user"),
     command("wait", User, wait::begin, "<delay> [srv-removable <bk>/<srv>]", "pause for a time, or until a server can be deleted"),
     command("acme renew", Admin, acme::renew, "<certfile>", "order a certificate now"),

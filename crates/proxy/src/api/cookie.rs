@@ -1,23 +1,7 @@
 //! `cookie … dynamic`: its key, and whether it is used.
 
-use std::sync::Arc;
-
-use haproxy_cfg::model::Proxy;
-
+use super::backend::change;
 use super::command::{Answer, Call};
-
-fn change(call: &Call<'_>, change: impl FnOnce(&mut Proxy)) -> Answer {
-    if call.word(0).is_empty() {
-        return Err("A backend name is expected.\n".to_owned());
-    }
-    let at = call.world.backends.get(call.word(0)).copied().ok_or("No such backend.\n")?;
-    let mut config = (*call.world.config).clone();
-    let mut proxy = (*config.proxies[at]).clone();
-    change(&mut proxy);
-    config.proxies[at] = Arc::new(proxy);
-    call.change(config)?;
-    Ok(String::new())
-}
 
 /// `set dynamic-cookie-key backend`
 pub(super) fn set_key(call: &mut Call<'_>) -> Answer {

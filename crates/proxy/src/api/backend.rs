@@ -1,0 +1,30 @@
+//! Commands on a whole backend.
+
+use std::sync::Arc;
+
+use haproxy_cfg::model::Proxy;
+
+use super::command::{Answer, Call};
+
+/// `publish backend` and `unpublish backend`
+pub(super) fn publish(call: &Call<'_>, on: bool) -> Answer {
+    if on && call.world.backend(call.word(0)).is_some_and(|it| it.config.disabled) {
+        return Err("No effect on a disabled backend.\n".to_owned());
+    }
+    change(call, |proxy| proxy.is_unpublished = !on)?;
+    Ok(if on { "Backend published.\n" } else { "Backend unpublished.\n" }.to_owned())
+}
+
+/// Gives the backend that a call names other settings.
+pub(super) fn change(call: &Call<'_>, change: impl FnOnce(&mut Proxy)) -> Answer {
+    if call.word(0).is_empty() {
+        return Err("A backend name is expected.\n".to_owned());
+    }
+    let at = call.world.backends.get(call.word(0)).copied().ok_or("No such backend.\n")?;
+    let mut config = (*call.world.config).clone();
+    let mut proxy = (*config.proxies[at]).clone();
+    change(&mut proxy);
+    config.proxies[at] = Arc::new(proxy);
+    call.change(config)?;
+    Ok(String::new())
+}
