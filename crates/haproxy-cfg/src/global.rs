@@ -113,16 +113,15 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         Ok(())
     }),
     field("noreuseport", ON, |it| &mut it.own_ports),
-    key("dns-accept-family", "ipv4|ipv6|auto[,…]", ANY, |context, it, args| {
+    key("dns-accept-family", "ipv4|ipv6|auto[,…]", ANY, |_, it, args| {
         let word = args.need("'ipv4', 'ipv6' or 'auto'")?;
+        let has = |wanted: &str| word.text.split(',').any(|part| part == wanted);
+        it.ipv6_needs_route = Some(has("auto") && !has("ipv6"));
         it.only_ipv4 = match word.text.as_str() {
             "ipv4" => Some(true),
             "ipv6" => Some(false),
             "ipv4,ipv6" | "ipv6,ipv4" => None,
-            text if text.split(',').any(|it| it == "auto") => {
-                context.not_acted_on("dns-accept-family auto", word.place);
-                None
-            }
+            _ if has("auto") => None,
             _ => return Err(bad(word, "'dns-accept-family' takes 'ipv4', 'ipv6', both or 'auto'")),
         };
         Ok(())

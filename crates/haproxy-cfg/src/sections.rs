@@ -113,7 +113,11 @@ pub(crate) fn configuration(
         crate::log::settle(&mut forward.targets, &config.rings);
     }
     small_sections::add_default_resolvers(&context, &mut config);
-    config.resolvers.iter_mut().for_each(|it| it.only_ipv4 = config.global.only_ipv4);
+    let is_usual = config.global.written_for.is_at_least("3.3");
+    for section in &mut config.resolvers {
+        section.only_ipv4 = config.global.only_ipv4;
+        section.ipv6_needs_route = config.global.ipv6_needs_route.unwrap_or(is_usual);
+    }
     resolve::all(drafts, &mut context, &mut config);
     acme::finish(&mut context, &mut config);
     config.global.tls.ocsp.issuers.extend(std::mem::take(&mut context.issuers));

@@ -160,6 +160,7 @@ pub(crate) fn resolvers(name: &str) -> Resolvers {
     let hold = Duration::from_secs(30);
     Resolvers {
         only_ipv4: None,
+        ipv6_needs_route: false,
         name: name.to_owned(),
         servers: Vec::new(),
         retries: 3,

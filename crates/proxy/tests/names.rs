@@ -320,6 +320,18 @@ fn only_the_accepted_family_is_asked_for() {
 }
 
 #[test]
+fn ipv6_is_not_asked_for_automatically_without_a_route() {
+    if UdpSocket::bind("[::]:0").and_then(|it| it.connect("[2001::]:53")).is_ok() {
+        println!("this machine has a route: nothing to see");
+        return;
+    }
+    for line in ["dns-accept-family auto", "setenv STANDFAST_HAPROXY_VERSION 3.3"] {
+        let stage = Stage::start(&format!(" server s dual.example:80\nglobal\n {line}\n"));
+        stage.expect(&["203.0.113.1:80"]);
+    }
+}
+
+#[test]
 fn that_a_name_is_gone_counts_although_another_name_server_is_silent() {
     let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let at = silent.local_addr().expect("an address");

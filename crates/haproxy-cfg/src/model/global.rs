@@ -114,6 +114,8 @@ pub struct Global {
     pub own_ports: bool,
     /// `dns-accept-family`: name servers are asked for IPv4 alone (`true`), or for IPv6 alone.
     pub only_ipv4: Option<bool>,
+    /// `dns-accept-family auto`; `None`: there is no such line, and the version decides.
+    pub ipv6_needs_route: Option<bool>,
     /// `http-err-codes` and `http-fail-codes`: whether a status counts for `http_err_cnt` and for `http_fail_cnt`, where
     /// that is not as usual. The last range with the status decides.
     pub counted_codes: [Vec<(RangeInclusive<u16>, bool)>; 2],

@@ -48,6 +48,8 @@ pub struct Resolvers {
     pub payload: u16,
     /// See [`super::Global::only_ipv4`].
     pub only_ipv4: Option<bool>,
+    /// IPv6 is asked for only while the machine has a route to the internet for it.
+    pub ipv6_needs_route: bool,
 }
 
 /// `nameserver`

@@ -5,6 +5,7 @@
 //! that begins with `_` is one of SRV records, which give port and weight too.
 
 mod client;
+mod family;
 mod lookup;
 mod secured;
 mod share;
@@ -27,6 +28,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::client::Client;
+use self::family::only_ipv4;
 pub(super) use self::lookup::Lookups;
 use self::lookup::{Round, Source};
 use self::share::{Wish, share};
@@ -179,7 +181,7 @@ impl Families {
     fn of(servers: &[Arc<ServerState>], section: &Resolvers) -> Self {
         let mut wishes = servers.iter().map(|server| server.config.prefer_ipv4);
         let ipv4_first = wishes.next().unwrap_or_default();
-        let both = section.only_ipv4.is_none() && wishes.any(|ipv4| ipv4 != ipv4_first);
+        let both = only_ipv4(section).is_none() && wishes.any(|ipv4| ipv4 != ipv4_first);
         Self { order: order(section, ipv4_first), both }
     }
 }
@@ -188,7 +190,7 @@ impl Families {
 type Order = &'static [bool];
 
 fn order(section: &Resolvers, ipv4_first: bool) -> Order {
-    match (section.only_ipv4, ipv4_first) {
+    match (only_ipv4(section), ipv4_first) {
         (Some(true), _) => &[true],
         (Some(false), _) => &[false],
         (None, true) => &[true, false],
