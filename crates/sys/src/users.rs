@@ -1,6 +1,8 @@
 //! Users and groups by name or number.
 
+use std::fs::{self, Permissions};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use nix::unistd::{Gid, Group, Uid, User};
@@ -97,6 +99,19 @@ pub fn change_root(folder: &Path) -> io::Result<()> {
     crate::null::keep();
     nix::unistd::chroot(folder)?;
     Ok(nix::unistd::chdir("/")?)
+}
+
+/// Likewise to a new folder that is removed at once, so that nobody can put anything into it.
+///
+/// # Errors
+/// No temporary folder can be made, or not permitted.
+pub fn change_to_empty_root() -> io::Result<()> {
+    let folder = nix::unistd::mkdtemp(&std::env::temp_dir().join("standfast.XXXXXX"))?;
+    std::env::set_current_dir(&folder)?;
+    fs::remove_dir(&folder)?;
+    // Files are to be missing for the next user, not forbidden.
+    fs::set_permissions(".", Permissions::from_mode(0o555))?;
+    change_root(Path::new("."))
 }
 
 /// Changes user and group permanently, without other groups. No error if they are already set, or if somebody who

@@ -1,7 +1,7 @@
 //! `global`: the process.
 
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ pub struct Global {
     pub gid: Option<u32>,
     /// `setcap`: what that user may still do.
     pub capabilities: Vec<Capability>,
-    /// `chroot`
+    /// `chroot`; see [`is_auto_root`].
     pub chroot: Option<PathBuf>,
     /// `pidfile`
     pub pid_file: Option<PathBuf>,
@@ -162,6 +162,11 @@ pub struct Global {
     pub checks_as_clients: bool,
     /// `ssl-default-bind-*` are merged into each `bind` line; what remains is for all.
     pub tls: TlsGlobal,
+}
+
+/// Whether this argument of `chroot` names no folder, and asks for an empty one.
+pub fn is_auto_root(root: &Path) -> bool {
+    root.as_os_str() == "auto"
 }
 
 impl Global {

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use haproxy_cfg::cpus::CpuMap;
-use haproxy_cfg::model::global::Capability as Asked;
+use haproxy_cfg::model::global::{Capability as Asked, is_auto_root};
 use haproxy_cfg::model::{Config, Global};
 use sys::caps::{self, Capability};
 
@@ -61,7 +61,7 @@ impl Confinement {
 
     /// Why a child of this process could not begin with it.
     pub(super) fn obstacle(&self) -> Option<String> {
-        if let Some(root) = self.root.as_ref().filter(|it| !it.is_dir()) {
+        if let Some(root) = self.root.as_ref().filter(|it| !is_auto_root(it) && !it.is_dir()) {
             return Some(format!("the folder {} of `chroot` does not exist", root.display()));
         }
         let (uid, gid) = sys::users::own_ids();

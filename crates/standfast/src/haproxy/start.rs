@@ -539,7 +539,11 @@ pub(super) fn may_administer_network() -> bool {
 }
 
 fn change_root(root: &Path) -> Result<(), String> {
-    sys::users::change_root(root).map_err(|error: io::Error| {
+    let changed = match haproxy_cfg::model::global::is_auto_root(root) {
+        true => sys::users::change_to_empty_root(),
+        false => sys::users::change_root(root),
+    };
+    changed.map_err(|error: io::Error| {
         format!("[haproxy.main()] Cannot chroot({}): {error}", root.display())
     })
 }

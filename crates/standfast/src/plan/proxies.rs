@@ -231,7 +231,9 @@ fn hidden_namespaces(sections: &BTreeMap<String, Section>) -> BTreeSet<&str> {
 
 /// A `chroot` that changes to a folder that is not there.
 pub(super) fn missing_root(old: &Reading, new: &Config) -> Option<Change> {
-    let root = new.global.chroot.as_ref().filter(|it| matches!(it.try_exists(), Ok(false)))?;
+    let named =
+        new.global.chroot.as_ref().filter(|it| !haproxy_cfg::model::global::is_auto_root(it));
+    let root = named.filter(|it| matches!(it.try_exists(), Ok(false)))?;
     let line = format!("chroot {}", root.display());
     let is_new = !confining(&old.sections).0.contains(&line);
     let what = format!("{line}: the folder does not exist; a reload is refused, and a start fails");
