@@ -1,11 +1,14 @@
 //! The keywords of `global`.
 
+mod without_effect;
+
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use sample::variables::{Conditions, Name, Scope};
 
+use self::without_effect::{IDLE, MOOT};
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
@@ -24,6 +27,9 @@ use crate::{address, bind, header_case, log, tls};
 
 /// The size of a window of HTTP/2.
 const WINDOW: Value = range(0, i32::MAX as u64);
+
+/// `on` or `off`, for a field that says that something is off.
+const OFF_ON: Value = words(&[("on", false), ("off", true)]);
 
 /// One row for each keyword.
 pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
@@ -376,15 +382,25 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         &mut it.tune.quic.rejects_privileged_ports
     }),
     field("cluster-secret", text("<text>", "a secret"), |it| &mut it.tune.quic.secret),
-    field("tune.quic.frontend.max-idle-timeout", TIME, |it| &mut it.tune.quic.idle),
-    field("tune.quic.frontend.max-streams-bidi", range(1, 65535), |it| &mut it.tune.quic.streams),
-    field("tune.quic.frontend.max-data-size", SIZE.or_none(), |it| &mut it.tune.quic.receive),
+    field("tune.quic.frontend.max-idle-timeout", TIME, |it: &mut Global| &mut it.tune.quic.idle)
+        .also(&["tune.quic.fe.max-idle-timeout"]),
+    field("tune.quic.frontend.max-streams-bidi", range(1, 65535), |it: &mut Global| {
+        &mut it.tune.quic.streams
+    })
+    .also(&["tune.quic.fe.stream.max-concurrent"]),
+    field("tune.quic.frontend.max-data-size", SIZE.or_none(), |it: &mut Global| {
+        &mut it.tune.quic.receive
+    })
+    .also(&["tune.quic.fe.stream.rxbuf"]),
     field("tune.quic.frontend.conn-tx-buffers.limit", range(1, 65535), |it: &mut Global| {
         &mut it.tune.quic.buffers
     })
     .also(&["tune.quic.conn-tx-buffers.limit"]),
-    field("tune.quic.retry-threshold", NUMBER, |it| &mut it.tune.quic.retry),
+    field("tune.quic.retry-threshold", NUMBER, |it: &mut Global| &mut it.tune.quic.retry)
+        .also(&["tune.quic.fe.sec.retry-threshold"]),
     field("tune.quic.disable-udp-gso", ON, |it| &mut it.tune.quic.single),
+    field("tune.quic.fe.tx.udp-gso", OFF_ON, |it| &mut it.tune.quic.single),
+    field("tune.quic.listen", OFF_ON, |it| &mut it.tune.quic.off),
     field("tune.http.logurilen", NUMBER, |it| &mut it.tune.logged_uri),
     field("tune.http.cookielen", AMOUNT, |it| &mut it.tune.captured_cookie),
     field("tune.stick-counters", range(0, 100), |it| &mut it.tune.stick_counters),
@@ -410,7 +426,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.sndbuf.client", SIZE.or_none(), |it| &mut it.tune.client_send),
     field("tune.rcvbuf.server", SIZE.or_none(), |it| &mut it.tune.server_receive),
     field("tune.sndbuf.server", SIZE.or_none(), |it| &mut it.tune.server_send),
-    field("tune.idle-pool.shared", ON_OFF, |it| &mut it.tune.shared_idle),
+    field("tune.idle-pool.shared", words(&[("full", true), ("on", true), ("off", false)]), |it| {
+        &mut it.tune.shared_idle
+    }),
     // ---- scripts ------------------------------------------------------------------------------
     key("lua-load", "<file> [<argument>…]", ANY, |context, it, args| {
         script(context, it, args, true)
@@ -545,152 +563,3 @@ fn lenient(field: &mut bool, args: &mut Args<'_>) -> Result<(), Fault> {
         }
     }
 }
-
-/// Settings of parts that are not here, and whose work is done without them: Diffie-Hellman over numbers, pipes,
-/// other pollers, settings of zlib, the scheduler, OpenSSL's providers. Nobody misses anything.
-const MOOT: &[&str] = &[
-    "tune.ssl.default-dh-param",
-    "ssl-dh-param-file",
-    "tune.ssl.ssl-ctx-cache-size",
-    "maxpipes",
-    "tune.pipesize",
-    "nosplice",
-    "noktls",
-    "noepoll",
-    "nopoll",
-    "noevports",
-    "nokqueue",
-    "tune.zlib.memlevel",
-    "tune.zlib.windowsize",
-    "tune.buffers.limit",
-    "tune.buffers.reserve",
-    "tune.pattern.cache-size",
-    "prealloc-fd",
-    "no-memory-trimming",
-    "mworker-prealloc",
-    "tune.fd.edge-triggered",
-    "tune.maxaccept",
-    "tune.epoll.mask-events",
-    "limited-quic",
-    // Clients share a socket, whoever owns it.
-    "tune.quic.socket-owner",
-    "expose-experimental-directives",
-    "expose-deprecated-directives",
-    "busy-polling",
-    "nogetaddrinfo",
-    "numa-cpu-mapping",
-    "ssl-mode-async",
-    "max-threads-per-group",
-    "thread-group",
-    "thread-groups",
-    "tune.fail-alloc",
-    "tune.idletimer",
-    "tune.listener.multi-queue",
-    "tune.maxpollevents",
-    "tune.memory.hot-size",
-    "tune.peers.max-updates-at-once",
-    "tune.pool-high-fd-ratio",
-    "tune.pool-low-fd-ratio",
-    "tune.recv_enough",
-    "tune.runqueue-depth",
-    "tune.sched.low-latency",
-    "tune.ssl.force-private-cache",
-];
-
-/// Keywords of HAProxy 1.5 to 3.x that have no effect here.
-const IDLE: &[&str] = &[
-    "stats bind-process",
-    "51degrees-allow-unmatched",
-    "51degrees-cache-size",
-    "51degrees-data-file",
-    "51degrees-difference",
-    "51degrees-drift",
-    "51degrees-property-name-list",
-    "51degrees-property-separator",
-    "51degrees-use-performance-graph",
-    "51degrees-use-predictive-graph",
-    "anonkey",
-    "cpu-affinity",
-    "cpu-policy",
-    "cpu-set",
-    "debug",
-    "deviceatlas-json-file",
-    "deviceatlas-log-level",
-    "deviceatlas-properties-cookie",
-    "deviceatlas-separator",
-    "force-cfg-parser-pause",
-    "h1-do-not-close-on-insecure-transfer-encoding",
-    "httpclient.resolvers.disabled",
-    "profiling.memory",
-    "shm-stats-file",
-    "shm-stats-file-max-objects",
-    "ssl-engine",
-    "ssl-passphrase-cmd",
-    "ssl-propquery",
-    "ssl-provider",
-    "ssl-provider-path",
-    "ssl-security-level",
-    "stats-file",
-    "stress-level",
-    "thread-hard-limit",
-    "trace",
-    "warn-blocked-traffic-after",
-    "wurfl-cache-size",
-    "wurfl-data-file",
-    "wurfl-information-list",
-    "wurfl-information-list-separator",
-    "wurfl-patch-file",
-    "tune.applet.zero-copy-forwarding",
-    "tune.bufsize.small",
-    "tune.cli.max-payload-size",
-    "tune.defaults.purge",
-    "tune.disable-fast-forward",
-    "tune.disable-zero-copy-forwarding",
-    "tune.events.max-events-at-once",
-    "tune.glitches.kill.cpu-usage",
-    "tune.h1.be.glitches-threshold",
-    "tune.h1.fe.glitches-threshold",
-    "tune.h1.zero-copy-fwd-recv",
-    "tune.h1.zero-copy-fwd-send",
-    "tune.h2.be.glitches-threshold",
-    "tune.h2.be.max-frames-at-once",
-    "tune.h2.be.rxbuf",
-    "tune.h2.fe.glitches-threshold",
-    "tune.h2.fe.max-frames-at-once",
-    "tune.h2.fe.max-rst-at-once",
-    "tune.h2.fe.max-total-streams",
-    "tune.h2.fe.rxbuf",
-    "tune.h2.log-errors",
-    "tune.h2.zero-copy-fwd-send",
-    "tune.listener.default-shards",
-    "tune.lua.burst-timeout",
-    "tune.lua.log.loggers",
-    "tune.lua.log.stderr",
-    "tune.lua.openlibs",
-    "tune.max-checks-per-thread",
-    "tune.max-rules-at-once",
-    "tune.notsent-lowat.client",
-    "tune.notsent-lowat.server",
-    "tune.pt.zero-copy-forwarding",
-    "tune.quic.cc-hystart",
-    "tune.quic.cc.cubic.min-losses",
-    "tune.quic.disable-tx-pacing",
-    "tune.quic.frontend.default-max-window-size",
-    "tune.quic.frontend.glitches-threshold",
-    "tune.quic.frontend.max-tx-mem",
-    "tune.quic.frontend.max-window-size",
-    "tune.quic.frontend.stream-data-ratio",
-    "tune.quic.max-frame-loss",
-    "tune.quic.reorder-ratio",
-    "tune.quic.zero-copy-fwd-send",
-    "tune.rcvbuf.backend",
-    "tune.rcvbuf.frontend",
-    "tune.renice.runtime",
-    "tune.renice.startup",
-    "tune.ring.queues",
-    "tune.sndbuf.backend",
-    "tune.sndbuf.frontend",
-    "tune.ssl.certificate-compression",
-    "tune.ssl.keyupdate-threshold",
-    "tune.takeover-other-tg-connections",
-];

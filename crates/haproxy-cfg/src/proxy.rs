@@ -509,7 +509,8 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         draft.filters.push((spoe::filter(args)?, args.place));
         Ok(())
     }),
-    field_in("filter compression", OWN, ON, |it| &mut it.compresses),
+    field_in("filter compression", OWN, ON, |it: &mut Draft| &mut it.compresses)
+        .also(&["filter comp-res"]),
     key("filter cache", "<cache>", OWN, |context, draft, args| {
         push(&mut draft.caches, cache::named(context, args))
     }),
@@ -528,7 +529,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
                 draft.proxy.caches_before_scripts.clone_from(&draft.caches);
             }
             draft.proxy.script_filters.push(lua_files::filter(context, args, word)?);
-        } else if ["opentracing", "trace"].contains(&&*word.text) {
+        } else if ["comp-req", "opentracing", "trace"].contains(&&*word.text) {
             args.rest();
             context.not_acted_on("filter", args.place.to(word.place));
         } else {

@@ -75,3 +75,14 @@ fn options_of_the_command_line_are_settings() {
     assert_eq!(config.proxies[0].servers[0].tls.as_ref().unwrap().verify, Verify::None);
     assert_eq!(config.resolvers[0].only_ipv4, Some(true));
 }
+
+#[test]
+fn settings_are_known_by_the_names_of_3_3_and_3_4() {
+    let text = format!(
+        "global\n tune.quic.listen off\n tune.quic.fe.tx.udp-gso off\n tune.quic.fe.max-idle-timeout 9s\n \
+         tune.quic.fe.cc.hystart on\n tune.idle-pool.shared full\n\
+         {PROXY} bind :80\n mode http\n filter comp-res\n compression algo gzip\n"
+    );
+    let config = read(&text, &Options::default()).config.unwrap();
+    assert!(config.global.tune.quic.off && config.global.tune.quic.single);
+}
