@@ -153,18 +153,23 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
         return Ok(String::new());
     }
     let mut out = head(name, table);
+    let has_shard = call.world.config.global.written_for.is_at_least("2.7");
     for row in rows {
-        line(&mut out, &row);
+        line(&mut out, &row, has_shard);
     }
     Ok(out)
 }
 
-fn line(out: &mut String, row: &Row) {
+fn line(out: &mut String, row: &Row, has_shard: bool) {
     // HAProxy begins with the entry's place in memory; ours is a number that stays with the key.
     let place = digest(&row.key) >> 16;
     let expires = row.expires.map_or(0, |left| left.as_millis());
     // Writing to a string cannot fail.
     let _ = write!(out, "{place:#x}: key={} use={} exp={expires}", row.key, row.uses);
+    // Scripts count the columns.
+    if has_shard {
+        out.push_str(" shard=0");
+    }
     for Shown { data, index, period, value, name } in &row.values {
         // Those of an array are called as if each stood alone: `gpc2`, `gpc2_rate(10000)`.
         let _ = match data {
