@@ -25,9 +25,17 @@ pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> O
     // `;vrrp_strict` is meant as a comment.
     let is_switched_off = word.starts_with(|c: char| c.is_ascii_punctuation());
     let allowed = (length / 3).clamp(1, 3);
+    let letters = letters_of(&word);
     let mut close: Vec<(usize, &str)> = candidates
         .into_iter()
         .filter(|candidate| candidate.chars().count().abs_diff(length) <= allowed)
+        // Each line of a reloaded file comes here, to have its secrets masked. A slip takes one letter at most, and
+        // brings one at most: that rules out nearly all candidates before the comparison, which is dear.
+        .filter(|candidate| {
+            let theirs = letters_of(candidate);
+            (letters & !theirs).count_ones().max((theirs & !letters).count_ones()) as usize
+                <= allowed
+        })
         .map(|candidate| {
             let folded = candidate.to_lowercase().replace('-', "_");
             (strsim::damerau_levenshtein(&word, &folded), candidate)
@@ -39,6 +47,12 @@ pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> O
     let is_alone = close.iter().all(|it| it.0 > distance || it.1 == word);
     let is_slip = distance == 0 || distance == 1 && length >= LONG_ENOUGH && !is_switched_off;
     Some(Guess { word, is_certain: is_slip && is_alone })
+}
+
+/// Which of the letters `a` to `z` a word has, as bits.
+fn letters_of(word: &str) -> u32 {
+    let letters = word.bytes().filter(u8::is_ascii_alphabetic);
+    letters.fold(0, |bits, letter| bits | 1 << (letter.to_ascii_lowercase() - b'a'))
 }
 
 /// The word of a [`guess`].
@@ -93,6 +107,7 @@ mod tests {
         assert_eq!(closest("blance", known), Some("balance"));
         assert_eq!(closest("Default-Backnd", known), Some("default_backend"));
         assert_eq!(closest("server", known), None);
+        assert_eq!(closest("dexayzt_backend", known), Some("default_backend"));
     }
 
     #[test]
