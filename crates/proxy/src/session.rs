@@ -592,10 +592,7 @@ impl Session {
 
 /// Whether a line may lead this request to the backend at this place.
 fn is_open(place: usize, txn: &Transaction, received: Received<'_>) -> bool {
-    let is_hidden = txn.world.proxies.get(place).is_some_and(|back| {
-        back.config.is_unpublished
-            || back.config.disabled && txn.world.config.global.written_for.is_at_least("3.4")
-    });
+    let is_hidden = txn.world.config.passes_over(place);
     let mut forced = txn.front.config.forced_switches.iter();
     !is_hidden || forced.any(|when| rules::applies(when, txn, received))
 }

@@ -114,6 +114,13 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whether lines that lead to the backend at this place are passed over, but with `force-be-switch`.
+    pub fn passes_over(&self, place: ProxyIndex) -> bool {
+        self.proxies.get(place).is_some_and(|back| {
+            back.is_unpublished || back.disabled && self.global.written_for.is_at_least("3.4")
+        })
+    }
+
     /// Who knows the hosts that the proxy itself connects to: for scripts, OCSP and ACME.
     pub fn resolvers_of_own_requests(&self) -> Option<&section::Resolvers> {
         let name = self.global.own_resolvers.as_ref().map_or("default", |(name, _)| name);

@@ -52,18 +52,20 @@ fn fronts(config: &Config) -> impl Iterator<Item = &Proxy> {
 /// The lines that clients can get to: none after one with the same condition, or without any.
 fn lines(config: &Config) -> impl Iterator<Item = Route<'_>> {
     fronts(config).flat_map(move |front| {
-        let name_of = |place: usize| &*config.proxies[place].name;
-        let switches = front.switching.iter().map(move |switch| {
+        let name_of =
+            |place: usize| (!config.passes_over(place)).then(|| &*config.proxies[place].name);
+        let switches = front.switching.iter().filter_map(move |switch| {
             let whom = switch.when.condition.as_ref().map(with_acls);
             match &switch.to {
-                BackendChoice::Known(to) => (name_of(*to), whom),
+                BackendChoice::Known(to) => Some((name_of(*to)?, whom)),
                 // It takes only those for whom the expression names a backend.
-                BackendChoice::Named(to) => (to.text(), Some(digest((to.text(), whom)))),
+                BackendChoice::Named(to) => Some((to.text(), Some(digest((to.text(), whom))))),
             }
         });
         // A `listen` section has servers of its own for the rest.
         let own = (front.kind == Kind::Listen).then_some(&*front.name);
-        let all = switches.chain(front.default_backend.map(name_of).or(own).map(|to| (to, None)));
+        let all =
+            switches.chain(front.default_backend.and_then(name_of).or(own).map(|to| (to, None)));
         let mut seen = HashSet::new();
         let reached = all.filter(move |(_, whom)| !seen.contains(&None) && seen.insert(*whom));
         reached.map(|(to, whom)| Route { from: Some(&front.name), to, whom })
