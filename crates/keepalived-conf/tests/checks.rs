@@ -565,6 +565,15 @@ fn strict_mode_that_only_an_older_keepalived_is_in_is_named() {
 }
 
 #[test]
+fn a_bfd_port_that_an_older_keepalived_lacks_is_named() {
+    let said = |line: &str| {
+        let text = format!("bfd_instance p {{\n neighbor_ip 203.0.113.3\n {line}\n}}\n");
+        found(&text).iter().any(|it| it.starts_with("newer-bfd-port"))
+    };
+    assert!(said("multihop") && !said("multihop off") && !said("max_hops 3"));
+}
+
+#[test]
 fn adverts_that_an_older_keepalived_cannot_read_are_named() {
     let said = |text: &str| found(text).iter().any(|it| it.starts_with("newer-adverts"));
     let hmac = |mode: &str| {

@@ -18,6 +18,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     strict(subject, found);
     strict_switched_off(subject, found);
     newer_adverts(subject, found);
+    newer_bfd_port(subject, found);
     empty(subject, found);
 }
 
@@ -237,6 +238,16 @@ fn newer_adverts(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         .advice(format!("a node with Keepalived 2.2.7 rejects our adverts of `{}`", instance.name))
         .at(line, "unknown there, and passed over")
         .help("both become MASTER; leave this out as long as such a node takes part")
+        .report_to(found);
+}
+
+/// It passes over `multihop` too, and stays on the port of single hops.
+fn newer_bfd_port(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
+    let Some(session) = subject.model.bfd_instances.iter().find(|it| it.multihop) else { return };
+    Setup::NewerBfdPort
+        .advice(format!("a neighbour with Keepalived 2.2.7 does not answer `{}`", session.name))
+        .at(session.name.span, "has `multihop`: port 4784 here, 3784 there")
+        .help("if this session has worked with 2.2.7 on either side, leave `multihop` out")
         .report_to(found);
 }
 

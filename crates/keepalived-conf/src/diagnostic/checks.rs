@@ -125,6 +125,8 @@ findings::family! {
             "Keepalived 2.2.7 switches strict mode on whatever follows vrrp_strict, `off` included, and then sends and expects adverts without authentication. Standfast is strict only with on, true, yes or nothing. In a pair of both programs each rejects the adverts of the other. It also drops vmac_xmit_base, and a node that honours that does not hear it.";
         NewerAdverts = "SF0909" "newer-adverts":
             "auth_hmac and v3_checksum_as_v2 change the adverts. Keepalived 2.2.7 knows neither, and runs as if they were not written. Beside a node that honours them, both become MASTER. If all nodes run Standfast, or a Keepalived that has the keyword, there is nothing to do.";
+        NewerBfdPort = "SF0910" "newer-bfd-port":
+            "multihop moves a BFD session from UDP port 3784 to 4784. Keepalived 2.2.7 does not know the keyword and stays on 3784. With a neighbour on that port the session never comes up, and what tracks it has failed. If the neighbour uses 4784, there is nothing to do.";
     }
 }
 
