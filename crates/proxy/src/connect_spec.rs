@@ -244,7 +244,8 @@ impl ConnectSpec {
         if let Some(tls) = &server.tls {
             spec.tls = Some(tls.clone().map_err(io::Error::other)?);
             let settings = server.config.tls.as_ref();
-            let host = server.config.auto_sni.as_ref().filter(|_| back.config.mode == Mode::Http);
+            let is_named = back.config.mode == Mode::Http && !txn.is_question;
+            let host = server.config.auto_sni.as_ref().filter(|_| is_named);
             let sni = settings.and_then(|tls| tls.sni.as_ref()).or(host);
             spec.name = sni.and_then(|sni| match sni.eval(&txn.plain()) {
                 Found::Value(value) => {

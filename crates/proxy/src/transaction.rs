@@ -85,6 +85,8 @@ pub struct Transaction {
     pub(crate) given: Option<Box<Head>>,
     /// `auth-request … take`: servers believe some fields, which the client must not bring behind the body.
     pub(crate) drops_trailers: bool,
+    /// It is the question of an `auth-request`: its `Host` is that of the guarded site, not of the service.
+    pub(crate) is_question: bool,
     /// `auth-request`: a digest of the questions so far, each with the status of its answer.
     pub(crate) verdicts: u64,
     /// What `cache-use` found out.
@@ -342,6 +344,7 @@ impl Transaction {
     /// The same connection, for a question about this request. What the request tracks does not end with that.
     pub(crate) fn of_question(&self) -> Self {
         let mut txn = self.of_stream(clock::now());
+        txn.is_question = true;
         txn.tracked.of_session = u128::MAX;
         txn
     }
@@ -595,6 +598,7 @@ impl SessionState {
             hints: Head::default(),
             given: None,
             drops_trailers: false,
+            is_question: false,
             verdicts: 0,
             visit: None,
             engine_runs: Vec::new(),
