@@ -31,6 +31,14 @@ pub struct Balance {
 }
 
 impl Balance {
+    /// What counts where no algorithm is named.
+    pub(crate) fn usual(context: &Context<'_>) -> Self {
+        match context.global.written_for.is_at_least("3.3") {
+            true => Self { name: "random", ..Algorithm::Random(2).into() },
+            false => Self::default(),
+        }
+    }
+
     /// Whether it looks at a request of HTTP.
     pub(crate) fn needs_http(&self) -> bool {
         matches!(self.name, "uri" | "url_param" | "hdr")
@@ -198,7 +206,7 @@ fn domain(host: &[u8]) -> &[u8] {
 
 /// `balance …`
 pub(crate) fn balance(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Balance, Fault> {
-    let Some(word) = args.word_of_list() else { return Ok(Balance::default()) };
+    let Some(word) = args.word_of_list() else { return Ok(Balance::usual(context)) };
     let (name, inside) = match word.text.split_once('(') {
         Some((name, inside)) => (name, Some(inside.trim_end_matches(')'))),
         None => (word.text.as_str(), None),

@@ -352,7 +352,7 @@ fn end(
     }
 }
 
-fn misplaced(keyword: &str, site: SectionInfo<'_>, head: Span) -> Finding {
+pub(crate) fn misplaced(keyword: &str, site: SectionInfo<'_>, head: Span) -> Finding {
     let (section, name) = (site.section, site.name);
     let word = keyword.strip_prefix("option ").unwrap_or(keyword);
     if site.place == place::DEFAULTS {

@@ -2,8 +2,8 @@
 
 use crate::arguments::{Args, Fault, bad};
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::place::{ALL, BACK, FRONT};
-use crate::keyword::{Keyword, done, field_in, ignored, key};
+use crate::keyword::place::{ALL, BACK, FRONT, FRONTEND};
+use crate::keyword::{Keyword, SectionInfo, done, field_in, ignored, key, misplaced};
 use crate::model::proxy::{ConnectionMode, Dispatch, Forwarded, ForwardedFor, Timeouts, Told};
 use crate::proxy::{Draft, LogFormat};
 use crate::value::{SWITCH, TIMEOUT, put};
@@ -78,7 +78,17 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     switch!("option http-buffer-request", ALL, buffer_request),
     switch!("option http-ignore-probes", FRONT, ignore_probes),
     switch!("option http-use-proxy-header", FRONT, use_proxy_header),
-    switch!("option abortonclose", BACK, abort_on_close),
+    key("option abortonclose", "", ALL, |context, draft: &mut Draft, args| {
+        if draft.proxy.kind.is_backend() || context.global.written_for.is_at_least("3.3") {
+            draft.abort_on_close = Some(args.on());
+        } else {
+            let site =
+                SectionInfo { place: FRONTEND, section: "frontend", name: &draft.proxy.name };
+            args.warnings.push(misplaced("option abortonclose", site, args.place));
+        }
+        Ok(())
+    })
+    .negatable(),
     switch!("option nolinger", ALL, no_linger),
     switch!("option disable-h2-upgrade", FRONT, no_upgrade),
     switch!("option idle-close-on-response", FRONT, idle_close_on_response),

@@ -63,6 +63,10 @@ pub(crate) struct Draft {
     pub(crate) names_said: bool,
     /// It is a proxy that has had no `stats` line yet. `defaults … from` add to the page that they get.
     pub(crate) inherits_stats: bool,
+    /// A page of statistics begins with `hide-version`.
+    pub(crate) hides_version: bool,
+    /// `option abortonclose`; `None`: the mode and the version decide.
+    pub(crate) abort_on_close: Option<bool>,
     /// For formats with `acl()`.
     pub(crate) acls: sample::Acls,
     /// What is wrong with groups of users in the rules of `defaults`, and where.

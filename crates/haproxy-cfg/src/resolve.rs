@@ -120,12 +120,14 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
     logs(&mut draft, context, config);
     switching(&mut draft, backends, context);
     servers(&mut draft, context);
+    let http = draft.proxy.mode == Mode::Http;
+    let usually_aborts = http && config.global.written_for.is_at_least("3.3");
+    draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(usually_aborts);
     if draft.proxy.mode == Mode::Udp {
         datagrams(&mut draft.proxy, context);
     } else {
         quic(&mut draft.proxy, config.global.tune.quic.off, context);
     }
-    let http = draft.proxy.mode == Mode::Http;
     if http && config.global.written_for.is_at_least("2.8") {
         offer_http2(&mut draft.proxy);
     }

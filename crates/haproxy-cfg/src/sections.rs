@@ -313,6 +313,8 @@ fn one(
     let mut draft = inherited.unwrap_or_else(|| {
         let mut draft = Draft::new();
         draft.proxy.maxconn = context.options.proxy_maxconn.filter(|most| *most > 0);
+        draft.proxy.balance = crate::balancing::Balance::usual(context);
+        draft.hides_version = context.global.written_for.is_at_least("3.4");
         draft
     });
     draft.checks.inherit();

@@ -27,7 +27,7 @@ fn stats(draft: &mut Draft) -> &mut Stats {
         rules: Vec::new(),
         admin: Vec::new(),
         refresh: None,
-        hide_version: false,
+        hide_version: draft.hides_version,
         node: None,
         description: None,
         legends: false,

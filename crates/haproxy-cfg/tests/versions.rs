@@ -86,3 +86,22 @@ fn settings_are_known_by_the_names_of_3_3_and_3_4() {
     let config = read(&text, &Options::default()).config.unwrap();
     assert!(config.global.tune.quic.off && config.global.tune.quic.single);
 }
+
+#[test]
+fn defaults_are_those_of_the_named_version() {
+    let settings = |version: &str, lines: &str| {
+        let text = format!(
+            "global\n setenv STANDFAST_HAPROXY_VERSION {version}\ndefaults\n{lines}\n{PROXY} bind :80\n"
+        );
+        let config = read(&text, &Options::default()).config.expect("a good file");
+        let proxy = &config.proxies[0];
+        let hides = proxy.stats.as_ref().is_some_and(|it| it.hide_version);
+        (proxy.balance.name, proxy.options.abort_on_close, hides)
+    };
+    assert_eq!(settings("3.2", "mode http\nstats enable"), ("roundrobin", false, false));
+    assert_eq!(settings("3.3", "mode http\nstats enable"), ("random", true, false));
+    assert_eq!(settings("3.4", "mode http\nstats enable"), ("random", true, true));
+    assert_eq!(settings("3.4", "mode tcp\nbalance"), ("random", false, false));
+    let written = "mode http\nbalance roundrobin\nno option abortonclose\nstats show-version";
+    assert_eq!(settings("3.4", written), ("roundrobin", false, false));
+}

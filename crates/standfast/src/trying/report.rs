@@ -329,7 +329,7 @@ fn because(subject: &Subject, front: &Proxy, back: Option<&Proxy>, course: &Cour
             let places = back.map(|back| back.places).unwrap_or_default();
             let balance = || match places.balance {
                 Some(place) => at(place),
-                None => "`balance roundrobin` (the default)".to_owned(),
+                None => format!("`balance {}` (the default)", back.unwrap_or(front).balance.name),
             };
             match why {
                 Why::Affinity(AffinityReason::Cookie) => match places.cookie {
