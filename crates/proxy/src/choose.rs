@@ -182,6 +182,7 @@ impl Session {
             wish.server = self.last_server(back);
         }
         let queue = clock::span(config.timeouts.queue.or(config.timeouts.connect));
+        let queue = self.txn.overrides.queue_timeout.unwrap_or(queue);
         let mut slot: Option<Slot> = None;
         loop {
             // `dispatch` is for those who belong to no server, or have left theirs.

@@ -49,6 +49,8 @@ pub(crate) struct ConnectSpec {
     pub from: Option<SocketAddr>,
     /// `tune.rcvbuf.server` and `tune.sndbuf.server`
     pub buffers: (Option<u32>, Option<u32>),
+    /// `set-timeout connect`; `None`: as the backend says.
+    pub timeout: Option<Duration>,
     /// `tcp-ut`
     pub user_timeout: Option<Duration>,
     /// `option srvtcpka`
@@ -155,6 +157,8 @@ impl PartialEq for ConnectSpec {
             listener: _,
             // The others tell whether it is still good for a later one.
             generation: _,
+            // It counts only while the connection is made.
+            timeout: _,
         } = self;
         // `memcmp` with AVX-512 is very slow for empty vectors, whose pointers lead to no page.
         let no_header = header.is_empty() && other.header.is_empty();
@@ -208,6 +212,7 @@ impl ConnectSpec {
             from: None,
             last_port: None,
             buffers: (tune.server_receive, tune.server_send),
+            timeout: txn.overrides.connect_timeout.map(Duration::from_millis),
             user_timeout: server.and_then(|server| server.config.user_timeout),
             probes: options.keep_alive_server.then_some(options.probes_server),
             transparent: false,

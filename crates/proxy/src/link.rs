@@ -262,7 +262,8 @@ pub(crate) async fn greeted(
 ) -> Result<(), Failure> {
     let Stream::Http2(stream) = &link.side.stream else { return Ok(()) };
     let times = &back.config.timeouts;
-    let limit = if is_last { times.server } else { times.connect.or(times.server) };
+    let connect = link.spec.timeout.or(times.connect);
+    let limit = if is_last { times.server } else { connect.or(times.server) };
     let deadline = clock::now().saturating_add(clock::span(limit));
     let waited = timer.within(deadline, poll_fn(|context| stream.poll_greeted(context))).await;
     // A request that was given up has not shown that anything is wrong with the connection.
@@ -291,7 +292,8 @@ async fn make(
         count(&server.counters.connects);
         count(&back.back.connects);
     }
-    let deadline = clock::now().saturating_add(clock::span(back.config.timeouts.connect));
+    let limit = spec.timeout.or(back.config.timeouts.connect);
+    let deadline = clock::now().saturating_add(clock::span(limit));
     let making = async {
         let (socket, source) = open(&spec, world, back, server).await?;
         let mut stream = Stream::Plain(socket);

@@ -611,15 +611,12 @@ impl Session {
 
     /// Lets the client wait, then refuses. With `option abortonclose` one that has gone keeps no place.
     async fn tarpit(&mut self, proxy: &ProxyState, reply: &Reply) -> End {
-        let times = &proxy.config.timeouts;
         let began = clock::now();
         self.denied(proxy);
         self.txn.count(Data::ErrorCount, 1);
         self.letters(b"PT");
-        // A frontend has no `timeout connect`, whatever its defaults say. Without any time nobody waits.
-        let connect = times.connect.filter(|_| proxy.config.kind.is_backend());
-        let time = times.tarpit.or(connect).unwrap_or_default();
-        let over = self.timer.until(began.saturating_add(time.as_millis() as clock::Millis));
+        let time = self.txn.tarpit_timeout(&proxy.config);
+        let over = self.timer.until(began.saturating_add(time));
         let client =
             proxy.config.options.abort_on_close.then_some((&mut self.client, Gone::Anyhow));
         unless_gone(client, over).await;

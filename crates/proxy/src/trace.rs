@@ -151,6 +151,9 @@ fn facts_of(txn: &Transaction) -> Vec<Fact> {
     add("priority-class", set(overrides.priority.0));
     add("priority-offset", set(overrides.priority.1));
     add("timeout client", overrides.client_timeout.map(|it| format!("{it}ms")));
+    add("timeout connect", overrides.connect_timeout.map(|it| format!("{it}ms")));
+    add("timeout queue", overrides.queue_timeout.map(|it| format!("{it}ms")));
+    add("timeout tarpit", overrides.tarpit_timeout.map(|it| format!("{it}ms")));
     add("timeout server", overrides.timeouts.0.map(|it| format!("{it}ms")));
     add("timeout tunnel", overrides.timeouts.1.map(|it| format!("{it}ms")));
     add(

@@ -318,6 +318,16 @@ impl Transaction {
         self.overrides.client_timeout.unwrap_or_else(usual)
     }
 
+    /// How long a `tarpit` rule of this proxy holds the request.
+    pub(crate) fn tarpit_timeout(&self, proxy: &Proxy) -> Millis {
+        // A frontend has no `timeout connect`, whatever its defaults say. Without any time nobody waits.
+        let connect = proxy.timeouts.connect.filter(|_| proxy.kind.is_backend());
+        let usual = proxy.timeouts.tarpit.or(connect).unwrap_or_default();
+        // Who only tries a configuration is not made to wait.
+        let own = self.overrides.tarpit_timeout.filter(|_| self.trace.is_none());
+        own.unwrap_or(usual.as_millis() as Millis)
+    }
+
     /// A rule denied the response: everybody counts that.
     pub(crate) fn denied_response(&self) {
         self.count_front(|counters| &counters.denied_responses);

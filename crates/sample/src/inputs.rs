@@ -125,6 +125,12 @@ pub struct Overrides {
     pub timeouts: (Option<u64>, Option<u64>),
     /// `set-timeout client`, likewise.
     pub client_timeout: Option<u64>,
+    /// `set-timeout connect`, likewise.
+    pub connect_timeout: Option<u64>,
+    /// `set-timeout queue`, likewise.
+    pub queue_timeout: Option<u64>,
+    /// `set-timeout tarpit`, likewise.
+    pub tarpit_timeout: Option<u64>,
     /// `disable-l7-retry`
     pub no_retry: bool,
     /// `set-retries`

@@ -79,11 +79,14 @@ pub(super) static ROWS: &[Row] = &[
     }),
     action!(
         "set-timeout",
-        "client|server|tunnel <time or expression>",
+        "client|connect|queue|server|tarpit|tunnel <time or expression>",
         REQUEST | RESPONSE,
         |context, args| {
-            let which: [(_, Setter); 3] = [
+            let which: [(_, Setter); 6] = [
                 ("client", |it, number| it.client_timeout = milliseconds(number)),
+                ("connect", |it, number| it.connect_timeout = milliseconds(number)),
+                ("queue", |it, number| it.queue_timeout = milliseconds(number)),
+                ("tarpit", |it, number| it.tarpit_timeout = milliseconds(number)),
                 ("server", |it, number| it.timeouts.0 = milliseconds(number)),
                 ("tunnel", |it, number| it.timeouts.1 = milliseconds(number)),
             ];

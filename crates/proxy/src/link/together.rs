@@ -135,7 +135,8 @@ fn seat(
     }
     let visitor = visitor(txn, back);
     let key = ((visitor.reuse != Reuse::Always).then_some(visitor.client), spec.digest());
-    let found = COMING.with_borrow(|all| all.get(&key).filter(|it| it.spec == *spec)?.seat(most));
+    let fits = |it: &ConnectSpec| it == spec && it.timeout == spec.timeout;
+    let found = COMING.with_borrow(|all| all.get(&key).filter(|it| fits(&it.spec))?.seat(most));
     if found.is_some() {
         return found;
     }

@@ -130,6 +130,8 @@ impl Search<'_> {
             .await
             .ok()?;
         let mut spec = ConnectSpec::new(txn, back, Some(slot.server())).ok()?;
+        // Rules set it for the server of the request.
+        spec.timeout = None;
         if let Some(protocol) = &slot.server().config.send_proxy {
             spec.header = header_without_client(protocol);
         }
