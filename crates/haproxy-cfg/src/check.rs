@@ -73,7 +73,7 @@ pub(crate) static OPTIONS: &[Keyword<proxy::Draft>] = &[
     }),
     protocol!("option ssl-hello-chk", "", ssl_hello::check),
     protocol!("option smtpchk", "[HELO|EHLO <domain>]", smtp::check),
-    protocol!("option mysql-check", "[user <name> [post-41|pre-41]]", mysql::check),
+    protocol!("option mysql-check", "[user <name> [post-41|pre-41|post-80]]", mysql::check),
     protocol!("option pgsql-check", "user <name>", postgresql::check),
     protocol!("option redis-check", "", redis::check),
     protocol!("option ldap-check", "", ldap::check),
