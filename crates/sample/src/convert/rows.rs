@@ -176,6 +176,14 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["host_only"], Some(Text), Some(Text), |value, _, _| {
         Some(Value::Text(Cow::Owned(text::host_of(&value.bytes()).to_ascii_lowercase())))
     }),
+    texts!("reverse", |it, _args| it.iter().rev().copied().collect()),
+    Row::new(&["reverse_dom"], Some(Text), Some(Text), |value, _, _| {
+        let name = value.into_bytes();
+        let name = name.strip_suffix(b".").unwrap_or(&name[..]);
+        let labels: Vec<&[u8]> = name.rsplit(|byte| *byte == b'.').collect();
+        let is_whole = labels.iter().all(|label| !label.is_empty());
+        is_whole.then(|| Value::Text(Cow::Owned(labels.join(&b'.'))))
+    }),
     Row::new(&["port_only"], Some(Text), Some(Int), |value, _, _| {
         Some(Value::Int(i64::from(text::port_of(&value.bytes()))))
     }),

@@ -39,8 +39,12 @@ pub(super) static ROWS: &[Row] = &[
     fact!("bc_be_queue", it => it.queued[1].into()),
     fact!("txn.conn_retries", it => it.retries.into()),
     fact!("txn.id32", it => (it.number as u32).into()),
-    Row::new(&["bytes_in"], Int, |inputs, _| number(inputs.record.bytes_uploaded).into()),
-    Row::new(&["bytes_out"], Int, |inputs, _| number(inputs.record.bytes_read).into()),
+    Row::new(&["bytes_in", "req.bytes_in"], Int, |inputs, _| {
+        number(inputs.record.bytes_uploaded).into()
+    }),
+    Row::new(&["bytes_out", "res.bytes_in"], Int, |inputs, _| {
+        number(inputs.record.bytes_read).into()
+    }),
     Row::new(&["txn.redispatched"], Bool, |inputs, _| {
         Value::Bool(inputs.record.redispatched).into()
     }),
