@@ -354,6 +354,12 @@ fn scripts_anywhere() {
     assert_eq!(script("\"/bin/s $HOME\""), ["shell-syntax: $HOME"]);
     assert_eq!(script("\"if true; then\""), ["shell-syntax: \"if true; then\""]);
     assert_eq!(script("\"/bin/s\"\n interval 2\n timeout 5"), ["script-timeout: 5"]);
+    for differs in [r#""/bin/s 'up\\s'""#, r#""/bin/s \"status\":\"ok\"""#] {
+        assert_eq!(script(differs), [format!("script-backslashes: {differs}")]);
+    }
+    for same in [r#""/bin/s '\"status\":\"ok\"'""#, r#""/bin/s \x41 'a\tb'""#] {
+        assert_eq!(script(same), Vec::<String>::new(), "{same}");
+    }
 }
 
 #[test]

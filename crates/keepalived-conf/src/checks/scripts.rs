@@ -4,6 +4,7 @@ use findings::source::Span;
 
 use super::{Script, ScriptProblem, Subject};
 use crate::diagnostic::{Class, Code, Diagnostic, IntoDiagnostic, Scripts};
+use crate::lexer::script_words;
 use crate::model::checker::CheckerKind;
 use crate::model::{Command, Model};
 
@@ -32,6 +33,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     for (command, used) in &commands {
         let program = command.program();
         shell_syntax(subject, command, found);
+        backslashes(subject, command, found);
         if *used != Use::Notify {
             signals(subject, command, found);
         }
@@ -100,6 +102,37 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
                  the time-out",
             ).report_to(found);
         }
+    }
+}
+
+/// A check that was written for Keepalived 2.3 may get other arguments here, and then fails on all nodes.
+fn backslashes(subject: &Subject<'_>, command: &Command, found: &mut Vec<Diagnostic>) {
+    fn words(text: &str) -> Option<Vec<String>> {
+        let words = script_words(text, 0..text.len()).ok()?;
+        Some(words.into_iter().map(|word| word.text).collect())
+    }
+    let written = subject.sources.text(command.span);
+    if !written.contains('\\') {
+        return;
+    }
+    // 2.3 takes the outer quotes away and keeps each backslash with the character behind it.
+    let (mut kept, mut escaped) = (String::new(), false);
+    for c in written.chars() {
+        let is_quoting = matches!(c, '"' | '\'' | ' ' | '\t');
+        if c == '\\' || (escaped && is_quoting) {
+            kept.push('\\');
+        }
+        kept.push(c);
+        escaped = c == '\\' && !escaped;
+    }
+    let arguments = |text: &str| words(words(text)?.first()?);
+    if arguments(written) != arguments(&kept) {
+        Scripts::Backslashes
+            .warning("this command gets other arguments than in Keepalived 2.3")
+            .at(command.span, "backslashes are resolved twice, as by 2.2.7; 2.3 does it once")
+            .help("put the line into a script file: that means the same to all versions")
+            .unnoticed()
+            .report_to(found);
     }
 }
 

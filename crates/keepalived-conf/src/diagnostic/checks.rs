@@ -83,6 +83,8 @@ findings::family! {
             "The first line of the script names a program that does not exist, often because the line ends as on Windows. Keepalived counts a check that cannot be started as a success, so nobody may have noticed. Standfast counts it as failed: without a weight that is FAULT. Or the script does not begin with `#!`: a Keepalived that is built without libmagic, as Debian's is, cannot start it either. Standfast has /bin/sh run it, which may not know the words of bash.";
         OtherInKeepalived = "SF0711" "script-user-differs":
             "Standfast runs the script as the user that the file names, and Keepalived does not. Versions 2.2 and 2.3 never run a script whose user or group is a number, or is written USER:GROUP. And for the scripts of global_defs, `script_user` counts there only from its line downwards: those above it run as keepalived_script, or else as root. Make sure that the script works as its user before the first node changes.";
+        Backslashes = "SF0712" "script-backslashes":
+            "Keepalived 2.2.7 and Standfast resolve the backslashes of a command twice, Keepalived 2.3 once. A command that works with 2.2.7 works here. One that was written for 2.3 loses quotes or backslashes, and a check may then fail on all nodes. Put it into a script file before the first node changes.";
     }
 }
 
