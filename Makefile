@@ -11,6 +11,9 @@ TEST = $(CARGO) test --workspace --locked
 # So is the program that is tested (the test beside it brings the features of tests).
 PROGRAM = $(CARGO) build --workspace --locked --bin standfast --test any_program
 
+# Lints run beside the tests, and cargo lets only one command build in a folder. They need no fast dependencies.
+LINT = --locked --target-dir $(or $(CARGO_TARGET_DIR),target)/lints --config 'profile.dev.package."*".opt-level=0'
+
 # Tests that fail run once more, alone.
 AGAIN = --config 'target."cfg(all())".runner = ["$(CURDIR)/tools/again"]'
 
@@ -39,18 +42,16 @@ demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, w
 	$(CARGO) build --release --locked -p standfast
 	@target/release/standfast demo
 
-# Lints have a folder of their own: cargo lets only one command build in each.
 test: deps fmt ## Everything that CI runs
-	@tools/beside 'CARGO_TARGET_DIR="$${CARGO_TARGET_DIR:-target}/lints" $(MAKE) clippy docs deny' \
-		$(MAKE) unit simulation differential balancing proxy tutorials packages monitoring
+	@tools/beside '$(MAKE) clippy docs deny' $(MAKE) unit simulation differential balancing proxy tutorials packages monitoring
 
 fmt: ## Is everything formatted?
 	$(CARGO) fmt --all --check
 
 clippy: ## Lints; warnings are errors
-	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
-	$(CARGO) clippy --workspace --test '*' --locked -- -D warnings
-	$(CARGO) check -p standfast --locked
+	$(CARGO) clippy --workspace --all-targets $(LINT) -- -D warnings
+	$(CARGO) clippy --workspace --test '*' $(LINT) -- -D warnings
+	$(CARGO) check -p standfast $(LINT)
 
 unit: ## Unit, property and integration tests of all crates
 	$(TEST) --no-fail-fast $(AGAIN)
@@ -105,8 +106,8 @@ monitoring: ## Alert rules and dashboard, with a real Prometheus
 	$(PROGRAM)
 	@tools/monitoring
 
-docs: ## Build the documentation; warnings are errors
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --locked
+docs: ## Build the documentation in target/lints/doc; warnings are errors
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps $(LINT)
 
 deny: ## Licences, sources and bans of dependencies
 	@command -v cargo-deny >/dev/null || CARGO_PROFILE_DEV_DEBUG=0 $(CARGO) install cargo-deny --locked --debug
