@@ -277,8 +277,9 @@ fn unchecked(proxy: &Proxy) -> Option<Finding> {
 
 /// `option mysql-check` without a user.
 fn blocked_checks(proxy: &Proxy) -> Option<Finding> {
-    let CheckKind::Protocol(check) = &proxy.checks.kind else { return None };
-    if !mysql::is_anonymous(check) || !proxy.servers.iter().any(|it| it.check.enabled) {
+    let mut checks =
+        proxy.servers.iter().filter(|it| it.check.enabled).map(|it| &proxy.checks_of(it).kind);
+    if !checks.any(|kind| matches!(kind, CheckKind::Protocol(it) if mysql::is_anonymous(it))) {
         return None;
     }
     let message = format!("the databases of '{}' may block this proxy", proxy.name);
@@ -313,9 +314,9 @@ fn held_processes(proxy: &Proxy) -> Option<Finding> {
 
 /// Databases of which one takes all writes, and takes them back as soon as it answers again.
 fn returning_writer(proxy: &Proxy) -> Option<Finding> {
-    let is_database = matches!(&proxy.checks.kind, CheckKind::Protocol(it) if it.protocol == "mysql")
-        || proxy.servers.iter().any(|it| it.address.port == Port::Fixed(MYSQL));
     let writer = proxy.servers.iter().find(|it| !it.backup && !it.disabled)?;
+    let is_database = matches!(&proxy.checks_of(writer).kind, CheckKind::Protocol(it) if it.protocol == "mysql")
+        || proxy.servers.iter().any(|it| it.address.port == Port::Fixed(MYSQL));
     let backup = proxy.servers.iter().find(|it| it.backup && !it.disabled)?;
     let is_cared_for = !proxy.stick_rules.is_empty() || writer.shut_backups_when_up;
     if proxy.mode != Mode::Tcp || !is_database || is_cared_for || !writer.check.enabled {

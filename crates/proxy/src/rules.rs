@@ -112,8 +112,7 @@ pub fn applies(when: &When, txn: &Transaction, received: Received<'_>) -> bool {
     applies_in(&mut Series::new(&received.inputs(txn)), when, txn)
 }
 
-/// The first of these lines that counts.
-/// `take` makes the result of it, or passes it over.
+/// What `take` makes of the first of these lines that counts. With `None` it passes a line over.
 pub(crate) fn first_applying<'a, T, U>(
     lines: &'a [T],
     when: impl Fn(&T) -> &When,
