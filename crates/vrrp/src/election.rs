@@ -253,13 +253,16 @@ impl Engine {
         if !fresh {
             return;
         }
+        if answered {
+            self.tell_sequence_numbers(id);
+        }
         self.note_rival(id, advert);
         self.announce_after_lower(id);
         self.notify(id, NotifyKind::MasterRxLowerPri);
     }
 
     /// Whether an advert may be answered: not if we have just sent one.
-    fn may_answer(&self, id: RouterId) -> bool {
+    pub(crate) fn may_answer(&self, id: RouterId) -> bool {
         let last = self.routers[id].last_advert;
         last.is_none_or(|last| self.now.mono.since(last) >= ANSWER_GAP)
     }

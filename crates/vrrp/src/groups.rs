@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::{GroupConfig, RouterId};
+use crate::config::{Auth, GroupConfig, RouterId};
 use crate::engine::Engine;
 use crate::event::{EventKind, State};
 use crate::io::NotifyKind;
@@ -98,6 +98,18 @@ impl Engine {
             (now < next && next <= turn + step * 3 / 2).then_some(next)
         });
         self.arm(id, Timer::Turn, next);
+    }
+
+    /// A member has heard another MASTER: those with AH send an advert too. After a partition they reject the other
+    /// group until that has learned their sequence numbers, and would have their turn too late.
+    pub(crate) fn tell_sequence_numbers(&mut self, id: RouterId) {
+        for member in self.unit(id) {
+            let router = &self.routers[member];
+            let is_master = router.state == State::Master && router.yielding.is_none();
+            if is_master && matches!(router.config.auth, Auth::Ah(_)) && self.may_answer(member) {
+                self.advertise(member);
+            }
+        }
     }
 
     fn step(&self, id: RouterId) -> Duration {

@@ -6,12 +6,12 @@ use std::num::NonZeroU8;
 use std::time::Duration;
 
 use support::lan::Lan;
-use support::{address, ms, router, unicast};
+use support::{address, ms, router, router_at, unicast};
 use vrrp::State::{Backup, Master};
 use vrrp::{
-    AntiReplay, Auth, Config, Datagram, Engine, EventKind, Family, HmacConfig, HmacKey, HmacMode,
-    Input, InterfaceId, Now, Output, Rejection, RouterConfig, SavedRouter, Secret, State, Time,
-    Transmit, Version,
+    AntiReplay, Auth, Config, Datagram, Engine, EventKind, Family, GroupConfig, HmacConfig,
+    HmacKey, HmacMode, Input, InterfaceId, Now, Output, Rejection, RouterConfig, SavedRouter,
+    Secret, State, Time, Transmit, Version,
 };
 
 const V: &str = "V";
@@ -384,4 +384,46 @@ fn secrets_do_not_show() {
         engine.config(engine.find(V).unwrap()).unwrap().source,
         Some(address(0, 0, Family::V4))
     );
+}
+
+/// Each wins on one link. The members advertise at other moments, and their numbers have drifted apart.
+#[test]
+fn groups_with_ah_that_meet_after_a_partition_do_not_both_give_way() {
+    let members = ["A", "B"];
+    let config = |node| {
+        let member = |segment: usize| {
+            let mut it = router_at(
+                members[segment],
+                node,
+                segment,
+                51 + segment as u8,
+                Version::V2,
+                Family::V4,
+                100,
+            );
+            it.auth = Auth::Ah(Secret::new("secret"));
+            it.advert_interval = ms([2000, 1000][segment]);
+            it
+        };
+        let group = GroupConfig {
+            name: "G".into(),
+            members: members.map(String::from).into(),
+            tracks: Vec::new(),
+        };
+        Config { routers: vec![member(0), member(1)], groups: vec![group], ..Config::default() }
+    };
+    for seed in 0..400 {
+        let mut lan = Lan::new(vec![config(0), config(1)], 2, seed);
+        for node in 0..2 {
+            lan.boot(node);
+            lan.run(ms(20_000));
+        }
+        lan.faults.iter_mut().for_each(|it| it.cell[1] = 1);
+        lan.pause(1, ms(seed % 16 * 1000));
+        lan.run(ms(30_000 + seed * 5));
+        assert_eq!(lan.holders("A"), [0, 1]);
+        lan.faults.iter_mut().for_each(|it| it.cell[1] = 0);
+        assert!(!lan.run_until(ms(10_000), |lan| lan.holders("A").is_empty()), "seed {seed}");
+        assert_eq!(lan.holders("A").len(), 1, "seed {seed}");
+    }
 }
