@@ -28,21 +28,34 @@ pub(super) fn wanted<'a>(
         return HashSet::new();
     }
     let [known, routes] = [before, now].map(|it| lines(it).collect::<Vec<_>>());
-    // Whom no line takes any more goes on to the lines below, and at last to `default_backend`.
-    let taken: HashSet<_> = routes.iter().map(|route| (route.from, route.whom)).collect();
-    let (mut narrowed, mut unchanged) = (HashSet::new(), HashSet::new());
-    for route in &known {
-        if !taken.contains(&(route.from, route.whom)) {
-            narrowed.insert(route.from);
-        }
-        if !narrowed.contains(&route.from) {
-            unchanged.insert(route);
-        }
-    }
+    let mut unchanged = undisturbed(&known, &routes);
     let [known_entries, entries] = [before, now].map(|it| entries(it, weak));
     unchanged.extend(&known_entries);
     let changed = routes.iter().chain(&entries).filter(|route| !unchanged.contains(route));
     changed.map(|route| route.to).filter(|to| weak.contains(to)).collect()
+}
+
+/// The lines `before` that get no clients from those above them. Whom an edited line no longer takes is expected at
+/// `default_backend`; those of a removed one, such as an apology for all sites, at each line below it.
+fn undisturbed<'a, 'b>(before: &'b [Route<'a>], now: &[Route<'a>]) -> HashSet<&'b Route<'a>> {
+    let taken: HashSet<_> = now.iter().map(|line| (line.from, line.whom)).collect();
+    let known: HashSet<_> = before.iter().collect();
+    let new = now.iter().filter(|line| !known.contains(line));
+    let edited: HashSet<_> = new.map(|line| (line.from, line.to)).collect();
+    let (mut narrowed, mut uncovered, mut lines) = (HashSet::new(), HashSet::new(), HashSet::new());
+    for line in before {
+        if !taken.contains(&(line.from, line.whom)) {
+            narrowed.insert(line.from);
+            if !edited.contains(&(line.from, line.to)) {
+                uncovered.insert(line.from);
+            }
+        }
+        let disturbed = if line.whom.is_none() { &narrowed } else { &uncovered };
+        if !disturbed.contains(&line.from) {
+            lines.insert(line);
+        }
+    }
+    lines
 }
 
 fn fronts(config: &Config) -> impl Iterator<Item = &Proxy> {
