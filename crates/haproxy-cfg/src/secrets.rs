@@ -128,7 +128,7 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
                 hidden.extend(assigned(line, action, next(2)));
             }
             text if let Some(action) = setter_of_secret(text) => {
-                hidden.extend(assigned(line, action, next(1)))
+                hidden.extend(assigned(line, action, next(1)));
             }
             // `tcp-check send AUTH\ PASSWORD\r\n`
             "send" | "send-lf" if begins_login(name) => {

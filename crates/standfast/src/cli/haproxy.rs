@@ -119,6 +119,8 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
             }
             "-" => options.files.extend(args.by_ref().map(PathBuf::from)),
             _ if word.starts_with("dK") => return Ok(Action::Keywords),
+            // Traces are HAProxy's own. The next word may say which.
+            "dt" => _ = args.next_if(|next| !next.starts_with('-')),
             // Switches for HAProxy's implementation: memory, pollers, splicing, resolver, traces.
             _ if has_no_effect(word) => {}
             // With a letter that HAProxy does not know, as in `-ds`, it is `-d`.
@@ -173,7 +175,7 @@ mod tests {
 
     #[test]
     fn what_units_and_test_tools_write_is_read() {
-        let line = "-Ws -f a.cfg -f dir -p /run/x.pid -S /run/m.sock -dM -m 100 -sf 12 13 -x s \
+        let line = "-Ws -f a.cfg -f dir -p /run/x.pid -S /run/m.sock -dM -dt h1:error -m 100 -sf 12 13 -x s \
              --keepalived-conf k.conf -- b c";
         let Ok(Action::Run(options)) = read(line) else { panic!("not a run") };
         assert_eq!(options.files, ["a.cfg", "dir", "b", "c"].map(PathBuf::from));
