@@ -342,7 +342,8 @@ impl Session {
             if let Some(slot) = slot.as_ref().filter(|_| !is_shared) {
                 slot.report(Duration::ZERO, true);
             }
-            if is_last {
+            // Clients mostly choose the name, and another try would ask for the same.
+            if is_last || matches!(why, NoLink::Handshake(crate::tls::SNI_MISMATCH, _)) {
                 count_try(back, server.map(Arc::as_ref), |counters| &counters.connect_errors);
                 if let NoLink::Handshake(error, tls_error) = why {
                     let failed = Connection { error, tls_error, ..Connection::default() };

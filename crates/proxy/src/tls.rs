@@ -172,11 +172,14 @@ pub(crate) fn failure(error: &io::Error) -> (u8, u32) {
     (34, OPENSSL | reason)
 }
 
+/// `bc_err`: the certificate of a server lacks the name that it was asked for.
+pub(crate) const SNI_MISMATCH: u8 = 33;
+
 /// Likewise with a server, if TLS found something wrong. `named`: the server was asked for a name.
 pub(crate) fn server_failure(error: &io::Error, named: bool) -> Option<(u8, u32)> {
     use rustls::CertificateError::NotValidForName;
     let number = match error.get_ref()?.downcast_ref::<Error>()? {
-        Error::InvalidCertificate(NotValidForName) if named => 33,
+        Error::InvalidCertificate(NotValidForName) if named => SNI_MISMATCH,
         Error::InvalidCertificate(NotValidForName) => 32,
         _ => 34,
     };
