@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::Environment;
-use crate::model::Config;
 use crate::model::check::ServerCheck;
 use crate::model::proxy::ServerState;
 use crate::model::server::Server;
+use crate::model::{Config, Proxy};
 
 /// Addresses in all files that were asked for.
 #[derive(Debug, Default)]
@@ -172,6 +172,26 @@ pub(crate) fn restore_checks(config: &mut Config) {
     }
     for (at, place, check) in moved {
         Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]).check = check;
+    }
+}
+
+/// What the next worker has to know of `publish backend` and `unpublish backend`. To [`States`] it is a comment.
+#[must_use]
+pub fn publication_line(proxy: &Proxy) -> Option<String> {
+    let order = if proxy.is_unpublished { "unpublish" } else { "publish" };
+    proxy.is_publication_ordered.then(|| format!("#{order} {}\n", proxy.name))
+}
+
+/// Follows each [`publication_line`] of the worker before: the servers of a backend that it passed over may be in maintenance.
+pub fn restore_publication(config: &mut Config, states: &str) {
+    for line in states.lines() {
+        let Some((order @ ("#publish" | "#unpublish"), name)) = line.split_once(' ') else {
+            continue;
+        };
+        let mut backends = config.proxies.iter_mut().filter(|it| it.kind.is_backend());
+        if let Some(proxy) = backends.find(|it| &*it.name == name).map(Arc::make_mut) {
+            (proxy.is_unpublished, proxy.is_publication_ordered) = (order == "#unpublish", true);
+        }
     }
 }
 

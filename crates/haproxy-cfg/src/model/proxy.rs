@@ -40,6 +40,8 @@ pub struct Proxy {
     pub is_shut_down: bool,
     /// `be-unpublished`, `unpublish backend`: lines that lead to it are passed over.
     pub is_unpublished: bool,
+    /// An operator has decided that, and not the file.
+    pub is_publication_ordered: bool,
     /// `description`
     pub description: Option<String>,
     /// `timeout …`

@@ -11,7 +11,7 @@ pub(super) fn publish(call: &Call<'_>, on: bool) -> Answer {
     if on && call.world.backend(call.word(0)).is_some_and(|it| it.config.disabled) {
         return Err("No effect on a disabled backend.\n".to_owned());
     }
-    change(call, |proxy| proxy.is_unpublished = !on)?;
+    change(call, |proxy| (proxy.is_unpublished, proxy.is_publication_ordered) = (!on, true))?;
     Ok(if on { "Backend published.\n" } else { "Backend unpublished.\n" }.to_owned())
 }
 

@@ -242,6 +242,7 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
 pub(crate) fn states(world: &World) -> String {
     let mut out = format!("1\n{STATE_HEADER} configured own configured_port ordered_ssl backup\n");
     for proxy in &world.proxies {
+        out.extend(haproxy_cfg::publication_line(&proxy.config));
         for (place, server) in proxy.servers.iter().enumerate() {
             let seat = PoolView::of_server(proxy, place);
             // An offset would look like a port that was ordered.
