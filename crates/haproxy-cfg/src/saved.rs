@@ -183,8 +183,8 @@ pub fn publication_line(proxy: &Proxy) -> Option<String> {
 }
 
 /// Follows each [`publication_line`] of the worker before: the servers of a backend that it passed over may be in maintenance.
-pub fn restore_publication(config: &mut Config, states: &str) {
-    for line in states.lines() {
+pub fn restore_publication(config: &mut Config, states: Option<&str>) {
+    for line in states.unwrap_or_default().lines() {
         let Some((order @ ("#publish" | "#unpublish"), name)) = line.split_once(' ') else {
             continue;
         };

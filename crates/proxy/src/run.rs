@@ -112,10 +112,7 @@ impl Proxy {
         process.allow(options.maxconn.max(1));
         process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
         haproxy_cfg::restore_tls(&mut config, options.states.as_deref());
-        haproxy_cfg::restore_publication(
-            &mut config,
-            options.states.as_deref().unwrap_or_default(),
-        );
+        haproxy_cfg::restore_publication(&mut config, options.states.as_deref());
         let config = Arc::new(config);
         let openings = openings(&config, &listeners, &process.sockets).map_err(StartError)?;
         let world = Arc::new(World::new(Arc::clone(&config), Arc::clone(&process), None, 1));
