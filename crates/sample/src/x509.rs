@@ -174,20 +174,24 @@ pub fn numbers(der: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((first, expect(rest, 2)?.0))
 }
 
-/// The first block of this name in a PEM file, as DER. `None`: there is none.
+/// The first block of this name in a PEM file, as DER. `None`: there is none, or it is damaged.
 pub fn block(pem: &[u8], name: &str) -> Option<Vec<u8>> {
-    blocks(pem, name).into_iter().next()
+    decode_blocks(&String::from_utf8_lossy(pem), name).next()?
 }
 
-/// All blocks of this name in a PEM file, as DER, up to the first that is damaged.
+/// All blocks of this name in a PEM file, as DER. Damaged ones are left out.
 pub fn blocks(pem: &[u8], name: &str) -> Vec<Vec<u8>> {
-    let decode = |rest: &str| {
+    decode_blocks(&String::from_utf8_lossy(pem), name).flatten().collect()
+}
+
+/// `None` stands for a damaged block.
+fn decode_blocks(pem: &str, name: &str) -> impl Iterator<Item = Option<Vec<u8>>> {
+    let all = pem.split("-----BEGIN ").skip(1);
+    all.filter_map(move |it| it.strip_prefix(name)?.strip_prefix("-----")).map(|rest| {
         let (digits, _) = rest.split_once("-----END")?;
         let digits: Vec<u8> = digits.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
         from_base64(&digits, STANDARD)
-    };
-    let text = String::from_utf8_lossy(pem);
-    text.split(&format!("-----BEGIN {name}-----")).skip(1).map_while(decode).collect()
+    })
 }
 
 /// Seconds since 1970 of `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ`.
@@ -577,6 +581,14 @@ pub fn is_trusted_for(der: &[u8], purpose: Purpose) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_damaged_block_hides_no_other() {
+        let pem =
+            b"-----BEGIN A-----\n!\n-----END A-----\n-----BEGIN A-----\nYWJj\n-----END A-----\n";
+        assert_eq!(blocks(pem, "A"), [b"abc"]);
+        assert_eq!(block(pem, "A"), None);
+    }
 
     #[test]
     fn serial_numbers_have_no_sign() {
