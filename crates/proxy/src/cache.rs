@@ -114,8 +114,8 @@ impl Cache {
         Self { settings, room: Arc::new(room), shelf: Mutex::default() }
     }
 
-    fn find(&self, key: &Key, accepts: Option<Accepts>) -> Option<Arc<Object>> {
-        lock(&self.shelf).find(key, accepts, clock::passed())
+    fn find(&self, key: &Key, accepts: Option<Accepts>, way: Option<&Way>) -> Option<Arc<Object>> {
+        lock(&self.shelf).find(key, accepts, way, clock::passed())
     }
 
     fn forget(&self, key: &Key) {
@@ -148,6 +148,7 @@ impl Cache {
         self: &Arc<Self>,
         key: Key,
         accepts: Option<Accepts>,
+        way: Option<Way>,
         response: &Head,
         now: u64,
     ) -> Option<Copying> {
@@ -155,12 +156,13 @@ impl Cache {
         let Life { age, left } = policy::life(response, longest, now, keeps_more)?;
         let variant = Variant::of(response, accepts).filter(|it| keeps_more || !it.has_origin())?;
         let came = clock::passed();
-        let number = lock(&self.shelf).expect(key, variant, came, self.settings.variants)?;
+        let number =
+            lock(&self.shelf).expect(key, variant, way.as_ref(), came, self.settings.variants)?;
         let mut head = response.clone();
         head.remove(b"age");
         let object = Object {
             modified: policy::modified(&head, now),
-            way: None,
+            way: way.map(Box::new),
             head,
             body: Vec::new(),
             framing: Framing::None,
@@ -203,14 +205,6 @@ impl Copying {
             object.framing = framing;
         }
         self.make_room(length);
-    }
-
-    /// With a way, it will answer only requests that take it too.
-    fn fetched_by(mut self, way: Option<Way>) -> Self {
-        if let Some(object) = &mut self.object {
-            object.way = way.map(Box::new);
-        }
-        self
     }
 
     /// Sees to it that so many more bytes have room, or gives up.

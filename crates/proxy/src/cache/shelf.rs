@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::policy::Key;
 use super::variant::{Accepts, Variant};
+use super::way::Way;
 use super::{Cache, Object};
 use crate::clock::{self, Millis};
 
@@ -31,17 +32,19 @@ impl Shelf {
         self.last
     }
 
-    /// An object that this client can have.
+    /// An object that this client can have, and that was fetched by this way.
     pub(super) fn find(
         &mut self,
         key: &Key,
         accepts: Option<Accepts>,
+        way: Option<&Way>,
         now: Millis,
     ) -> Option<Arc<Object>> {
         self.drop_where(key, |object| object.until <= now);
         let next = self.next();
         let objects = self.objects.get_mut(key)?;
-        let (turn, object) = objects.iter_mut().find(|(_, object)| object.variant.fits(accepts))?;
+        let fits = |object: &Object| object.variant.fits(accepts) && object.way.as_deref() == way;
+        let (turn, object) = objects.iter_mut().find(|(_, object)| fits(object))?;
         self.turns.remove(turn);
         self.turns.insert(next, *key);
         *turn = next;
@@ -67,16 +70,17 @@ impl Shelf {
         &mut self,
         key: Key,
         variant: Variant,
+        way: Option<&Way>,
         now: Millis,
         most: usize,
     ) -> Option<u64> {
         let number = self.next();
-        let stays = |object: &Object| object.until > now && !replaces(variant, object.variant);
+        let stays = |object: &Object| object.until > now && !is_replaced(object, variant, way);
         let objects = self.objects.get(&key).into_iter().flatten();
         let others = objects.filter(|(_, object)| stays(object)).count();
         let expected = self.expected.entry(key).or_default();
         let wanted = others + expected.len() < most
-            && !expected.iter().any(|(other, _)| replaces(variant, *other));
+            && !expected.iter().any(|(other, _)| overlap(variant, *other));
         if wanted {
             expected.push((variant, number));
         } else if expected.is_empty() {
@@ -101,7 +105,9 @@ impl Shelf {
     /// Puts a whole object there, unless its URL was changed since it began to come.
     pub(super) fn put(&mut self, key: Key, number: u64, object: Arc<Object>) {
         if self.expect_no_more(&key, number) {
-            self.drop_where(&key, |other| replaces(object.variant, other.variant));
+            self.drop_where(&key, |other| {
+                is_replaced(other, object.variant, object.way.as_deref())
+            });
             let turn = self.next();
             self.turns.insert(turn, key);
             self.objects.entry(key).or_default().push((turn, object));
@@ -171,7 +177,11 @@ impl Shelf {
     }
 }
 
-/// Whether a new response takes the place of another one of the same URL.
-fn replaces(new: Variant, old: Variant) -> bool {
+/// Whether a new response takes the place of another one of the same URL. Each way past `auth-request` keeps its own.
+fn is_replaced(old: &Object, variant: Variant, way: Option<&Way>) -> bool {
+    overlap(variant, old.variant) && way.zip(old.way.as_deref()).is_none_or(|(new, old)| new == old)
+}
+
+fn overlap(new: Variant, old: Variant) -> bool {
     new == old || new.is_for_all() || old.is_for_all()
 }

@@ -34,7 +34,7 @@ fn response(fields: &[(&str, &str)]) -> Head {
 
 /// Begins to copy a response for a URL.
 fn copy(cache: &Arc<Cache>, url: &str) -> Option<Copying> {
-    cache.copy(digest(&[url.as_bytes()]), None, &response(&[]), NOW)
+    cache.copy(digest(&[url.as_bytes()]), None, None, &response(&[]), NOW)
 }
 
 /// Puts a response with so many bytes there.
@@ -46,7 +46,7 @@ fn put(cache: &Arc<Cache>, url: &str, length: usize) {
 }
 
 fn find(cache: &Cache, url: &str) -> Option<Arc<Object>> {
-    cache.find(&digest(&[url.as_bytes()]), None)
+    cache.find(&digest(&[url.as_bytes()]), None, None)
 }
 
 fn taken(cache: &Cache) -> usize {
@@ -154,13 +154,13 @@ fn a_url_has_so_many_variants_and_no_more() {
     let key = digest(&[b"a"]);
     let put = |referer| {
         let response = response(&[("vary", "referer")]);
-        let copying = cache.copy(key, accepts(referer), &response, NOW);
+        let copying = cache.copy(key, accepts(referer), None, &response, NOW);
         copying.map(Copying::finish).is_some()
     };
     assert_eq!(["1", "2", "3", "2"].map(put), [true, true, false, true]);
-    let found = |referer| cache.find(&key, accepts(referer)).is_some();
+    let found = |referer| cache.find(&key, accepts(referer), None).is_some();
     assert_eq!(["1", "2", "3"].map(found), [true, true, false]);
     // One that is for everybody takes the place of all.
-    cache.copy(key, accepts("1"), &response(&[]), NOW).unwrap().finish();
+    cache.copy(key, accepts("1"), None, &response(&[]), NOW).unwrap().finish();
     assert!(found("3"));
 }

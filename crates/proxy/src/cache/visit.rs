@@ -34,8 +34,8 @@ pub(crate) struct Visit {
     purpose: Purpose,
     /// The answer.
     found: Option<Found>,
-    /// An answer from behind `auth-request`, until the request's [`Way`] is known.
-    guarded: Option<Found>,
+    /// Caches that may have an answer from behind `auth-request`. They are asked when the request's [`Way`] is known.
+    guarded: Vec<(Arc<Cache>, Option<Accepts>)>,
     /// What is to be copied of the response.
     copies: Vec<Copying>,
 }
@@ -57,7 +57,7 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
     let request = &txn.request;
     let (key, site) = (policy::key(request), site(txn));
     let accepts = cache.settings.varies.then(|| Accepts::of(request));
-    let (mut found, mut guarded) = (None, None);
+    let (mut found, mut guarded) = (None, Vec::new());
     if matches!(purpose, Purpose::Read { answer: true, .. }) {
         // What another cache has for the same request still counts.
         if let Some(before) = before.filter(|it| it.key == key) {
@@ -65,12 +65,12 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
         }
         let [lookups, hits] = counters(txn);
         count(lookups);
-        match cache.find(&key, accepts) {
-            Some(object) if object.way.is_some() => guarded = Some((Arc::clone(cache), object)),
+        match cache.find(&key, accepts, None) {
             Some(object) => {
                 count(hits);
                 found = Some((Arc::clone(cache), object));
             }
+            None if site.is_some() => guarded.push((Arc::clone(cache), accepts)),
             None => {}
         }
     }
@@ -94,24 +94,25 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
         // `set-status 200` does not make a page for everybody of a 304, a 401 or a 503.
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
-            let copy = cache.copy(visit.key, visit.accepts, &txn.response, now);
-            visit.copies.extend(copy.map(|copy| copy.fetched_by(way)));
+            visit.copies.extend(cache.copy(visit.key, visit.accepts, way, &txn.response, now));
         }
         _ => {}
     }
 }
 
 impl Transaction {
-    /// The rules of a proxy have run, and the request would go to `backend`. A guarded page that they have found becomes the
+    /// The rules of a proxy have run, and the request would go to `backend`. A guarded page in one of their caches becomes the
     /// answer if it came the same way.
     pub(crate) fn admit_to_cache(&mut self, backend: &Proxy) {
-        let Some(mut visit) = self.visit.take() else { return };
-        if let Some((cache, object)) = visit.guarded.take()
-            && object.way.as_deref() == Way::of(self, visit.site, backend).as_ref()
-        {
+        let Some(mut visit) = self.visit.take_if(|it| !it.guarded.is_empty()) else { return };
+        let way = Way::of(self, visit.site, backend);
+        let found = visit.guarded.drain(..).rev().find_map(|(cache, accepts)| {
+            cache.find(&visit.key, accepts, way.as_ref()).map(|object| (cache, object))
+        });
+        if found.is_some() {
             let [_, hits] = counters(self);
             count(hits);
-            visit.found = Some((cache, object));
+            visit.found = found;
         }
         self.visit = Some(visit);
     }
