@@ -592,8 +592,9 @@ impl ServerCertVerifier for Verifier {
             Some(name) => match IpAddr::from_str(name).ok() {
                 // Addresses stand among the alternative names by themselves.
                 Some(address) if !address.is_unspecified() => {
-                    let parsed = ParsedCertificate::try_from(end_entity)?;
-                    verify_server_name(&parsed, &address.into())?;
+                    ParsedCertificate::try_from(end_entity)
+                        .and_then(|parsed| verify_server_name(&parsed, &address.into()))
+                        .map_err(|_| CertificateError::NotValidForName)?;
                     Ok(ServerCertVerified::assertion())
                 }
                 _ => Err(CertificateError::NotValidForName.into()),
