@@ -362,7 +362,9 @@ fn place(
         (Host::AsAsked, None) => asked.ok_or_else(missing)?.ip(),
         (_, Some(now)) if now.ip().is_unspecified() => asked.ok_or_else(missing)?.ip(),
         (_, Some(now)) => now.ip(),
-        (Host::Ip(ip) | Host::Name(_, Some(ip)), None) => *ip,
+        (Host::Ip(ip), None) => *ip,
+        // Only for `dispatch`. Where a server was at the start, another machine may be by now.
+        (Host::Name(_, Some(ip)), None) if server.is_none() => *ip,
         _ => return Err(missing()),
     };
     let port = match address.port {
