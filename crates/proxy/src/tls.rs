@@ -377,11 +377,12 @@ fn openssl_name(suite: &str) -> String {
 // ---- towards servers --------------------------------------------------------------------------------
 
 /// What a `server` line with `ssl` does.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Connector {
     config: Arc<ClientConfig>,
     /// Those that `config` goes on with: the library does not let us at them.
     sessions: Arc<ClientSessionMemoryCache>,
+    verifier: Arc<Verifier>,
 }
 
 impl Connector {
@@ -394,7 +395,7 @@ impl Connector {
     pub(crate) fn offering(&self, alpn: Vec<Vec<u8>>) -> Arc<Self> {
         let mut config = ClientConfig::clone(&self.config);
         config.alpn_protocols = alpn;
-        Arc::new(Self { config: Arc::new(config), sessions: Arc::clone(&self.sessions) })
+        Arc::new(Self { config: Arc::new(config), ..self.clone() })
     }
 
     /// A handshake has failed, so the next one is a whole one. Some servers break off where they cannot go on with
@@ -411,11 +412,12 @@ impl Connector {
 /// A certificate, key or list cannot be used; the text says which.
 pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
     let (provider, versions) = cipher::allowed(&tls.versions)?;
+    let verifier = Arc::new(Verifier::new(tls)?);
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)
         .map_err(|error| error.to_string())?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier::new(tls)?));
+        .with_custom_certificate_verifier(Arc::clone(&verifier) as _);
     let mut config = match &tls.certificate {
         None => builder.with_no_client_auth(),
         Some(own) => {
@@ -433,7 +435,7 @@ pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
         (false, true) => usual.tls12_resumption(Tls12Resumption::SessionIdOnly),
         (false, false) => usual,
     };
-    Ok(Arc::new(Connector { config: Arc::new(config), sessions }))
+    Ok(Arc::new(Connector { config: Arc::new(config), sessions, verifier }))
 }
 
 /// Our certificate, whatever the server says it wants.
@@ -455,12 +457,15 @@ fn unnamed() -> ServerName<'static> {
     IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()
 }
 
+/// See [`server_name`].
+const NO_HOST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+
 /// A server's name for rustls. What cannot be the name of a host, such as `example.com:8443`, becomes an
 /// address that no certificate has.
 pub(crate) fn server_name(name: Option<&str>) -> ServerName<'static> {
     let Some(name) = name else { return unnamed() };
     let known = ServerName::try_from(name.to_owned()).ok().filter(|known| *known != unnamed());
-    known.unwrap_or_else(|| IpAddr::V4(Ipv4Addr::BROADCAST).into())
+    known.unwrap_or_else(|| NO_HOST.into())
 }
 
 /// Does the handshake with a server. `name`: what it is to be called by (SNI).
@@ -477,7 +482,17 @@ pub async fn connect(
     if let Some(secrets) = &secrets {
         Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
     }
-    let made = TlsConnector::from(config).connect(server_name(name), socket).await;
+    let mut called = server_name(name);
+    if called == ServerName::from(NO_HOST) && connector.verifier.trusted.is_some() {
+        // A certificate may have it all the same: `*.example.com`. No session of another name may stand for that.
+        let host = name.map(str::to_owned);
+        let verifier = Verifier { host, ..Verifier::clone(&connector.verifier) };
+        let config = Arc::make_mut(&mut config);
+        config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        config.resumption = Resumption::disabled();
+        called = unnamed();
+    }
+    let made = TlsConnector::from(config).connect(called, socket).await;
     let mut stream = made.inspect_err(|_| connector.forget(&server_name(name)))?;
     let heard = stream.get_mut().0.heard();
     let mut tls = txn(stream.get_ref().1);
@@ -531,7 +546,7 @@ impl Trusted {
 
 /// Judges a server's certificate as HAProxy does: it must be for the name that the server is called by or,
 /// without one, for that of `verifyhost`; without both any name is good.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Verifier {
     /// `None`: everybody is good.
     trusted: Option<Arc<Trusted>>,
