@@ -66,6 +66,16 @@ impl Engine {
             self.arm(id, Timer::MasterDown, Some(now + skew));
             return;
         }
+        if let Some(lead) = self.master_of_unit(id) {
+            // We have joined a group that is MASTER. To follow another node would leave it split, so this is decided
+            // as between two masters, whatever `nopreempt` and `preempt_delay` say.
+            let router = &self.routers[id];
+            if (advert.priority, Some(from)) <= (router.effective, router.source) {
+                self.discard_lower(id, advert, self.group_cause(lead));
+                return;
+            }
+            self.step_down(id, self.group_cause(id));
+        }
         match self.routers[id].preemption(from, advert.priority) {
             Some(cause) => {
                 if !self.preempt_delayed(id, from) {

@@ -40,6 +40,15 @@ impl Engine {
         unit
     }
 
+    /// A member of this router's group that is MASTER and has not resigned.
+    pub(crate) fn master_of_unit(&self, id: RouterId) -> Option<RouterId> {
+        let members = &self.groups[self.routers[id].group?].members;
+        members.iter().copied().find(|&member| {
+            let router = &self.routers[member];
+            router.state == State::Master && router.yielding.is_none()
+        })
+    }
+
     /// Whether a MASTER yields to an advert of a better one (`tie`: with the same priority, from a
     /// higher address).
     ///

@@ -233,7 +233,8 @@ impl Engine {
                 (state == State::Backup && other == State::Master)
                     || (state == State::Master && other == State::Backup)
             });
-            // A new router has just started to listen: it will follow its group.
+            // A new router has just started to listen: it will follow its group, or take it along
+            // to BACKUP if it hears a better master (`heard_as_backup`).
             let ran = |id: RouterId| self.routers[id].started_at < self.now.mono;
             if mixed && unit.iter().all(|&member| ran(member)) {
                 let lead = unit

@@ -241,3 +241,33 @@ fn a_fault_of_one_member_is_a_fault_of_all() {
     assert_eq!((lan.state(0, "A"), lan.state(0, "B")), (Master, Master));
     assert_eq!((lan.state(1, "A"), lan.state(1, "B")), (Backup, Backup));
 }
+
+/// Node 1 is the master of C, which is in no group there. It has the higher address.
+#[test]
+fn a_member_that_a_reload_adds_does_not_split_its_group() {
+    for preempt in [false, true] {
+        for (theirs, winner) in [(100, 0), (150, 1), (200, 1)] {
+            let added = |node: usize, priority: u8| {
+                let mut router = router_at("C", node, 0, 53, Version::V2, Family::V4, priority);
+                router.preempt = preempt;
+                router
+            };
+            let mut lan = group_with([[150, 150], [100, 100]], |router| router.preempt = preempt);
+            lan.nodes[1].config.routers.push(added(1, theirs));
+            let mut lan = settled(lan);
+            assert_eq!((lan.holders("A"), lan.holders("C")), (vec![0], vec![1]));
+            if winner == 0 {
+                lan.no_gap = vec!["A".into(), "B".into(), "C".into()];
+            }
+            let mut config = lan.nodes[0].config.clone();
+            config.routers.push(added(0, 150));
+            config.groups[0].members.push("C".into());
+            lan.input(0, Input::Reload(Box::new(config)));
+            lan.run(ms(10_000));
+            assert_eq!(lan.broken, None, "{preempt} {theirs}");
+            for name in ["A", "B", "C"] {
+                assert_eq!(lan.holders(name), [winner], "{name} {preempt} {theirs}");
+            }
+        }
+    }
+}
