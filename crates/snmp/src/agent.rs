@@ -282,6 +282,7 @@ impl Agent {
             self.act().await;
             self.session = Session::new(settings(&self.model), self.now());
         }
+        self.transitions.prune(&self.model);
         let early = std::mem::take(&mut self.early).into_iter();
         let early = early.filter(|(at, _)| at.elapsed() < WAITING.1).map(|(_, event)| event);
         self.hear(FAILOVER, early.collect());

@@ -192,3 +192,18 @@ fn traps_are_keepalived_s() {
     assert_eq!(new.name, Oid::from(rfc6527![0, 1]));
     assert_eq!(mib.farewell()[0].values[1].value, Value::Integer(5));
 }
+
+#[test]
+fn a_group_that_is_put_back_has_its_trap_again() {
+    let (whole, mut without_group, mut without_traps) = (model(), model(), model());
+    without_group.sync_groups.clear();
+    without_traps.global.snmp.traps = false;
+    let event = event("A", "transition", "BACKUP", "MASTER");
+    for (between, count) in [(&whole, 1), (&without_group, 2), (&without_traps, 2)] {
+        let mut transitions = Transitions::default();
+        assert_eq!(transitions.traps(&event, &whole).len(), 2);
+        transitions.prune(between);
+        transitions.prune(&whole);
+        assert_eq!(transitions.traps(&event, &whole).len(), count);
+    }
+}

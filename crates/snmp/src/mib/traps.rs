@@ -65,6 +65,15 @@ impl Transitions {
         instance.into_iter().chain(self.group_trap(name, state, model)).collect()
     }
 
+    /// After a reload: forgets the states that are no longer followed. They would be stale when their
+    /// routers and groups come back.
+    pub(crate) fn prune(&mut self, model: &Model) {
+        let is_wanted = model.global.snmp.traps && model.global.snmp.vrrp;
+        let is_group = |name: &str| model.sync_groups.iter().any(|it| it.name.text == name);
+        self.states.retain(|name, _| is_wanted && model.instance(name).is_some());
+        self.groups.retain(|name, _| is_wanted && is_group(name.as_str()));
+    }
+
     fn group_trap(&mut self, member: &str, state: State, model: &Model) -> Option<Trap> {
         let group = model.sync_group_of(member)?;
         let follows = |member: &Name| self.states.get(&**member) == Some(&state);
