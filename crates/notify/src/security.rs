@@ -352,7 +352,7 @@ pub fn resolve(
     });
     if let Some(walk) = &walk {
         findings.extend(walk.unexecutable(&runner));
-        if runner.uid == 0 {
+        if runner.is_privileged() {
             findings.extend(walk.weaknesses(policy));
         }
     }
@@ -360,7 +360,7 @@ pub fn resolve(
     let command = match (program, walk, words) {
         (Some(written), Some(walk), [name, args @ ..]) if !refused => {
             // Where links lead later has not been examined.
-            let may_follow = runner.uid != 0 || !policy.script_security;
+            let may_follow = !runner.is_privileged() || !policy.script_security;
             let followed = Policy { use_symlink_paths: true, ..policy.clone() };
             let is_safe = || walk.weaknesses(&followed).next().is_none();
             // A program that is started through a link with another name expects that name. A script gets it only
@@ -397,6 +397,13 @@ struct Runner {
     uid: u32,
     groups: Vec<u32>,
     run_as: Option<Credentials>,
+}
+
+impl Runner {
+    /// Whether it is root, or is given the group root, which is trusted to write root's scripts.
+    fn is_privileged(&self) -> bool {
+        self.uid == 0 || self.run_as.as_ref().is_some_and(|it| it.gid == 0)
+    }
 }
 
 fn runner(

@@ -224,6 +224,19 @@ fn other_users_scripts_need_not_be_roots() {
 }
 
 #[test]
+fn a_script_that_gets_the_group_root_must_be_safe() {
+    let mut fake = Fake::new();
+    fake.create_user("root", 0);
+    fake.add("/usr/bin/check", Kind::File, 65_534, 0o755);
+    let words = ["/usr/bin/check".to_owned()];
+    for (group, is_run) in [("nobody", true), ("root", false)] {
+        let user = UserName { user: Some("nobody".into()), group: Some(group.into()) };
+        let found = resolve(&words, Some(&user), &policy(), &fake);
+        assert_eq!(found.command.is_some(), is_run, "{group}");
+    }
+}
+
+#[test]
 fn root_group_and_sticky_directories_are_trusted() {
     let mut fake = Fake::new();
     fake.add("/tmp/check", Kind::File, 0, 0o775);
