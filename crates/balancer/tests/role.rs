@@ -586,6 +586,26 @@ fn servers_that_were_found_serve_until_their_checks_have_decided_the_quorum() {
 }
 
 #[test]
+fn a_weight_or_a_drain_does_not_remove_a_server_that_was_found_and_has_no_result_yet() {
+    let (a, b) = two();
+    let servers = [real_server(a, LATE_CHECK), real_server(b, LATE_CHECK)];
+    let text = virtual_server("alpha\n sorry_server 203.0.113.9 80", &[&servers[0], &servers[1]]);
+    let stage = Scene::after(&plain(), &text).start();
+    stage.kernel.lock().set_connections(VIP.parse().unwrap(), a, 2, 1, 0);
+    let order = |order, server| {
+        assert!(matches!(stage.server(order, "all", server), Reply::Done(_)));
+    };
+    order(ServerOrder::Weight { weight: Some(5) }, "all");
+    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    order(ServerOrder::Weight { weight: Some(0) }, "203.0.113.2");
+    stage.await_table(VIP, &[(a, 0), (b, 1)]);
+    order(ServerOrder::Drain { deadline_ms: None }, "203.0.113.2");
+    stage.await_table(VIP, &[(a, 0), (b, 1)]);
+    order(ServerOrder::Disable, "203.0.113.2");
+    stage.await_table(VIP, &[(b, 1)]);
+}
+
+#[test]
 fn fifo_lines_tell_servers_and_quorum_in_order() {
     use std::io::{BufRead as _, BufReader};
     let (socket, good) = listener();

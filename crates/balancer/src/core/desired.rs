@@ -101,13 +101,14 @@ impl Core {
             for server in &vs.servers {
                 // It starts down (`alpha`): what is there stays until its first result.
                 let undecided =
-                    server.is_undecided() || is_open && server.alive && server.order.is_none();
+                    server.may_get_clients() && (server.is_undecided() || is_open && server.alive);
                 let forwarding = vs.plan_of(server).settings.model.forwarding;
                 let place = destination(key, server.address, forwarding);
                 // Written for another port, and its twin has failed or was given less: that one decides.
                 let stands_in = place.filter(|it| it.port() != server.address.port());
                 let limit = stands_in.and_then(|it| limits.get(&it));
-                if server.alive && limit.is_some_and(|limit| *limit < share(vs, server)) {
+                let may_serve = server.alive || undecided;
+                if may_serve && limit.is_some_and(|limit| *limit < share(vs, server)) {
                     continue;
                 }
                 match vs.destination(server, active) {

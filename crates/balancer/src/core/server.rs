@@ -185,6 +185,8 @@ impl VirtualServer {
             Some(Ordered::Drained | Ordered::Disabled) => out.filter(|_| self.plan.may_leave()),
             // Open connections continue, even while the sorry server takes new ones.
             Some(Ordered::Draining { .. }) if server.alive => Some(0),
+            // It may have connections from the time of an earlier daemon.
+            Some(Ordered::Draining { .. } | Ordered::Weight(0)) if server.is_undecided() => Some(0),
             _ if !server.alive || sorry => out,
             _ => Some(server.weight(plan)),
         };
@@ -208,9 +210,14 @@ impl RealServer {
         self.order.as_ref().map(|order| order.order)
     }
 
-    /// Whether it is out only because it starts down (`alpha`), and has no result yet.
+    /// Whether it is down only because it starts down (`alpha`), and has no result yet.
     pub(super) fn is_undecided(&self) -> bool {
-        !self.alive && !self.told_down && self.order.is_none()
+        !self.alive && !self.told_down
+    }
+
+    /// Whether the operator lets it have new clients.
+    pub(super) fn may_get_clients(&self) -> bool {
+        matches!(self.ordered(), None | Some(Ordered::Weight(1..)))
     }
 
     /// Whether it waits for the end of its connections.
