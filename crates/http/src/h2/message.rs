@@ -143,7 +143,7 @@ fn place(fields: &Fields, head: &mut Head, skip_host: bool) -> Result<(), Flaw> 
     Ok(())
 }
 
-/// In the place of a key for WebSocket, which HTTP/2 has none of: who sends the request on writes one.
+/// In the place of a key for WebSocket, which HTTP/2 does not need: who sends the request on writes one.
 pub const NO_KEY: &[u8; 24] = b"AAAAAAAAAAAAAAAAAAAAAA==";
 
 /// Makes a head of a request. `ended`: there is no body.
@@ -210,7 +210,8 @@ pub(crate) fn request(
         }
         head.add(b"connection", b"upgrade");
         head.add(b"upgrade", protocol);
-        if protocol.eq_ignore_ascii_case(b"websocket") {
+        // Another proxy may have passed on the key of its client. Servers refuse two.
+        if protocol.eq_ignore_ascii_case(b"websocket") && !head.has(b"sec-websocket-key") {
             head.add(b"sec-websocket-key", NO_KEY);
         }
     }
@@ -269,11 +270,10 @@ fn framed(parsed: Parsed, ended: bool) -> Result<Parsed, Flaw> {
 
 /// Writes the fields of a response; `put` takes a name and its value.
 pub(crate) fn write_response(head: &Head, mut put: impl FnMut(&[u8], &[u8])) {
-    let upgraded = head.status() == 101;
-    let status = if upgraded { 200 } else { head.status() };
+    let status = if head.status() == 101 { 200 } else { head.status() };
     put(b":status", &h1::status_digits(status));
     for (name, value) in head.fields() {
-        if !(is_forbidden(name, value) || upgraded && name == b"sec-websocket-accept") {
+        if !is_forbidden(name, value) {
             // Rules may leave space around a value, which makes the message malformed (RFC 9113, section 8.2.1).
             put(name, list::trim(value));
         }
@@ -324,8 +324,7 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
         put(b":protocol", protocol);
     }
     for (name, value) in head.fields() {
-        let replaced = name == b"host" || protocol.is_some() && name == b"sec-websocket-key";
-        if !(is_forbidden(name, value) || replaced) {
+        if !(is_forbidden(name, value) || name == b"host") {
             put(name, list::trim(value));
         }
     }

@@ -1,5 +1,6 @@
 //! WebSocket begins in HTTP/1 with a key and an answer to it (RFC 6455, section 4), in HTTP/2 without
-//! both (RFC 8441): whoever stands between them makes the key, and judges or gives the answer.
+//! both (RFC 8441): whoever stands between them makes the key, and judges or gives the answer. Both still
+//! go on in HTTP/2: Envoy makes neither, and only passes them between its client and its server.
 
 use http::Head;
 
