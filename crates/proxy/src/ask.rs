@@ -182,6 +182,7 @@ impl Session {
                 return Err(end);
             }
         }
+        rest.is_delivered = true;
         let most = self.txn.world.config.global.tune.buffer;
         let may_retry = answers && attempts.left > 0 && !self.txn.overrides.no_retry;
         // A server of HTTP/2 may have had enough with the requests before this one.
@@ -304,6 +305,7 @@ impl Session {
                     || matches!(&link.side.stream, Stream::Http2(it) if it.has_failed());
                 drop((link, slot));
                 let silent = closed && !self.txn.first && (idempotent || !is_taken);
+                rest.is_delivered = !silent;
                 let end = self.failed(failed, silent, up.is_whole());
                 up.sieve.as_ref().and_then(|it| it.answer(&mut self.txn)).unwrap_or(end)
             };

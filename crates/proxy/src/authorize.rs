@@ -193,7 +193,7 @@ async fn judge(
     let mut own = Session::new(txn, nobody, timer, (None, None));
     own.own = links;
     let _session = Counted::begin(&back.back);
-    let mut rest = Rest::none();
+    let mut rest = Rest::default();
     // Their body may be empty, but its length is told (RFC 9110, section 8.6).
     if matches!(&*service.method, "POST" | "PUT" | "PATCH") {
         rest.body = Framing::Length(0);

@@ -42,8 +42,8 @@ use crate::state::{Counted, ProxyState, count};
 use crate::stream::Stream;
 use crate::transaction::{Rewriting, size};
 
-/// What is left to do for a request.
-#[derive(Debug)]
+/// What is left to do for a request. The default is for one without a body that nobody else waits for.
+#[derive(Debug, Default)]
 pub(crate) struct Rest {
     /// Of the request's body: not read yet.
     pub body: Framing,
@@ -59,21 +59,8 @@ pub(crate) struct Rest {
     pub gone: bool,
     /// It wants only the head of the answer, whatever the server is asked.
     pub head_only: bool,
-}
-
-impl Rest {
-    /// Of a request without a body that nobody else waits for.
-    pub(crate) fn none() -> Self {
-        Self {
-            body: Framing::None,
-            keep_alive: false,
-            expects: false,
-            upgrade: false,
-            unread: false,
-            gone: false,
-            head_only: false,
-        }
-    }
+    /// A server may have carried it out: the client must not be told to send it again.
+    pub is_delivered: bool,
 }
 
 impl Session {
@@ -186,6 +173,7 @@ impl Session {
             unread: false,
             gone: false,
             head_only: self.txn.request.method() == b"HEAD",
+            is_delivered: false,
         }
     }
 

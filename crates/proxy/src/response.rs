@@ -299,7 +299,7 @@ impl Session {
         let End::Answer(Some(body)) = self.own_rules(end) else {
             // A stream that just closes counts as refused, and its client sends again what a server has carried out.
             if let Stream::Http2(stream) = &self.client.stream
-                && self.txn.record.server_status != 0
+                && rest.is_delivered
             {
                 stream.fail();
             }
