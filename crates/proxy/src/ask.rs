@@ -396,6 +396,9 @@ impl Session {
                 }
             }
         } else {
+            if upgrade {
+                h2::websocket::restore_key(&mut self.txn.request);
+            }
             if framing == Framing::Chunked {
                 // The head may still have a length, if a server of HTTP/2 was asked before this one.
                 headers::frame(&mut self.txn.request, framing);

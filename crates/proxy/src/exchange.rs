@@ -10,6 +10,7 @@ use crate::ask::Asked;
 use crate::compress::{self, BodyCompressor};
 use crate::connect_spec::Protocol;
 use crate::flow::{Exchange, Flow, Remainder};
+use crate::h2::websocket;
 use crate::headers;
 use crate::link::{self, Held};
 use crate::meter::Meter;
@@ -114,6 +115,9 @@ impl Session {
             return Err(end);
         }
         let upgraded = parsed.upgrade;
+        if let Some(key) = &rest.websocket_key {
+            websocket::add_answer(&mut self.txn.response, key);
+        }
         // How the body goes on: filters may change its length.
         let sent = filter::framing(&self.txn, true, parsed.framing);
         let close = closes_client

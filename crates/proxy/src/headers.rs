@@ -62,11 +62,12 @@ pub(crate) fn to_client(head: &mut Head, keep_alive: bool, asked: Version, upgra
     }
 }
 
-/// A server that agrees to WebSocket without an answer to the client's key does not speak it. Clients judge the
-/// answer themselves, but those of HTTP/2 never see it.
+/// A server of HTTP/1 that agrees to WebSocket without an answer to the client's key does not speak it. Clients judge
+/// the answer themselves, but not those of HTTP/2.
 pub(crate) fn lacks_key(request: &Head, response: &Head) -> bool {
     let websocket = |value: &[u8]| value.eq_ignore_ascii_case(b"websocket");
     response.status() == 101
+        && response.version() < Version::Http2
         && request.get(b"upgrade").is_some_and(websocket)
         && match (response.get(b"sec-websocket-accept"), request.get(b"sec-websocket-key")) {
             (Some(answer), Some(key)) if request.version() >= Version::Http2 => {

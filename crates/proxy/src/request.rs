@@ -30,6 +30,7 @@ use crate::client_list::Served;
 use crate::clock::{self, Millis};
 use crate::cookie;
 use crate::flow::{Gone, Halt, unless_gone};
+use crate::h2::websocket;
 use crate::headers;
 use crate::phase::{Phase, boxed};
 use crate::rules::{self, Received, Verdict};
@@ -53,6 +54,8 @@ pub(crate) struct Rest {
     pub expects: bool,
     /// It asks for another protocol.
     pub upgrade: bool,
+    /// As it was before the rules.
+    pub websocket_key: Option<websocket::Key>,
     /// The client may still be sending what nobody wants to read.
     pub unread: bool,
     /// The client closed its connection before the body was complete.
@@ -170,6 +173,7 @@ impl Session {
             keep_alive: parsed.keep_alive && in_force && !self.is_stopping(),
             expects: parsed.expects_continue,
             upgrade: parsed.upgrade,
+            websocket_key: if parsed.upgrade { websocket::key_of(&self.txn.request) } else { None },
             unread: false,
             gone: false,
             head_only: self.txn.request.method() == b"HEAD",

@@ -204,9 +204,8 @@ pub(crate) fn answer(stream: &mut Stream, request: &Head, response: &mut Head) -
     }
     if status == 101 {
         response.set(b"upgrade", http::h2::protocol(request).unwrap_or_default());
-        if let Some(key) = request.get(b"sec-websocket-key") {
-            response.set(b"sec-websocket-accept", &websocket::answer(key));
-        }
+        // It may be the answer to a key of the next proxy's own. The client gets ours.
+        response.remove(b"sec-websocket-accept");
     }
     Some(parsed)
 }

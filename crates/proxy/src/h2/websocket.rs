@@ -2,12 +2,41 @@
 //! both (RFC 8441): whoever stands between them makes the key, and judges or gives the answer. Both still
 //! go on in HTTP/2: Envoy makes neither, and only passes them between its client and its server.
 
-use http::Head;
+use http::{Head, Version};
+
+/// 16 bytes in base64.
+pub(crate) type Key = [u8; 24];
+
+fn is_asked(request: &Head) -> bool {
+    http::h2::protocol(request).is_some_and(|name| name.eq_ignore_ascii_case(b"websocket"))
+}
 
 /// Gives a request of HTTP/2 for a WebSocket the key that a server of HTTP/1 wants.
 pub(crate) fn add_key(request: &mut Head) {
     if request.get(b"sec-websocket-key") == Some(http::h2::NO_KEY) {
         request.set(b"sec-websocket-key", &key());
+    }
+}
+
+/// Gives it another one if rules have removed that.
+pub(crate) fn restore_key(request: &mut Head) {
+    if request.version() >= Version::Http2
+        && is_asked(request)
+        && !request.has(b"sec-websocket-key")
+    {
+        request.add(b"sec-websocket-key", &key());
+    }
+}
+
+/// The key of a request for a WebSocket.
+pub(crate) fn key_of(request: &Head) -> Option<Key> {
+    request.get(b"sec-websocket-key").filter(|_| is_asked(request))?.try_into().ok()
+}
+
+/// Answers the client's key where the server speaks HTTP/2, or rules have removed its answer.
+pub(crate) fn add_answer(response: &mut Head, key: &Key) {
+    if response.status() == 101 && !response.has(b"sec-websocket-accept") {
+        response.add(b"sec-websocket-accept", &answer(key));
     }
 }
 
