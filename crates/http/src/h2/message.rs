@@ -313,10 +313,12 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
         put(b":scheme", scheme);
         put(b":path", path);
     }
-    let authority = if tunnel { authority } else { head.get(b"host").unwrap_or(authority) };
     // As in HAProxy, `Host` stays a field where the client has named a path alone: servers may look for it, and another
     // proxy would show its rules a whole URL in the place of that path.
     let is_field = absolute.is_none() && method != b"CONNECT" && head.version() != Version::Http3;
+    // Only a rule can add a second `Host`. As in HAProxy, that one becomes the authority.
+    let host = if is_field { head.get(b"host") } else { head.all(b"host").next_back() };
+    let authority = host.filter(|_| !tunnel).unwrap_or(authority);
     if !authority.is_empty() {
         put(if is_field { b"host" } else { b":authority" }, authority);
     }
