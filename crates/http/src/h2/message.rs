@@ -79,10 +79,10 @@ fn is_name(text: &[u8]) -> bool {
 
 /// A host with or without a port. No user, no list, nothing that could end it.
 fn is_authority(text: &[u8]) -> bool {
-    // Most of what a token may hold, and a little more.
+    // Most of what a token may hold, and a little more. Envoy may send the name of a cluster: `outbound|80||a.example`.
     let fits = |byte: u8| match byte {
         b'(' | b')' | b';' | b'=' | b':' | b'[' | b']' => true,
-        b'#' | b'^' | b'`' | b'|' => false,
+        b'#' | b'^' | b'`' => false,
         _ => h1::is_token(byte),
     };
     text.iter().all(|&byte| fits(byte))
