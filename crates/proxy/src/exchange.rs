@@ -207,13 +207,15 @@ impl Session {
             down.ahead = self.txn.world.config.global.tune.buffer;
         }
         // A last answer that is here as a whole shares its packet with the end of the connection.
-        let is_corked = !rest.keep_alive
-            && !upgraded
+        let is_last = !rest.keep_alive && !upgraded;
+        if is_last
             && up.is_whole()
             && down.brake.is_none()
             && down.sieve.is_none()
             && headers::is_complete(link.side.input.bytes(), parsed.framing)
-            && self.client.stream.cork();
+        {
+            self.client.stream.cork();
+        }
         let mut exchange =
             Exchange { client: &mut self.client, server: &mut link.side, up: &mut up, limits };
         let mut ended = exchange.finish(&mut down, &mut self.timer).await;
@@ -248,7 +250,8 @@ impl Session {
             ended =
                 Box::pin(remainder.deliver(&mut self.client, flows, limits, &mut self.timer)).await;
         }
-        if is_corked && ended.is_ok() {
+        // Also without a cork: the end must leave before a reset for bytes that the client sends just now.
+        if is_last && ended.is_ok() {
             self.client.stream.uncork();
         }
         if let Err(halt) = ended {

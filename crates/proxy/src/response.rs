@@ -342,7 +342,14 @@ impl Session {
         self.responded();
         self.txn.record.active = self.since_request();
         self.mark();
-        rest.keep_alive &= self.give(&out).await;
+        // A last one ends as that of a server does: bytes that the client has sent since must not cost its end.
+        let is_corked = !rest.keep_alive && self.client.stream.cork();
+        if !self.give(&out).await {
+            rest.keep_alive = false;
+        } else if is_corked {
+            self.client.stream.uncork();
+            rest.unread |= self.client.has_said_more().await;
+        }
         self.conclude(0, counted);
     }
 
