@@ -68,7 +68,7 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
     let all = config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled);
     Datum::list(all.map(|(place, proxy)| {
         let servers = proxy.servers.iter().map(|server| {
-            let about = table(vec![
+            table(vec![
                 ("name", (&*server.name).into()),
                 ("puid", server.id.to_string().into()),
                 ("proxy", (&*proxy.name).into()),
@@ -76,8 +76,7 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
                 ("added", server.added.into()),
                 ("tracked_proxy", server.track.as_ref().map(|(proxy, _)| &**proxy).into()),
                 ("tracked", server.track.as_ref().map(|(_, server)| &**server).into()),
-            ]);
-            (Datum::from(&*server.name), about)
+            ])
         });
         let listeners = listeners(place).into_iter().map(|name| {
             let about =
@@ -91,7 +90,7 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
             ("is_frontend", proxy.kind.is_frontend().into()),
             ("is_backend", proxy.kind.is_backend().into()),
             ("has_table", proxy.stick_table.is_some().into()),
-            ("servers", Datum::Table(servers.collect())),
+            ("servers", Datum::list(servers)),
             ("listeners", Datum::Table(listeners.collect())),
         ])
     }))

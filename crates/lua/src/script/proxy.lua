@@ -12,27 +12,48 @@ function StickTable:info() return call("table", "info", self.name) end
 function StickTable:lookup(key) return call("table", "lookup", self.name, key) end
 function StickTable:dump(filter) return call("table", "dump", self.name, filter) end
 
+-- The objects of a list by their names; with `flag`, those that have it. `pairs` keeps their order: scripts take the first
+-- server that is up, and backups stand last.
+local function by_name(list, flag)
+    local all, first, last, after = {}, nil, nil, {}
+    for _, it in ipairs(list) do
+        if not flag or it[flag] then
+            if not all[it.name] then
+                if last then after[last] = it.name else first = it.name end
+                last = it.name
+            end
+            all[it.name] = it
+        end
+    end
+    local function step(_, name)
+        repeat
+            if name then name = after[name] else name = first end
+        until not name or all[name]
+        return name, all[name]
+    end
+    return setmetatable(all, { __pairs = function() return step, all, nil end })
+end
+
 -- A reload makes other proxies: they are asked for anew when there is another configuration.
 local known
 
 local function proxies()
     local list, generation = call("proxies", known and known.generation)
     if not list then return known end
-    -- Other scripts may get their turn before it is complete.
-    local new = { generation = generation, proxies = {}, backends = {}, frontends = {} }
     for _, one in ipairs(list) do
-        for name, it in pairs(one.servers) do
-            one.servers[name] = server(it)
-        end
+        for _, it in ipairs(one.servers) do server(it) end
+        one.servers = by_name(one.servers)
         for name, it in pairs(one.listeners) do
             one.listeners[name] = listener(it)
         end
         one.stktable = one.has_table and stick_table { name = one.name } or nil
         proxy(one)
-        new.proxies[one.name] = one
-        if one.is_backend then new.backends[one.name] = one end
-        if one.is_frontend then new.frontends[one.name] = one end
     end
+    -- Other scripts may get their turn before it is complete.
+    local new = {
+        generation = generation,
+        proxies = by_name(list), backends = by_name(list, "is_backend"), frontends = by_name(list, "is_frontend"),
+    }
     known = new
     return new
 end
