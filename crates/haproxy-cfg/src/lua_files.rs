@@ -180,6 +180,9 @@ impl lua::Host for Loading<'_, '_> {
                 Some(_) => Ok(vec![Datum::Nil]),
             },
             "proxies" => Ok(vec![Datum::Nil]),
+            "written for" if let Some(config) = self.config => {
+                Ok(vec![config.global.written_for.is_at_least(&text(0)).into()])
+            }
             "statistics" if let Some(config) = self.config => {
                 Ok(vec![server(config, &text(0), &text(2)).unwrap_or_default()])
             }

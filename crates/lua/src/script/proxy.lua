@@ -128,10 +128,12 @@ function Server:get_weight() return self:get_stats().uweight end
 function Server:get_maxconn() return self:get_stats().slim or 0 end
 -- Always a text, and IPv6 without brackets: scripts make URLs of it, and take those apart.
 function Server:get_addr() return ((self:get_stats().addr or "<unknown>"):gsub("[%[%]]", "")) end
--- A number, as HAProxy says it.
+-- HAProxy 2.6 says it by a number, and for Lua 0 is true.
 function Server:is_draining()
     local stats = self:get_stats()
-    return (stats.uweight == 0 or (stats.status or ""):find("DRAIN", 1, true)) and 1 or 0
+    local drains = stats.uweight == 0 or (stats.status or ""):find("DRAIN", 1, true) ~= nil
+    if call("written for", "2.8") then return drains end
+    return drains and 1 or 0
 end
 function Server:set_weight(weight) return order("set", "server", id(self), "weight", weight) end
 function Server:set_maxconn(most) return order("set", "maxconn", "server", id(self), most) end

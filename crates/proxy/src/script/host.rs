@@ -116,6 +116,9 @@ impl Host for Stage<'_> {
                 Ok(Vec::new())
             }
             "environment" => Ok(vec![self.world.variable(&args.text(0)?).into()]),
+            "written for" => {
+                Ok(vec![self.world.config.global.written_for.is_at_least(&args.text(0)?).into()])
+            }
             "process variable" => {
                 let name = Name::parse(&args.text(0)?).filter(|it| it.scope == Scope::Process);
                 let value =
