@@ -172,3 +172,4 @@ end
 
 -- A script could not send the letters in the proxy's place, without events.
 function core.disable_legacy_mailers() end
+function core.use_native_mailers_config() end
