@@ -253,7 +253,9 @@ impl Session {
         let Some(payload) = self.payload(config, news, body) else { return };
         count(&engine.asked);
         let busy = Busy::begin(engine);
-        let deadline = began.saturating_add(clock::span(config.timeouts[2]));
+        let limit = config.timeouts[2]
+            .or_else(|| self.txn.world.backend(&config.backend)?.config.timeouts.server);
+        let deadline = began.saturating_add(clock::span(limit));
         let mut times = Times::default();
         let asking = ask(&self.txn, engine, &payload, &mut times);
         let answer = self.timer.within(deadline, asking).await.unwrap_or(Err(Code::TIME));
