@@ -202,6 +202,10 @@ pub(crate) fn engine(
         wrong(context, "no 'spoe-agent' section found".to_owned());
         return None;
     };
+    // Later versions pass over these lines. Each would leave requests unjudged.
+    if context.global.written_for.is_at_least("3.1") {
+        (engine.connection_rate, engine.error_rate) = (None, None);
+    }
     if log_global {
         engine.logs.targets.extend(context.global.logs.iter().cloned());
     }
