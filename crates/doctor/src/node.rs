@@ -17,8 +17,7 @@ use crate::watched::{Watched, watched};
 /// Names by which a proxy runs.
 const PROXIES: [&str; 3] = ["haproxy", "standfast", "standfast-proxy"];
 /// Goes with each proposal of `track_proxy`: the files are checked before a migration too.
-const OWN_ONLY: &str =
-    "`track_proxy` sees only Standfast's proxy: with HAProxy itself it means FAULT";
+const OWN_ONLY: &str = "`track_proxy` needs Standfast for both files: Keepalived ignores it, and with HAProxy itself it means FAULT";
 /// So many places are shown beside the first one.
 const MORE: usize = 3;
 

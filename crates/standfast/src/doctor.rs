@@ -48,6 +48,10 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
             .extend(["proxy", "certificates"].map(|it| (it, "haproxy.cfg has errors".to_owned())));
     }
     facts.daemon_answers = client::answers(&options.daemon.api());
+    if facts.original_daemon().is_some() {
+        let why = "Keepalived itself runs: journalctl -u keepalived";
+        facts.unseen.push(("state of virtual IPs", why.to_owned()));
+    }
     let problems = client::problems(&options.daemon.api()).unwrap_or_else(|error| {
         facts.unseen.push(("running daemon", error.to_string()));
         of_silence(&error).into_iter().collect()

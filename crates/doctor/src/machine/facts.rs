@@ -105,6 +105,14 @@ impl Facts {
         Some(of("all").unwrap_or(0).max(of(interface)?))
     }
 
+    /// A process of Keepalived itself, if our daemon does not run.
+    #[must_use]
+    pub fn original_daemon(&self) -> Option<&Program> {
+        let mut daemons = self.programs.iter().filter(|it| it.role == "keepalived");
+        let runs_ours = self.daemon_answers || daemons.clone().any(|it| it.is_ours);
+        daemons.next().filter(|_| !runs_ours)
+    }
+
     /// The interface of this name.
     #[must_use]
     pub fn interface(&self, name: &str) -> Option<&Interface> {

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use keepalived_conf::model::Tracks;
+
 use super::facts::Program;
 use super::{Complaint, Facts, Subject};
 
@@ -117,9 +119,27 @@ fn rival<'a>(subject: &Subject<'a>, first: &'a Program) -> Option<&'a Program> {
     shared.map(|(program, _)| program)
 }
 
+/// Keepalived runs with a file in which nothing but `track_proxy` looks at the proxy.
+fn untracked(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+    let relies =
+        |it: &Tracks| !it.proxies.is_empty() && it.scripts.is_empty() && it.processes.is_empty();
+    let original = subject.facts.original_daemon().and_then(|it| rival(subject, it));
+    if original.is_some() && subject.model.tracks().any(relies) {
+        found.push(
+            Complaint::error(
+                "track-proxy-ignored",
+                "the Keepalived that runs here ignores `track_proxy`",
+                "When the proxy dies, this node keeps the virtual IP, and clients are refused.",
+            )
+            .mend("as long as Keepalived runs: a vrrp_script with `pidof haproxy`"),
+        );
+    }
+}
+
 pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let facts = subject.facts;
     absent(facts, found);
+    untracked(subject, found);
     for (original, own) in SERVICES {
         without_file(facts, original, found);
         without_file(facts, own, found);

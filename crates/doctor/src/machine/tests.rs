@@ -262,6 +262,20 @@ fn track_proxy_needs_our_proxy() {
 }
 
 #[test]
+fn track_proxy_needs_our_daemon() {
+    let alone = VRRP.replace("priority 150", "track_proxy");
+    let tracked = VRRP.replace("priority 150", "track_proxy\n track_script {\n up\n }");
+    let both = format!("vrrp_script up {{\n script /bin/true\n}}\n{tracked}");
+    for (text, is_ours, is_told) in
+        [(&alone, false, true), (&alone, true, false), (&both, false, false)]
+    {
+        let programs = vec![Program { role: "keepalived", is_ours, ..Program::default() }];
+        let said = names(&Facts { programs, ..healthy() }, text, None);
+        assert_eq!(said.contains(&"track-proxy-ignored"), is_told);
+    }
+}
+
+#[test]
 fn two_daemons_for_one_task_are_an_error() {
     let program = |is_ours| Program { role: "keepalived", pid: 9, is_ours, ..Program::default() };
     assert_eq!(said(|it| it.programs = vec![program(true), program(false)]), ["both-run"]);
