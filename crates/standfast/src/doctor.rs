@@ -4,11 +4,13 @@
 mod expired;
 mod facts;
 mod system;
+mod variables;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 pub(crate) use system::{full_folders, idle_proxy_service, runs_original_proxy, runs_own_proxy};
+pub(crate) use variables::unloaded_variables;
 
 use console::problems::PROXY;
 use doctor::machine::{self, Complaint, Examination, Severity, Subject};

@@ -236,6 +236,10 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
     let proxy = proxy_of(node.proxy.as_ref().map(|it| &*it.path), running);
     let config = node.proxy.as_ref().and_then(|it| it.config.as_ref());
     if let Some(config) = config {
+        for name in crate::doctor::unloaded_variables(config) {
+            let what = format!("${name} stays empty or as it was: its new value needs a restart");
+            changes.push(Change::changed("the proxy", what).interrupts_if(true));
+        }
         let old = proxy.and_then(|proxy| {
             let of_it = configuration.proxies.iter().find(|it| it.pid == proxy.pid);
             of_it.map(|it| (proxy, it.files.as_slice()))

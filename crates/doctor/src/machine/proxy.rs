@@ -53,6 +53,17 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             );
         }
     }
+    if !subject.facts.unloaded_variables.is_empty() {
+        let names = subject.facts.unloaded_variables.join(", ");
+        found.push(
+            Complaint::warning(
+                "variables-not-loaded",
+                format!("the proxy runs without the present value of {names}"),
+                "A reload keeps the variables of the start: a new one is empty, also as a password. A restart ends all connections.",
+            )
+            .mend(format!("systemctl daemon-reload; systemctl restart {service}")),
+        );
+    }
     for folder in &subject.facts.missing_folders {
         found.push(
             Complaint::error(

@@ -276,6 +276,11 @@ fn track_proxy_needs_our_daemon() {
 }
 
 #[test]
+fn new_variables_need_a_restart() {
+    assert_eq!(said(|it| it.unloaded_variables = vec!["A".into()]), ["variables-not-loaded"]);
+}
+
+#[test]
 fn two_daemons_for_one_task_are_an_error() {
     let program = |is_ours| Program { role: "keepalived", pid: 9, is_ours, ..Program::default() };
     assert_eq!(said(|it| it.programs = vec![program(true), program(false)]), ["both-run"]);

@@ -19,7 +19,7 @@ use keepalived_conf::model::{Address, Family, Instance, Model, Network};
 use netlink::nftables::{Place, Ruleset};
 use netlink::{ADDRESS_PROTO, Kernel as _, KernelError, Link, LinkFlags, LinkKind, Netlink};
 
-use super::{expired, system};
+use super::{expired, system, unloaded_variables};
 use crate::client;
 use crate::machine::{self, ThisMachine};
 use crate::services;
@@ -80,6 +80,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         facts.expired_chains = expired::chains(binds(config), facts.now);
         facts.expired_lists = expired::lists(config, binds(config), facts.now);
         facts.missing_folders = folders(config);
+        facts.unloaded_variables = unloaded_variables(config);
     }
     facts
 }

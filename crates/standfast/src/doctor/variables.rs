@@ -1,0 +1,73 @@
+//! Variables that were written for the proxy's service after its start. A reload does not bring them: the new file is
+//! read with the old ones, while `check` and the unit's own check have the new ones.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use doctor::machine::facts::Program;
+use haproxy_cfg::model::Config;
+
+use super::system;
+use crate::services;
+
+/// The names of those that this configuration uses.
+pub(crate) fn unloaded_variables(config: &Config) -> Vec<String> {
+    let enabled = services::enabled();
+    let is_service = |it: &Program| {
+        it.role == "haproxy" && it.service.as_ref().is_some_and(|name| enabled.contains(name))
+    };
+    let processes = system::programs().into_iter().filter(is_service);
+    let running: Vec<u8> = processes
+        .filter_map(|it| fs::read(format!("/proc/{}/environ", it.pid)).ok())
+        .flatten()
+        .collect();
+    if running.is_empty() {
+        return Vec::new();
+    }
+    let running = String::from_utf8_lossy(&running);
+    let used: BTreeSet<&str> = config.sources.texts().into_iter().flat_map(names).collect();
+    let is_unloaded = |name: &&str| {
+        services::proxy_variable(name).is_some_and(|written| differs(name, &written, &running))
+    };
+    used.into_iter().filter(is_unloaded).map(str::to_owned).collect()
+}
+
+/// The variables that a text names.
+fn names(text: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    for line in text.lines().filter(|it| !it.trim_start().starts_with('#')) {
+        for mark in ["$", "${", "env(", "defined("] {
+            for rest in line.split(mark).skip(1) {
+                let name = rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next();
+                found.extend(name.filter(|it| !it.is_empty()));
+            }
+        }
+    }
+    found
+}
+
+/// Whether the environment of a process lacks what is written.
+fn differs(name: &str, written: &str, running: &str) -> bool {
+    // Only systemd knows what it makes of escapes, specifiers and quotes.
+    let is_plain = !written.contains(['\\', '%', '"', '\'']);
+    let mut all = running.split('\0').filter_map(|it| it.split_once('='));
+    !all.any(|(it, value)| it == name && (!is_plain || value.trim_matches(['"', '\'']) == written))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_are_found_in_each_spelling() {
+        let text = "a \"$A:80\" \"${B_1-x}\" ^b$\n # $C\n.if defined(D)\nc %[env(E)]\n";
+        assert_eq!(names(text), ["A", "B_1", "D", "E"]);
+    }
+
+    #[test]
+    fn a_new_or_changed_variable_is_not_loaded() {
+        let written = [("A", "1"), ("A", "2"), ("B", "%H"), ("C", "%H")];
+        let told = written.map(|(name, value)| differs(name, value, "A=1\0B=lb1\0"));
+        assert_eq!(told, [false, true, false, true]);
+    }
+}
