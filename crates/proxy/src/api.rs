@@ -48,6 +48,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 pub use pattern::Drafts;
+pub use pem_files::revocation_lists;
 pub use process::usage;
 pub(crate) use show::states;
 pub use talk::{follows, is_http, split, with_payload};

@@ -28,7 +28,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 
-use crate::api::Running;
+use crate::api::{Running, revocation_lists};
 use crate::clock;
 use crate::events::served;
 use crate::state::{ServerState, World, lock};
@@ -217,6 +217,9 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
                         let ends = process.stopping.load(Relaxed);
                         let shown = if ends { Vec::new() } else { served(&proxy.world()) };
                         Some(ProxyReply::Certificates(shown))
+                    }
+                    Ok(ProxyRequest::Revocations) => {
+                        Some(ProxyReply::Revocations(revocation_lists(&proxy.world().config)))
                     }
                     Ok(ProxyRequest::Watch { parts }) => {
                         let stalled = seen.is_stalled(&lock(&process.watchers.turns));

@@ -115,6 +115,8 @@ pub enum ProxyRequest {
     Configuration,
     /// What clients are shown now ([`ProxyReply::Certificates`]).
     Certificates,
+    /// The lists of `crl-file` in force ([`ProxyReply::Revocations`]).
+    Revocations,
     /// Tells requests as they end, from now on ([`ProxyReply::Requests`]).
     Requests {
         /// Which ones.
@@ -147,6 +149,8 @@ pub enum ProxyReply {
     Configuration(ProxyConfiguration),
     /// To [`ProxyRequest::Certificates`].
     Certificates(Vec<ServedCertificate>),
+    /// To [`ProxyRequest::Revocations`].
+    Revocations(Vec<LoadedList>),
     /// To [`ProxyRequest::Requests`]: at once without any, so that the client knows that it misses none from
     /// now on; then as they end.
     Requests(Batch),
@@ -170,6 +174,17 @@ pub struct ServedCertificate {
     pub path: PathBuf,
     /// Valid until, seconds since 1970.
     pub until: i64,
+}
+
+/// A revocation list as it was read: the file may have another one by now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoadedList {
+    /// Its file.
+    pub path: PathBuf,
+    /// The name of its authority, in a form for comparisons.
+    pub issuer: Vec<u8>,
+    /// When it was made, seconds since 1970.
+    pub since: i64,
 }
 
 /// A proxy's state, in short.

@@ -139,6 +139,16 @@ fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
             .mend(&reload),
         );
     }
+    for path in &facts.unloaded_lists {
+        found.push(
+            Complaint::warning(
+                "revocation-list-not-loaded",
+                format!("{} is new, and the proxy still uses the list before", path.display()),
+                "Certificates that were revoked since are accepted. Once the old list has expired, all of that authority are refused.",
+            )
+            .mend(&reload),
+        );
+    }
     for path in &facts.expired_chains {
         found.push(
             Complaint::warning(

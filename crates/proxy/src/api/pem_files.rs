@@ -12,6 +12,8 @@ use haproxy_cfg::model::{Config, Global, Proxy};
 use haproxy_cfg::{Memory, tidy_pem};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use sample::x509::{self, RevocationList};
+use status::proxy::LoadedList;
 
 use super::command::{Answer, Call};
 use crate::state::lock;
@@ -160,6 +162,19 @@ pub(super) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
     let rings = config.rings.iter().flat_map(|ring| &ring.servers);
     rings.filter_map(|it| it.tls.as_deref()).for_each(|tls| of_client(tls, kind, &mut found));
     config.proxies.iter().for_each(|proxy| of_proxy(proxy, kind, &mut found));
+    all
+}
+
+/// The revocation lists that a configuration uses.
+pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
+    let mut all = Vec::new();
+    for (path, pem) in used(config, Kind::Revocations) {
+        for der in x509::blocks(&pem, "X509 CRL") {
+            let Some(list) = RevocationList::parse(&der) else { continue };
+            let Some(since) = x509::seconds(list.since) else { continue };
+            all.push(LoadedList { path: path.as_str().into(), issuer: list.name.plain(), since });
+        }
+    }
     all
 }
 

@@ -11,8 +11,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use status::proxy::{
-    DIRECTORY, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus, ServedCertificate,
-    is_socket_name,
+    DIRECTORY, LoadedList, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus,
+    ServedCertificate, is_socket_name,
 };
 use status::requests::{Batch, Choice};
 
@@ -113,6 +113,16 @@ pub(crate) fn certificates() -> Vec<ServedCertificate> {
         _ => None,
     });
     certificates.flatten().collect()
+}
+
+/// The revocation lists that all proxies have in memory; none where nobody may ask.
+pub(crate) fn revocation_lists() -> Vec<LoadedList> {
+    let answers = ask(&ProxyRequest::Revocations).unwrap_or_default().into_iter();
+    let lists = answers.filter_map(|(_, reply)| match reply {
+        ProxyReply::Revocations(lists) => Some(lists),
+        _ => None,
+    });
+    lists.flatten().collect()
 }
 
 /// Calls `take` with the requests of all proxies, until it fails or no proxy is left.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Verify};
 use sample::x509::{self, Certificate, RevocationList, blocks};
+use status::proxy::LoadedList;
 
 /// Files of certificates in which the issuer has expired. Those above it do not count: chains keep old
 /// cross-signatures on purpose.
@@ -20,6 +21,18 @@ pub(super) fn chains<'a>(binds: impl Iterator<Item = &'a Bind>, now: i64) -> Vec
     let all = binds.filter_map(|it| it.tls.as_ref()).flat_map(|it| &it.certificates);
     let paths: BTreeSet<_> = all.filter(|it| is_expired(&it.pem)).map(|it| &it.path).collect();
     paths.into_iter().cloned().collect()
+}
+
+/// Files of `crl-file` with a list that is newer than those `in_force`. The runtime API may have brought a still newer one.
+pub(super) fn unloaded_lists(config: &Config, in_force: &[LoadedList]) -> Vec<PathBuf> {
+    let is_new = |list: &LoadedList| {
+        let mut known = in_force.iter().filter(|it| it.path == list.path).peekable();
+        known.peek().is_some() && known.all(|it| it.issuer != list.issuer || it.since < list.since)
+    };
+    let lists = proxy::api::revocation_lists(config).into_iter();
+    let mut paths: Vec<PathBuf> = lists.filter(is_new).map(|it| it.path).collect();
+    paths.dedup();
+    paths
 }
 
 /// Files of `crl-file` in which the newest list of an authority has expired, where that keeps clients or servers out.

@@ -437,6 +437,14 @@ fn expired(stage: &mut Stage) {
             with_proxy(stage, &format!("listen web\n bind :80\n server a 127.0.0.1:1 {server}\n"));
         assert_eq!(said.contains("revocation-list-expired"), told, "{said}");
     }
+    let config = "listen web\n bind :443 ssl crt /run/new.pem verify required ca-file /run/new.crt crl-file /run/old.crl\n";
+    stage.write("/run/h.cfg", config);
+    let _proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
+    wait_until(LIMIT, || stage.try_ask(&["explain", "web"])).expect("it answers");
+    let is_told = || with_proxy(stage, config).contains("revocation-list-not-loaded");
+    assert!(!is_told());
+    stage.lab.node(1).command("cp /run/new.crl /run/old.crl").expect("a new list");
+    wait_until(LIMIT, || is_told().then_some(())).expect("the proxy has the old one");
 }
 
 fn healthy(stage: &mut Stage) {
