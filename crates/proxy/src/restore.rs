@@ -184,6 +184,14 @@ fn put_back(server: &ServerState, fields: &[&str]) {
         // The file has another one since.
         Some(before) if **before != *configured(&server.config) && !is_followed => return,
         Some(_) if has_other_port(&server.config, fields) => return,
+        // Name servers have taken it away. Where it was at the start, another machine may be by now.
+        Some(before)
+            if is_followed && saved.is_none() && **before == *configured(&server.config) =>
+        {
+            *address = None;
+            lock(&server.health).handle(Event::Resolved(false), time());
+            None
+        }
         Some(_) => saved.or(address.map(|at| at.ip())),
         None => address.map(|at| at.ip()).or(match server.config.address.host {
             Host::Name(_, ip) => ip,

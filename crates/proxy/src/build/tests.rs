@@ -206,3 +206,22 @@ fn rules_of_a_request_that_outlasts_a_reload_see_the_server_that_they_name() {
     assert!(seen("b").up && !seen("a").up);
     assert_eq!(seen("b").weight, 7);
 }
+
+#[test]
+fn a_server_that_dns_has_lost_is_not_back_after_the_death_of_a_worker() {
+    let text =
+        "resolvers r\n nameserver n 192.0.2.9:53\nbackend x\n server s x.example:80 init-addr";
+    let before = world(&format!("{text} 192.0.2.5 resolvers r\n"), None);
+    let old = &before.proxies[0].servers[0];
+    *old.address.write().unwrap() = None;
+    lock(&old.health).handle(health::Event::Resolved(false), time());
+    // An upgrade may bring another line.
+    for (now, is_back) in
+        [("192.0.2.5 resolvers r", false), ("192.0.2.6 resolvers r", true), ("192.0.2.5", true)]
+    {
+        let after = world(&format!("{text} {now}\n"), None);
+        crate::restore::restore(&after, Some(&crate::api::states(&before)));
+        assert_eq!(after.proxies[0].servers[0].address().is_some(), is_back, "{now}");
+        assert_eq!(lock(&after.proxies[0].pool).usable().0, usize::from(is_back), "{now}");
+    }
+}
