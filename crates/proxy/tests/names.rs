@@ -20,7 +20,7 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 
 /// Answers for all hosts with the address of the zone, and for all services with port 81 of `a_node.example`. With
 /// the service `_told` come two other addresses of that host, and one of IPv6. Else only names that begin with `dual.` have an address of
-/// IPv6. For `dual.late.example` it is silent until it is asked for that one. `_alias` is an alias of
+/// IPv6. For `dual.mute.example` it is silent where it has no address of IPv4. `_alias` is an alias of
 /// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
 /// `twice` get each record twice, and `stray.example` also one of another name. The first two questions for
 /// `busy.example` are refused. The host of `_pods` is called by its address. `_pair` has a second host, `b.example`, at
@@ -29,13 +29,14 @@ fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
     std::thread::spawn(move || {
-        let (mut buffer, mut is_back, mut refused) = ([0; 4096], false, 0);
+        let (mut buffer, mut refused) = ([0; 4096], 0);
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let mut message =
                 Message::from_vec(&buffer[..length]).expect("a question").into_response();
             let query = message.queries[0].clone();
-            is_back |= query.query_type() == RecordType::AAAA;
-            if !is_back && query.name().to_ascii().starts_with("dual.late.") {
+            let has_none =
+                query.query_type() == RecordType::A && zone.lock().expect("not poisoned").is_none();
+            if has_none && query.name().to_ascii().starts_with("dual.mute.") {
                 continue;
             }
             let mut node = Name::from_ascii("a_node.example.").expect("a name");
@@ -306,10 +307,13 @@ fn servers_of_one_name_get_the_family_that_each_prefers() {
 }
 
 #[test]
-fn a_name_server_that_comes_back_moves_nobody_to_the_other_family() {
-    let once = "timeout resolve 1h\n timeout retry 500ms\n resolve_retries 1";
+fn a_question_without_an_answer_moves_nobody_to_the_other_family() {
+    let once = "hold timeout 1h\n timeout retry 100ms\n resolve_retries 1";
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {once}");
-    let stage = Stage::asking(lines, " server s dual.late.example:80 resolve-prefer ipv4\n");
+    let stage = Stage::asking(lines, " server s dual.mute.example:80 resolve-prefer ipv4\n");
+    stage.expect(&["203.0.113.1:80"]);
+    *stage.zone.lock().expect("not poisoned") = None;
+    std::thread::sleep(Duration::from_millis(600));
     stage.expect(&["203.0.113.1:80"]);
 }
 

@@ -517,14 +517,12 @@ async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<
         if all.is_empty() { Err(Trouble::NoName) } else { Ok(all) }
     };
     let (why, other) = match (ask(order[0]).await, order.get(1)) {
+        // Silence does not say that it has none.
+        (Err(why @ (Trouble::Timeout | Trouble::Unasked)), _) => return Err(why),
         (Err(why), Some(other)) => (why, *other),
         (first, _) => return first,
     };
     match ask(other).await {
-        // The name server may have come back between the two questions.
-        Ok(others) if matches!(why, Trouble::Timeout | Trouble::Unasked) => {
-            Ok(ask(order[0]).await.unwrap_or(others))
-        }
         // That one family does not exist says nothing if the other was not answered.
         Err(_) if !why.is_denial() => Err(why),
         second => second,

@@ -127,7 +127,12 @@ impl Client {
             Ok(answer) => Ok(answer),
             // Firewalls often let UDP alone through. As in HAProxy, the SRV records that fit are used then.
             Err(error) => {
-                part.filter(|it| is_service && !it.answers.is_empty()).ok_or(trouble(&error))
+                let why = match trouble(&error) {
+                    // It was not silent: the addresses of the other family may fit.
+                    Trouble::Timeout if self.by_udp.is_some() => Trouble::Other,
+                    why => why,
+                };
+                part.filter(|it| is_service && !it.answers.is_empty()).ok_or(why)
             }
         }
     }
