@@ -105,13 +105,14 @@ fn name_server(zone: Zone) -> u16 {
 }
 
 /// The file `/state`, as HAProxy writes it: `s2` and `h2` had the only machine of their names, and `m2` had it at
-/// another address.
+/// another address. `t1` was at the second address of its host.
 const STATE: &str = "1
 1 be 1 s1 - 0 32 1 1 9 1 0 0 0 0 0 0 - 0 _http._tcp.example 0 0 - - 0
 1 be 2 s2 203.0.113.1 0 65 1 1 9 1 0 0 0 0 0 0 a_node.example 81 _http._tcp.example 0 0 - - 0
 1 be 3 h1 203.0.113.7 2 0 1 1 9 1 0 0 0 0 0 0 a.example 80 - 0 0 - - 0
 1 be 4 h2 203.0.113.1 2 0 1 1 9 1 0 0 0 0 0 0 a.example 80 - 0 0 - - 0
 1 be 5 m2 203.0.113.7 2 8 1 1 9 1 0 0 0 0 0 0 a_node.example 81 _moved._tcp.example 0 0 - - 0
+1 be 6 t1 203.0.113.10 2 0 1 1 9 1 0 0 0 0 0 0 a_node.example 82 _told._tcp.example 0 0 - - 0
 ";
 
 /// A proxy with one backend, `be`.
@@ -523,4 +524,14 @@ fn a_host_that_has_moved_since_the_state_file_keeps_its_server() {
          global\n server-state-file /state\n",
     );
     stage.expect(&["-", "203.0.113.1:81"]);
+}
+
+#[test]
+fn a_host_with_several_addresses_stays_at_that_of_the_state_file() {
+    let stage = Stage::start(
+        " load-server-state-from-file global\n server-template t 1 _told._tcp.example init-addr last\n\
+         global\n server-state-file /state\n",
+    );
+    // The port shows that an answer has come.
+    stage.expect(&["203.0.113.10:81"]);
 }

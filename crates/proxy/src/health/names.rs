@@ -98,8 +98,17 @@ struct Record {
 struct Targets(HashMap<String, (IpAddr, Millis)>);
 
 impl Targets {
+    /// Where the hosts of these servers are, by a state file or from before a reload.
+    fn of(servers: &[Arc<ServerState>], now: Millis) -> Self {
+        let known = servers.iter().filter_map(|server| {
+            let host = lock(&server.target).clone()?;
+            Some((format!("{host}."), (server.address()?.ip(), now)))
+        });
+        Self(known.collect())
+    }
+
     /// The places of these records. A host that is not answered just now is where it was, for as long as `hold`
-    /// says. Of several addresses one in `nets` counts.
+    /// says. Of several addresses one in `nets` counts, and it leaves none for another that is no better.
     fn locate(
         &mut self,
         records: Vec<Record>,
@@ -111,7 +120,12 @@ impl Targets {
         let is_near = |ip: &&IpAddr| nets.iter().any(|net| net.contains(**ip));
         let place = |Record { target, ips, service }: Record| {
             let (ip, since) = match ips {
-                Ok(ips) => (*ips.iter().find(is_near).or(ips.first())?, now),
+                Ok(ips) => {
+                    let old = before.get(&target).map(|(ip, _)| *ip);
+                    let best =
+                        ips.iter().min_by_key(|ip| (!is_near(ip), ip.is_ipv6(), Some(**ip) != old));
+                    (*best?, now)
+                }
                 Err(trouble) => before.get(&target).copied().filter(|(_, since)| {
                     now.saturating_sub(*since) < clock::span(Some(trouble.hold(hold)))
                 })?,
@@ -276,6 +290,7 @@ impl Group {
             }
         };
         let (mut good, mut known) = (clock::tick(), None);
+        self.targets = Targets::of(&self.servers(), good);
         loop {
             let families = Families::of(&self.servers(), &self.section);
             let Round { answers, due } = lookup.next(families, known).await;
@@ -618,50 +633,4 @@ pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// As HAProxy 2.6.12 gives them to its servers.
-    #[test]
-    fn answers_have_an_order_of_their_own() {
-        for (network, is_service, expected) in [
-            ("127.0.0.", true, [5, 3, 6, 2, 4, 7, 1]),
-            ("127.0.0.", false, [6, 2, 7, 1, 3, 5, 4]),
-            ("2001:db8::", false, [6, 1, 7, 2, 3, 5, 4]),
-        ] {
-            let mut numbers = [1, 2, 3, 4, 5, 6, 7];
-            numbers.sort_by_key(|number| {
-                let host = is_service.then(|| format!("Pod{number}.x").into());
-                let ip = format!("{network}{number}").parse().expect("an address");
-                Answer { host, ip, service: None }.rank()
-            });
-            assert_eq!(numbers, expected);
-        }
-    }
-
-    #[test]
-    fn a_host_that_is_not_answered_is_where_it_was() {
-        let [short, long] = [1, 30].map(Duration::from_secs);
-        let (valid, obsolete, nx) = (long, Duration::ZERO, short);
-        let hold = Hold { valid, obsolete, nx, refused: long, timeout: long, other: long };
-        let record = |ip: Result<&str, Trouble>| Record {
-            target: "a.example.".to_owned(),
-            ips: ip.map(|ip| vec![ip.parse().expect("an address")]),
-            service: Some((80, 1)),
-        };
-        let (mut targets, mut now) = (Targets::default(), 1000);
-        let mut locate = |ip, later: u64| {
-            now += later;
-            let found = targets.locate(vec![record(ip)], &[], &hold, now);
-            found.first().map(|answer| answer.ip.to_string())
-        };
-        assert_eq!(locate(Err(Trouble::Timeout), 0), None);
-        let known = Some("203.0.113.1".to_owned());
-        assert_eq!(locate(Ok("203.0.113.1"), 0), known);
-        assert_eq!(locate(Err(Trouble::Timeout), 29_000), known);
-        assert_eq!(locate(Err(Trouble::NoName), 500), None);
-        assert_eq!(locate(Ok("203.0.113.2"), 0), Some("203.0.113.2".to_owned()));
-        assert_eq!(locate(Err(Trouble::NoName), 900), Some("203.0.113.2".to_owned()));
-        assert_eq!(locate(Err(Trouble::Timeout), 29_200), None);
-    }
-}
+mod tests;
