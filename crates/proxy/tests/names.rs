@@ -24,7 +24,7 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 /// another service, the answer for `_cut` is cut off, and that for `slow.example` takes 100 ms. Names with
 /// `twice` get each record twice, and `stray.example` also one of another name. The first two questions for
 /// `busy.example` are refused. The host of `_pods` is called by its address. `_pair` has a second host, `b.example`, at
-/// 203.0.113.2; where the zone has that address, at 203.0.113.1.
+/// 203.0.113.2; where the zone has that address, at 203.0.113.1. `_apart` is known only where the zone has no address.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -81,6 +81,9 @@ fn name_server(zone: Zone) -> u16 {
                     let service = RData::SRV(SRV::new(1, 1, 81, host.clone()));
                     message.add_answer(Record::from_rdata(owner.clone(), 1, service));
                     message.add_additional(Record::from_rdata(host, 1, RData::A(ip.into())));
+                }
+                Some("_apart") if zone.lock().expect("not poisoned").is_some() => {
+                    message.metadata.response_code = ResponseCode::NXDomain;
                 }
                 Some("_cut") => message.metadata.truncation = true,
                 Some("slow") => std::thread::sleep(Duration::from_millis(100)),
@@ -534,4 +537,11 @@ fn a_host_with_several_addresses_stays_at_that_of_the_state_file() {
     );
     // The port shows that an answer has come.
     stage.expect(&["203.0.113.10:81"]);
+}
+
+#[test]
+fn one_name_server_may_have_an_srv_record_and_another_one_its_host() {
+    let other = name_server(Zone::default());
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n nameserver o 127.0.0.1:{other}");
+    Stage::asking(lines, " server-template s 1 _apart._tcp.example\n").expect(&["203.0.113.1:81"]);
 }

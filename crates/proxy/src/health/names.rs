@@ -456,6 +456,9 @@ struct Question {
     name: String,
     families: Families,
     source: Source,
+    /// The other name servers of the section, and how long they are waited for.
+    others: Rc<[Rc<Client>]>,
+    patience: Duration,
 }
 
 impl Question {
@@ -492,11 +495,17 @@ impl Question {
                 let told = told_addresses(&found.additionals, &service.target, order);
                 let service = (service.port, weight, service.target.to_ascii());
                 let resolver = Rc::clone(resolver);
+                let (others, patience) = (Rc::clone(&self.others), self.patience);
                 lookups.spawn_local(async move {
                     let (port, weight, target) = service;
                     let ips = match told.is_empty() {
                         false => Ok(told),
-                        true => addresses(&resolver, order, &target).await,
+                        true => match addresses(&resolver, order, &target).await {
+                            Err(why) => {
+                                ask_others(&others, patience, order, &target).await.ok_or(why)
+                            }
+                            found => found,
+                        },
                     };
                     // The same one stands for a host in whatever order they come, and IPv4 goes first.
                     let ips = ips.map(|ips| BTreeSet::from_iter(ips).into_iter().collect());
@@ -512,6 +521,21 @@ impl Question {
             _ => Ok(all),
         }
     }
+}
+
+/// The name server that has an SRV record need not know its host: Consul knows no other domains.
+async fn ask_others(
+    others: &[Rc<Client>],
+    patience: Duration,
+    order: Order,
+    host: &str,
+) -> Option<Vec<IpAddr>> {
+    let mut questions = JoinSet::new();
+    for resolver in others {
+        let (resolver, host) = (Rc::clone(resolver), host.to_owned());
+        questions.spawn_local(async move { addresses(&resolver, order, &host).await });
+    }
+    timeout(patience, first_answer(questions, patience)).await.ok()?.ok()
 }
 
 /// The addresses of a host that came with the SRV records: then nobody need ask for them. HAProxy takes the first

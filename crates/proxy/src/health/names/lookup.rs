@@ -111,7 +111,10 @@ impl Lookup {
     async fn ask(&self, families: Families) -> Result<Vec<Record>, Trouble> {
         let mut questions = JoinSet::new();
         for source in &self.sources {
-            let question = Question { name: self.name.clone(), families, source: source.clone() };
+            let all = self.sources.iter().map(|it| Rc::clone(&it.resolver));
+            let others = all.filter(|it| !Rc::ptr_eq(it, &source.resolver)).collect();
+            let (name, patience) = (self.name.clone(), self.section.timeout);
+            let question = Question { name, families, source: source.clone(), others, patience };
             questions.spawn_local(async move {
                 Tally::count(&question.source.tally.sent);
                 let answer = question.ask().await;
