@@ -172,6 +172,11 @@ impl Checkers {
         );
     }
 
+    /// Forgets the values of files that are no longer tracked: they would be stale when the files come back.
+    pub fn retain_files(&self, is_tracked: impl Fn(&str) -> bool) {
+        self.inner.borrow_mut().files.retain(|name, _| is_tracked(name));
+    }
+
     /// Reports the state of a BFD session. The last state is kept for checks that start later.
     pub fn bfd_state(&self, name: &str, up: bool) {
         let mut inner = self.inner.borrow_mut();

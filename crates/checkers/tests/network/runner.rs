@@ -68,8 +68,13 @@ fn files_before() {
             log_all_failures: false,
             block: 0,
         });
-        check.checkers.start(CheckSpec { id: ID, check: again, start: Start::Fresh });
+        let spec = || CheckSpec { id: ID, check: Rc::clone(&again), start: Start::Fresh };
+        check.checkers.retain_files(|name| name == "f");
+        check.checkers.start(spec());
         check.up().await;
+        check.checkers.retain_files(|name| name != "f");
+        check.checkers.start(spec());
+        assert_eq!(check.checkers.status(ID).unwrap().state, State::Unknown);
     });
 }
 
