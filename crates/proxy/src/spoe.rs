@@ -403,6 +403,9 @@ impl Session {
     }
 }
 
+/// After so many used connections have closed, a question gets a last, new one: it may be what crashes the agents.
+const MOST_CLOSED: u8 = 2;
+
 /// Asks an agent. A connection that it closed just now is nobody's fault: another one is taken.
 async fn ask(
     txn: &Transaction,
@@ -418,8 +421,9 @@ async fn ask(
         line.make_way(world);
         answer
     };
+    let mut closed = 0;
     loop {
-        let way = Search { txn, engine, back }.find().await?;
+        let way = Search { txn, engine, back, may_reuse: closed < MOST_CLOSED }.find().await?;
         let is_new = matches!(&way, Way::Own(link, _) if !link.reused);
         times.sent = Some(clock::now());
         let answer = match way {
@@ -434,7 +438,7 @@ async fn ask(
         };
         times.answered = answer.is_ok().then(clock::now);
         match answer {
-            Err(code) if code == Status::IO.into() && !is_new => {}
+            Err(code) if code == Status::IO.into() && !is_new => closed += 1,
             answer => return answer,
         }
     }

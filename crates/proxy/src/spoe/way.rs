@@ -42,6 +42,8 @@ pub(super) struct Search<'a> {
     pub(super) engine: &'a Arc<EngineState>,
     /// The backend of the agents.
     pub(super) back: &'a Arc<ProxyState>,
+    /// Otherwise it takes only a new connection.
+    pub(super) may_reuse: bool,
 }
 
 impl Search<'_> {
@@ -50,6 +52,9 @@ impl Search<'_> {
     /// # Errors
     /// No agent can be reached.
     pub(super) async fn find(&self) -> Result<Way, Code> {
+        if !self.may_reuse {
+            return self.chosen().await;
+        }
         if let Some(line) = Line::find(self.engine) {
             let another = if self.engine.needs_more() { self.another().await } else { None };
             return Ok(another.unwrap_or(Way::Shared(line)));
@@ -79,7 +84,7 @@ impl Search<'_> {
         loop {
             let call = self.call(&wish, clock::NEVER).await.ok_or(Code::TIME)?;
             let place = call.slot.seat().0;
-            match call.reach().await {
+            match call.reach(self.may_reuse).await {
                 Err(Code::NONE_FREE) if !self.engine.is_away() => {
                     Timer::default().until(clock::now() + pause).await;
                     pause = PAUSES[1].min(2 * pause);
@@ -125,7 +130,7 @@ impl Search<'_> {
 
     /// Takes a slot of an agent, if one is free before `deadline`.
     async fn call(&self, wish: &Wish, deadline: Millis) -> Option<Call> {
-        let Self { txn, engine, back } = *self;
+        let Self { txn, engine, back, .. } = *self;
         let slot = Slot::take(back, wish, None, &mut Timer::default(), deadline, &mut [0; 2])
             .await
             .ok()?;
@@ -159,9 +164,9 @@ struct Call {
 }
 
 impl Call {
-    /// A connection that waits, or a new one.
-    async fn reach(self) -> Result<Way, Code> {
-        match self.waiting() {
+    /// A connection that waits, or a new one. One that may not be used is closed: that frees a worker of the agent.
+    async fn reach(self, may_reuse: bool) -> Result<Way, Code> {
+        match self.waiting().filter(|_| may_reuse) {
             Some(link) => Ok(Way::Own(link, self.slot)),
             None if self.engine.may_connect() => self.begin().await.unwrap_or(Err(Code::TIME)),
             None => Err(Code::NONE_FREE),
