@@ -15,6 +15,7 @@ use haproxy_cfg::model::log::Sink;
 use haproxy_cfg::model::server::ClientTls;
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, sendmmsg};
+use sys::logging::Unblocked;
 use tokio::sync::Notify;
 
 use super::stream::{Renewable, Stream, To};
@@ -236,8 +237,8 @@ impl Way {
             Sink::Unix(path) => Self::local(UnixAddress::from_pathname(path)),
             Sink::Abstract(name) => Self::local(UnixAddress::from_abstract_name(name)),
             // No copies of these: a daemon lets go of them, and who has started it may wait for that.
-            Sink::Descriptor(1) => Self::File(Some(Box::new(io::stdout()))),
-            Sink::Descriptor(2) => Self::File(Some(Box::new(io::stderr()))),
+            Sink::Descriptor(1) => Self::File(Some(Box::new(Unblocked::new(io::stdout())))),
+            Sink::Descriptor(2) => Self::File(Some(Box::new(Unblocked::new(io::stderr())))),
             Sink::Descriptor(number) => {
                 let owned = sys::inherited::take(*number);
                 if let Err(error) = &owned {

@@ -52,7 +52,6 @@ pub(super) fn print(text: &str) {
         (_, true) => Duration::ZERO,
         _ => PATIENCE,
     };
-    // Not through the lock of Rust's `Stderr`: the thread of `log stderr` holds it while it waits.
     let written = sys::logging::write_within(std::io::stderr(), text.as_bytes(), patience);
     STALLED.store(!written, Ordering::Relaxed);
 }

@@ -15,6 +15,9 @@
 
 mod line;
 pub(crate) mod time;
+mod unblocked;
+
+pub use unblocked::Unblocked;
 
 use std::fs::File;
 use std::io;
