@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use haproxy_cfg::model::check::HttpRequest;
 use haproxy_cfg::model::server::Host;
+use http::{Head, url};
 
 use super::script::Run;
 use super::subject::Subject;
@@ -14,8 +15,7 @@ use crate::state::lock;
 pub(super) fn write(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| out.extend_from_slice(part));
-    let uri = run.render(&request.uri);
-    let uri = if uri.is_empty() { b"/".to_vec() } else { uri };
+    let uri = target(run, request);
     // The connection decides whether HTTP/2 is spoken, not this word.
     let version = match request.version.to_ascii_uppercase().as_str() {
         "HTTP/1.1" | "HTTP/2" | "HTTP/2.0" => "HTTP/1.1",
@@ -33,10 +33,32 @@ pub(super) fn write(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
     out
 }
 
+/// What a request asks for. A URL takes its host from `Host`: servers go by the URL, or refuse two names.
+fn target(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
+    let uri = run.render(&request.uri);
+    if uri.is_empty() {
+        return b"/".to_vec();
+    }
+    if uri.starts_with(b"/") {
+        return uri;
+    }
+    let Some(host) = written_host(run, request) else { return uri };
+    let mut head = Head::default();
+    head.set_target(&uri);
+    head.add(b"host", &host);
+    url::follow_host(&mut head, b"host");
+    head.target().to_vec()
+}
+
+/// The `Host` that the configuration gives a request.
+fn written_host(run: &Run<'_>, request: &HttpRequest) -> Option<Vec<u8>> {
+    let (_, value) = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
+    Some(run.render(value)).filter(|host| !host.is_empty())
+}
+
 /// The `Host` of a request, without its port.
 pub(super) fn host(run: &Run<'_>, request: &HttpRequest) -> Option<String> {
-    let (_, value) = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
-    let value = String::from_utf8(run.render(value)).ok()?;
+    let value = String::from_utf8(written_host(run, request)?).ok()?;
     value.split(':').next().filter(|host| !host.is_empty()).map(str::to_owned)
 }
 
