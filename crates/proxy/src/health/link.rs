@@ -304,6 +304,11 @@ impl Link {
         Ok(Self { stream, input: Buffer::default(), ended: false, secure, application, server })
     }
 
+    /// HTTP/2 or FastCGI is spoken.
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.stream, Stream::Http2(_))
+    }
+
     /// Sends, and forgets what came before.
     pub(super) async fn send(&mut self, bytes: &[u8], deadline: &Deadline) -> Result<(), Verdict> {
         self.input.clear();

@@ -12,13 +12,15 @@ use crate::h2::websocket;
 use crate::state::lock;
 
 /// The bytes of a request: names in lower case, the length and the end of the connection told by us.
-pub(super) fn write(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
+/// `is_stream`: it goes by HTTP/2 or FastCGI, where no server sees its first line.
+pub(super) fn write(run: &Run<'_>, request: &HttpRequest, is_stream: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| out.extend_from_slice(part));
     let uri = target(run, request);
     // The connection decides whether HTTP/2 is spoken, not this word.
     let version = match request.version.to_ascii_uppercase().as_str() {
         "HTTP/1.1" | "HTTP/2" | "HTTP/2.0" => "HTTP/1.1",
+        _ if is_stream && !request.version.starts_with("HTTP/1.") => "HTTP/1.1",
         _ => &request.version,
     };
     put(&[request.method.as_bytes(), b" ", &uri, b" ", version.as_bytes(), b"\r\n"]);

@@ -108,11 +108,13 @@ impl Run<'_> {
                 self.send(&bytes, deadline).await?;
             }
             StepAction::Request(wanted) => {
-                if self.link.is_none() && self.subject.server.config.check.auto_sni {
-                    let host = request::host(self, wanted);
+                if self.link.is_none() {
+                    let is_named = self.subject.server.config.check.auto_sni;
+                    let host = if is_named { request::host(self, wanted) } else { None };
                     self.connect_as(None, host.as_deref(), deadline).await?;
                 }
-                let bytes = request::write(self, wanted);
+                let is_stream = self.link.as_ref().is_some_and(Link::is_stream);
+                let bytes = request::write(self, wanted, is_stream);
                 self.method = wanted.method.clone().into_bytes();
                 self.send(&bytes, deadline).await?;
             }
