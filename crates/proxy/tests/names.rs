@@ -25,6 +25,7 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 /// `twice` get each record twice, and `stray.example` also one of another name. The first two questions for
 /// `busy.example` are refused. The host of `_pods` is called by its address. `_pair` has a second host, `b.example`, at
 /// 203.0.113.2; where the zone has that address, at 203.0.113.1. `_apart` is known only where the zone has no address.
+/// The same goes for `_half`, which is like `_pair` there, with `dual.mute.example` as its first host.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -74,16 +75,19 @@ fn name_server(zone: Zone) -> u16 {
                         RData::A(ip.into()),
                     ));
                 }
-                Some("_pair") => {
-                    let ip = zone.lock().expect("not poisoned").expect("an address");
+                Some("_apart" | "_half") if zone.lock().expect("not poisoned").is_some() => {
+                    message.metadata.response_code = ResponseCode::NXDomain;
+                }
+                Some("_pair" | "_half") => {
+                    let ip = zone.lock().expect("not poisoned").unwrap_or(Ipv4Addr::UNSPECIFIED);
                     let ip = Ipv4Addr::new(203, 0, 113, if ip.octets()[3] == 2 { 1 } else { 2 });
+                    if owner.to_ascii().starts_with("_half.") {
+                        node = Name::from_ascii("dual.mute.example.").expect("a name");
+                    }
                     let host = Name::from_ascii("b.example.").expect("a name");
                     let service = RData::SRV(SRV::new(1, 1, 81, host.clone()));
                     message.add_answer(Record::from_rdata(owner.clone(), 1, service));
                     message.add_additional(Record::from_rdata(host, 1, RData::A(ip.into())));
-                }
-                Some("_apart") if zone.lock().expect("not poisoned").is_some() => {
-                    message.metadata.response_code = ResponseCode::NXDomain;
                 }
                 Some("_cut") => message.metadata.truncation = true,
                 Some("slow") => std::thread::sleep(Duration::from_millis(100)),
@@ -544,4 +548,14 @@ fn one_name_server_may_have_an_srv_record_and_another_one_its_host() {
     let other = name_server(Zone::default());
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n nameserver o 127.0.0.1:{other}");
     Stage::asking(lines, " server-template s 1 _apart._tcp.example\n").expect(&["203.0.113.1:81"]);
+}
+
+#[test]
+fn srv_records_with_a_slow_host_count_although_another_name_server_has_none() {
+    let other = name_server(Zone::default());
+    let more = format!("nameserver o 127.0.0.1:{other}\n timeout retry 200ms");
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {more}");
+    let stage =
+        Stage::asking(lines, " server-template s 2 _half._tcp.example resolve-prefer ipv4\n");
+    stage.expect(&["203.0.113.1:81", "203.0.113.2:81"]);
 }

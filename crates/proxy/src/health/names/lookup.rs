@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
-use super::{Families, Question, Record, Trouble, first_answer};
+use super::{Families, Question, Record, Trouble, first_answer, is_service};
 use crate::health::tally::Tally;
 use crate::state::Process;
 
@@ -122,6 +122,8 @@ impl Lookup {
                 answer
             });
         }
-        first_answer(questions, self.section.timeout).await
+        // Who has the SRV records may still be asking for their hosts: that another one has none must not end that.
+        let patience = if is_service(&self.name) { Duration::MAX } else { self.section.timeout };
+        first_answer(questions, patience).await
     }
 }
