@@ -15,12 +15,14 @@ pub(super) fn digest(parts: &[&[u8]]) -> Key {
 
 /// The key of a request: its URL, or what `Host` and the target make together.
 pub(super) fn key(request: &Head) -> Key {
-    match request.target() {
+    let url = match request.target() {
         path if path.starts_with(b"/") => {
             digest(&[b"https://", request.get(b"host").unwrap_or_default(), path])
         }
         url => digest(&[url]),
-    }
+    };
+    // A server may go by a `Host` that a rule has added.
+    request.all(b"host").skip(1).fold(url, |key, host| digest(&[&key[..], b"\n", host]))
 }
 
 /// What a request means for a cache.
