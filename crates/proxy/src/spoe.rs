@@ -421,10 +421,11 @@ async fn ask(
         line.make_way(world);
         answer
     };
-    let mut closed = 0;
+    let (mut closed, began) = (0, clock::now());
     loop {
-        let way = Search { txn, engine, back, may_reuse: closed < MOST_CLOSED }.find().await?;
-        let is_new = matches!(&way, Way::Own(link, _) if !link.reused);
+        let since = (closed == MOST_CLOSED).then_some(began);
+        let way = Search { txn, engine, back, since }.find().await?;
+        let is_new = since.is_some() || matches!(&way, Way::Own(link, _) if !link.reused);
         times.sent = Some(clock::now());
         let answer = match way {
             Way::Shared(line) => ask_shared(&line).await,

@@ -36,6 +36,7 @@ pub(super) struct Line {
     /// What it takes at the agent's server, and what was said to that until it began.
     slot: Slot,
     emptied: u32,
+    began: Millis,
     state: RefCell<State>,
 }
 
@@ -90,18 +91,19 @@ impl Line {
         let emptied = slot.server().idle.emptied();
         let (engine, agreed) = (Arc::clone(engine), link.agreed);
         let state = RefCell::new(State { heard: clock::now(), ..State::default() });
-        let line = Rc::new(Self { engine, agreed, slot, emptied, state });
+        let line = Rc::new(Self { engine, agreed, slot, emptied, began: clock::now(), state });
         LINES.with_borrow_mut(|lines| lines.push(Rc::clone(&line)));
         tokio::task::spawn_local(Rc::clone(&line).carry(link));
         line.engine.freed.notify_waiters();
         line
     }
 
-    /// The connection of this thread that has the fewest questions, if it takes one more.
-    pub(super) fn find(engine: &Arc<EngineState>) -> Option<Rc<Self>> {
+    /// The connection of this thread that has the fewest questions, if it takes one more. None that began before `since`.
+    pub(super) fn find(engine: &Arc<EngineState>, since: Option<Millis>) -> Option<Rc<Self>> {
         LINES.with_borrow(|lines| {
             let own =
                 lines.iter().filter(|line| Arc::ptr_eq(&line.engine, engine) && line.has_room());
+            let own = own.filter(|line| since.is_none_or(|since| line.began >= since));
             own.min_by_key(|line| line.state.borrow().waiting.len()).cloned()
         })
     }

@@ -42,8 +42,8 @@ pub(super) struct Search<'a> {
     pub(super) engine: &'a Arc<EngineState>,
     /// The backend of the agents.
     pub(super) back: &'a Arc<ProxyState>,
-    /// Otherwise it takes only a new connection.
-    pub(super) may_reuse: bool,
+    /// It takes only a new connection, or shares one that began since then: those may hold all slots.
+    pub(super) since: Option<Millis>,
 }
 
 impl Search<'_> {
@@ -52,10 +52,9 @@ impl Search<'_> {
     /// # Errors
     /// No agent can be reached.
     pub(super) async fn find(&self) -> Result<Way, Code> {
-        if !self.may_reuse {
-            return self.chosen().await;
-        }
-        if let Some(line) = Line::find(self.engine) {
+        if self.since.is_none()
+            && let Some(line) = Line::find(self.engine, None)
+        {
             let another = if self.engine.needs_more() { self.another().await } else { None };
             return Ok(another.unwrap_or(Way::Shared(line)));
         }
@@ -84,7 +83,7 @@ impl Search<'_> {
         loop {
             let call = self.call(&wish, clock::NEVER).await.ok_or(Code::TIME)?;
             let place = call.slot.seat().0;
-            match call.reach(self.may_reuse).await {
+            match call.reach(self.since.is_none()).await {
                 Err(Code::NONE_FREE) if !self.engine.is_away() => {
                     Timer::default().until(clock::now() + pause).await;
                     pause = PAUSES[1].min(2 * pause);
@@ -105,12 +104,12 @@ impl Search<'_> {
         // Most new connections are made by then.
         timer.until(clock::now() + pause).await;
         loop {
-            if let Some(line) = Line::find(self.engine) {
+            if let Some(line) = Line::find(self.engine, self.since) {
                 return Way::Shared(line);
             }
             let has_one =
                 |at: usize| self.back.servers.get(at).is_some_and(|it| it.idle.count() > 0);
-            for place in self.agents(has_one) {
+            for place in self.agents(|at| self.since.is_none() && has_one(at)) {
                 let wish = Wish { server: Some(place), ..Wish::default() };
                 if let Some(call) = self.call(&wish, clock::now()).await
                     && let Some(link) = call.waiting()
