@@ -36,6 +36,11 @@ impl Engine {
 
     /// [`Input::Handover`](crate::Input::Handover): the whole unit.
     pub(crate) fn hand_over(&mut self, lead: RouterId) {
+        if let Some(master) = self.master_of_unit(lead) {
+            // A member that a reload has just added must resign too: the successor's group waits for it, and
+            // `yield_over` would take it for one that has a successor.
+            self.unit_to_master(master, self.group_cause(master));
+        }
         for id in self.unit_led_by(lead) {
             let router = &mut self.routers[id];
             match router.state {

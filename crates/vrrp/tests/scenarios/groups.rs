@@ -271,3 +271,28 @@ fn a_member_that_a_reload_adds_does_not_split_its_group() {
         }
     }
 }
+
+#[test]
+fn a_handover_right_after_a_reload_that_adds_a_member_leaves_no_gap() {
+    for has_successor in [true, false] {
+        let mut lan = settled(group(150, 100));
+        lan.no_gap = vec!["A".into(), "B".into()];
+        for (node, priority) in [(0, 150), (1, 100)] {
+            let mut config = lan.nodes[node].config.clone();
+            config.routers.push(router_at("C", node, 0, 53, Version::V2, Family::V4, priority));
+            config.groups[0].members.push("C".into());
+            lan.input(node, Input::Reload(Box::new(config)));
+        }
+        if !has_successor {
+            lan.input(1, Input::Stop);
+        }
+        lan.run(ms(500));
+        let router = lan.id(0, "A");
+        lan.input(0, Input::Handover { router });
+        lan.run(ms(10_000));
+        assert_eq!(lan.broken, None, "{has_successor}");
+        for name in ["A", "B", "C"] {
+            assert_eq!(lan.holders(name), [usize::from(has_successor)], "{name}");
+        }
+    }
+}
