@@ -50,8 +50,14 @@ fn names(text: &str) -> Vec<&str> {
 fn differs(name: &str, written: &str, running: &str) -> bool {
     // Only systemd knows what it makes of escapes, specifiers and quotes.
     let is_plain = !written.contains(['\\', '%', '"', '\'']);
+    // Continued lines are joined with a blank here and without one there. Of several lines in quotes we have the first.
+    let squeezed = |text: &str| text.split_whitespace().collect::<String>();
+    let is_same = |value: &str| {
+        let first = value.lines().next().unwrap_or_default();
+        squeezed(first.trim_matches(['"', '\''])) == squeezed(written)
+    };
     let mut all = running.split('\0').filter_map(|it| it.split_once('='));
-    !all.any(|(it, value)| it == name && (!is_plain || value.trim_matches(['"', '\'']) == written))
+    !all.any(|(it, value)| it == name && (!is_plain || is_same(value)))
 }
 
 #[cfg(test)]
@@ -69,5 +75,13 @@ mod tests {
         let written = [("A", "1"), ("A", "2"), ("B", "%H"), ("C", "%H")];
         let told = written.map(|(name, value)| differs(name, value, "A=1\0B=lb1\0"));
         assert_eq!(told, [false, true, false, true]);
+    }
+
+    #[test]
+    fn a_value_of_several_lines_is_loaded() {
+        for (written, running) in [("a, b", "A=a,b"), ("a", "A=a\nb"), ("a", "A=a ")] {
+            assert!(!differs("A", written, running), "{running}");
+            assert!(differs("A", "a, c", running), "{running}");
+        }
     }
 }
