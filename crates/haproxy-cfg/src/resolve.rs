@@ -123,6 +123,7 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
     let http = draft.proxy.mode == Mode::Http;
     let usually_aborts = http && config.global.written_for.is_at_least("3.3");
     draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(usually_aborts);
+    draft.proxy.timeouts.request_first = config.global.written_for.is_at_least("2.8");
     if draft.proxy.mode == Mode::Udp {
         datagrams(&mut draft.proxy, context);
     } else {

@@ -236,6 +236,7 @@ impl Session {
             server_fin: fin(back.server_fin, server),
             may_leave,
             may_listen,
+            request_first: back.request_first && !tunnel,
         }
     }
 }

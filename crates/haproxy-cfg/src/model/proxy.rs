@@ -261,6 +261,8 @@ pub struct Timeouts {
     pub client: Option<Duration>,
     /// `server`
     pub server: Option<Duration>,
+    /// Since HAProxy 2.8, a server owes no answer while the rest of the request is waited for.
+    pub request_first: bool,
     /// `http-request`: the whole head of a request; `client` if it is not set.
     pub request: Option<Duration>,
     /// `http-keep-alive`: between requests; `request`, then `client` if it is not set.

@@ -40,6 +40,8 @@ pub(crate) struct SilenceLimits {
     pub may_leave: bool,
     /// A client that is silent for too long may still get an answer, as if it had closed its direction.
     pub may_listen: bool,
+    /// A pause in the body of the request is the client's silence, not the server's.
+    pub request_first: bool,
 }
 
 /// Waits for more of an answer, while the request goes on. 0: nothing more will come.
@@ -114,6 +116,23 @@ impl Exchange<'_> {
         })
     }
 
+    /// Since when the server is waited for, if it has been silent since `silent`. [`NEVER`]: it waits for the request.
+    fn server_awaited_since(&self, silent: Millis) -> Millis {
+        match self.up.state {
+            _ if !self.limits.request_first => silent,
+            State::Reading | State::Held => NEVER,
+            _ => self.server.moved(),
+        }
+    }
+
+    /// Since when the rest of the request is waited for. Who listens to the answer meanwhile is not silent.
+    fn request_awaited_since(&self) -> Millis {
+        match self.limits.request_first {
+            true => self.client.moved().max(self.server.moved()),
+            false => self.client.last,
+        }
+    }
+
     /// Until more of the answer is there. 0 bytes: the server has closed.
     ///
     /// # Errors
@@ -140,11 +159,11 @@ impl Exchange<'_> {
             }
             let server = match self.up.state {
                 State::Held => NEVER,
-                _ => self.server.last.saturating_add(self.limits.server),
+                _ => self.server_awaited_since(self.server.last).saturating_add(self.limits.server),
             };
             // While the server is waited for, its limit counts alone: uploads and streams of messages may pause.
             let client = match !self.up.is_done() && self.up.is_reading() && server >= NEVER {
-                true => self.client.last.saturating_add(self.limits.client),
+                true => self.request_awaited_since().saturating_add(self.limits.client),
                 false => NEVER,
             };
             ready!(timer.poll(context, server.min(client)));
@@ -234,10 +253,14 @@ impl Exchange<'_> {
             // Who has closed first keeps its usual time to take the rest.
             let client = if half && back.is_ready() { client_fin } else { client };
             let server = if half && up.is_ready() { server_fin } else { server };
-            let server = deadline(waits(down, self.up), self.server.awaited_since(down), server);
+            let since = self.server_awaited_since(self.server.awaited_since(down));
+            let server = deadline(waits(down, self.up), since, server);
             // See [`Self::answer`]. In a tunnel each side has its own limit.
             let may_pause = !self.up.tunnel && !down.is_writing() && server < NEVER;
-            let since = self.client.awaited_since(self.up);
+            let since = match self.up.is_reading() {
+                true => self.request_awaited_since(),
+                false => self.client.moved(),
+            };
             let client = deadline(waits(self.up, down) && !may_pause, since, client);
             ready!(timer.poll(context, client.min(server)));
             let has_moved = match client > server {

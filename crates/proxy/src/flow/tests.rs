@@ -49,6 +49,7 @@ async fn the_last_words_of_a_server_reach_a_client_that_still_sends() {
         server_fin: 5000,
         may_leave: false,
         may_listen: true,
+        request_first: false,
     };
     let mut exchange = Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
     let ended = exchange.finish(&mut down, &mut Timer::default()).await;
@@ -80,6 +81,7 @@ fn a_client_that_is_silent_for_too_long_still_gets_its_answer() {
             server_fin: 5000,
             may_leave: false,
             may_listen: true,
+            request_first: false,
         };
         let mut exchange =
             Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
@@ -108,6 +110,7 @@ fn a_client_that_pauses_has_as_long_as_the_server() {
             server_fin: 60,
             may_leave: false,
             may_listen: true,
+            request_first: false,
         };
         let mut exchange =
             Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
@@ -210,6 +213,7 @@ fn who_has_closed_first_keeps_its_usual_time_to_take_the_rest() {
                 server_fin: 0,
                 may_leave: false,
                 may_listen: true,
+                request_first: false,
             };
             let mut exchange =
                 Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
@@ -238,6 +242,7 @@ fn who_takes_what_the_system_holds_is_not_silent() {
             server_fin: LIMIT,
             may_leave: false,
             may_listen: false,
+            request_first: false,
         };
         let mut exchange =
             Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
