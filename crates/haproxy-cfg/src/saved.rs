@@ -171,7 +171,9 @@ pub(crate) fn restore_checks(config: &mut Config) {
         }
     }
     for (at, place, check) in moved {
-        Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]).check = check;
+        let server = Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]);
+        server.move_checks(check.port, check.address);
+        server.check.agent = check.agent;
     }
 }
 

@@ -129,6 +129,12 @@ impl Server {
         self.check.tls.unwrap_or_else(as_traffic)
     }
 
+    /// `set server … check-port` and `check-addr`. Unlike `port` and `addr` on its line, they do not take TLS from checks.
+    pub fn move_checks(&mut self, port: Option<u16>, address: Option<IpAddr>) {
+        self.check.tls = Some(self.is_checked_by_tls());
+        (self.check.port, self.check.address) = (port, address);
+    }
+
     /// `set server … ssl on` and `off`
     pub fn switch_tls(&mut self, on: bool) {
         (self.no_tls, self.is_tls_ordered) = (false, true);

@@ -184,8 +184,8 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         ("addr", _) => return move_to(call, &it, value, call.word(3), call.word(4)),
         ("check-port", _) => {
             checked()?;
-            let port = port(value)?;
-            it.change(call, |server| server.check.port = (port > 0).then_some(port))?;
+            let port = Some(port(value)?).filter(|port| *port > 0);
+            it.change(call, |server| server.move_checks(port, server.check.address))?;
             return Ok(String::new());
         }
         ("check-addr", _) => {
@@ -196,8 +196,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
                 _ => None,
             };
             it.change(call, |server| {
-                server.check.address = Some(address);
-                server.check.port = port.or(server.check.port);
+                server.move_checks(port.or(server.check.port), Some(address))
             })?;
             return Ok(String::new());
         }
