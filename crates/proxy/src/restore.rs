@@ -3,11 +3,12 @@
 //! after an upgrade, with which the configuration may have changed.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use balance::health::Event;
 use haproxy_cfg::States;
+use haproxy_cfg::model::Config;
 use haproxy_cfg::model::server::{Host, Port, Server};
 
 use crate::state::{ProxyState, ServerState, World, lock};
@@ -18,10 +19,37 @@ use crate::transaction::time;
 const CONFIGURED: usize = 25;
 const OWN: usize = 26;
 const PORT: usize = 27;
+/// One more of them: [`configured_checks`], or a dash where no order has moved the checks.
+const CHECKS: usize = 30;
 
 /// The address in the file.
 pub(crate) fn configured(server: &Server) -> String {
     crate::build::first_address(server).map_or_else(|| "-".to_owned(), |at| at.to_string())
+}
+
+/// `addr` and `port` in the file, as one word.
+pub(crate) fn configured_checks(server: &Server) -> String {
+    let check = &server.check;
+    let (port, address) = check.moved_from.unwrap_or((check.port, check.address));
+    format!("{}:{}", address.map(|it| it.to_string()).unwrap_or_default(), port.unwrap_or(0))
+}
+
+/// Checks ask where orders to the worker before had sent them, unless the line has changed since: the server keeps its
+/// ordered address too.
+pub(crate) fn restore_checks(config: &mut Config, states: Option<&str>) {
+    let told = States::parse(states.unwrap_or_default());
+    for proxy in &mut config.proxies {
+        for place in 0..proxy.servers.len() {
+            let server = &proxy.servers[place];
+            let Some(line) = told.line(&proxy.name, &server.name) else { continue };
+            let is_moved = line.get(CHECKS).is_some_and(|it| *it == configured_checks(server));
+            if is_moved && !is_of_another(server, line) {
+                let port = line[21].parse::<u16>().ok().filter(|port| *port > 0);
+                let address = line[22].parse::<IpAddr>().ok();
+                Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]).move_checks(port, address);
+            }
+        }
+    }
 }
 
 /// Gives the servers of a configuration that has just been built their old state: `states`, or what files say.

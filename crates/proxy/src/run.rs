@@ -111,6 +111,7 @@ impl Proxy {
         let process = Arc::new(process);
         process.allow(options.maxconn.max(1));
         process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
+        restore::restore_checks(&mut config, options.states.as_deref());
         haproxy_cfg::restore_tls(&mut config, options.states.as_deref());
         haproxy_cfg::restore_publication(&mut config, options.states.as_deref());
         let config = Arc::new(config);

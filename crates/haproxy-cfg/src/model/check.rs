@@ -193,6 +193,8 @@ pub struct ServerCheck {
     pub port: Option<u16>,
     /// `addr`
     pub address: Option<IpAddr>,
+    /// Those two as the line has them, if an order has changed them.
+    pub moved_from: Option<(Option<u16>, Option<IpAddr>)>,
     /// `check-ssl`, `no-check-ssl`; `None`: as traffic, unless `port` or `addr` is set.
     pub tls: Option<bool>,
     /// `check-sni`
@@ -223,6 +225,7 @@ impl Default for ServerCheck {
             fall: 3,
             port: None,
             address: None,
+            moved_from: None,
             tls: None,
             sni: None,
             auto_sni: false,

@@ -132,6 +132,7 @@ impl Server {
     /// `set server … check-port` and `check-addr`. Unlike `port` and `addr` on its line, they do not take TLS from checks.
     pub fn move_checks(&mut self, port: Option<u16>, address: Option<IpAddr>) {
         self.check.tls = Some(self.is_checked_by_tls());
+        self.check.moved_from.get_or_insert((self.check.port, self.check.address));
         (self.check.port, self.check.address) = (port, address);
     }
 

@@ -16,7 +16,7 @@ use super::talk::write;
 use crate::build::{first_port, is_service};
 use crate::listen::address;
 use crate::log::Logger;
-use crate::restore::configured;
+use crate::restore::{configured, configured_checks};
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::stats::object::{Selection, objects};
 use crate::stats::output::{self, Form};
@@ -240,7 +240,8 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
 
 /// What a process knows of its servers, for the next one: see [`crate::restore`].
 pub(crate) fn states(world: &World) -> String {
-    let mut out = format!("1\n{STATE_HEADER} configured own configured_port ordered_ssl backup\n");
+    let mut out =
+        format!("1\n{STATE_HEADER} configured own configured_port ordered_ssl backup checks\n");
     for proxy in &world.proxies {
         out.extend(haproxy_cfg::publication_line(&proxy.config));
         for (place, server) in proxy.servers.iter().enumerate() {
@@ -254,8 +255,10 @@ pub(crate) fn states(world: &World) -> String {
             let port = first_port(&server.config);
             let tls = u8::from(server.config.is_tls_ordered);
             let backup = u8::from(server.config.backup);
+            let checks = server.config.check.moved_from.map(|_| configured_checks(&server.config));
+            let (checks, address) = (checks.as_deref().unwrap_or("-"), configured(&server.config));
             // Writing to a string cannot fail.
-            let _ = writeln!(out, " {} {own} {port} {tls} {backup}", configured(&server.config));
+            let _ = writeln!(out, " {address} {own} {port} {tls} {backup} {checks}");
         }
     }
     out
