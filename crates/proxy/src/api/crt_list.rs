@@ -120,8 +120,13 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     let listed = Listed { list: list.into(), line: last + 1, options };
     let kept = shelves.of(Kind::Certificate).responses.get(&shown).cloned().flatten();
     let response = ocsp::of_file(config, &shown).or(kept);
-    let new =
-        Arc::new(Certificate { listed: Some(Arc::new(listed)), response, ..(**read).clone() });
+    let mut new = Certificate { listed: Some(Arc::new(listed)), response, ..(**read).clone() };
+    // Renewals find their lines by the file, which a name in a `crt-store` does not tell.
+    if let Some(managed) = config.managed.iter().find(|it| it.name == path) {
+        new.file.clone_from(&managed.file);
+        new.managed = Some(Arc::clone(managed));
+    }
+    let new = Arc::new(new);
     let mut add = |config: &mut Config| change(config, list, |all| all.push(Arc::clone(&new)));
     if let Err(error) = call.proxy.amend(&mut add) {
         return fails(error);
