@@ -9,7 +9,9 @@ mod variables;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-pub(crate) use system::{full_folders, idle_proxy_service, runs_original_proxy, runs_own_proxy};
+pub(crate) use system::{
+    full_folders, idle_proxy_service, runs_only_original, runs_original_proxy, runs_own_proxy,
+};
 pub(crate) use variables::unloaded_variables;
 
 use console::problems::PROXY;

@@ -230,8 +230,13 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
     let Running { status, configuration } = running;
     let mut changes = Vec::new();
     if let Some(file) = &node.failover {
-        let new = files::<Keepalived>(&file.loaded.sources);
-        changes.extend(failover(configuration, &new, status));
+        if configuration.files.is_empty() && crate::doctor::runs_only_original("keepalived") {
+            let what = "Keepalived itself runs, and does not tell what it has read";
+            changes.push(Change::unjudged("keepalived.conf", what));
+        } else {
+            let new = files::<Keepalived>(&file.loaded.sources);
+            changes.extend(failover(configuration, &new, status));
+        }
     }
     let proxy = proxy_of(node.proxy.as_ref().map(|it| &*it.path), running);
     let config = node.proxy.as_ref().and_then(|it| it.config.as_ref());
@@ -260,7 +265,7 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
                     "it does not answer, so nobody knows what it runs",
                 )]
             }
-            None if crate::doctor::runs_original_proxy() => {
+            None if crate::doctor::runs_only_original("haproxy") => {
                 vec![Change::unjudged(
                     "the proxy",
                     "HAProxy itself runs, and does not tell what it has read",

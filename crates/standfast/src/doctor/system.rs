@@ -253,6 +253,12 @@ pub(crate) fn runs_original_proxy() -> bool {
     !runs_own_proxy() && programs().iter().any(|program| program.role == "haproxy")
 }
 
+/// Whether the original of this name runs at this moment and ours does not, whichever starts with the machine.
+pub(crate) fn runs_only_original(role: &str) -> bool {
+    let all: Vec<_> = programs().into_iter().filter(|it| it.role == role).collect();
+    !all.is_empty() && all.iter().all(|it| !it.is_ours)
+}
+
 /// The service of a proxy that starts with the machine, if no proxy runs.
 pub(crate) fn idle_proxy_service() -> Option<&'static str> {
     let enabled = enabled();

@@ -22,6 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_proxy_with_a_thread_that_stands_still", stalled),
     ("a_master_without_its_proxy", missing),
     ("a_master_whose_proxy_was_stopped", stopped),
+    ("keepalived_itself_beside_our_proxy", original),
     ("an_owner_keeps_its_address", owner),
     ("two_masters_that_cannot_be_told_apart", twins),
     ("another_proxy_with_a_task_of_its_own", neighbour),
@@ -231,6 +232,19 @@ fn missing(stage: &mut Stage) {
     let plan = text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stdout);
     assert!(plan.contains("HAProxy itself runs") && !plan.contains("nothing is"), "{plan}");
     assert!(!status().contains("! haproxy"), "{}", status());
+}
+
+fn original(stage: &mut Stage) {
+    stage.write(PATH, CONFIG);
+    stage.write("/run/h.cfg", "listen web\n bind :80\n");
+    let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
+    stage.lab.node(1).command("cp /bin/sleep /run/keepalived").expect("a program");
+    let _original = Reaped(stage.spawn("../keepalived", &["60"], &[]));
+    let plan = || text(&stage.run("standfast", &["plan", PATH]).stdout);
+    let is_told = || plan().contains("Keepalived itself runs").then_some(());
+    assert!(wait_until(LIMIT, is_told).is_some(), "{}", plan());
+    let status = text(&stage.run("standfast", &["status"]).stderr);
+    assert!(status.contains("Keepalived itself runs"), "{status}");
 }
 
 fn stopped(stage: &mut Stage) {
