@@ -172,7 +172,7 @@ pub(crate) fn restore_checks(config: &mut Config) {
     }
     for (at, place, check) in moved {
         let server = Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]);
-        server.move_checks(check.port, check.address);
+        server.move_checks(check.port, check.address, config.global.written_for);
         server.check.agent = check.agent;
     }
 }

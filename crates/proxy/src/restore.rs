@@ -46,7 +46,8 @@ pub(crate) fn restore_checks(config: &mut Config, states: Option<&str>) {
             if is_moved && !is_of_another(server, line) {
                 let port = line[21].parse::<u16>().ok().filter(|port| *port > 0);
                 let address = line[22].parse::<IpAddr>().ok();
-                Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]).move_checks(port, address);
+                let server = Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]);
+                server.move_checks(port, address, config.global.written_for);
             }
         }
     }

@@ -10,6 +10,7 @@ use sample::Expression;
 
 use super::Name;
 use super::bind::{Certificate, PemFile, Verify, Versions};
+use crate::conditional::WrittenFor;
 use crate::value::Choice;
 
 /// One server.
@@ -129,9 +130,11 @@ impl Server {
         self.check.tls.unwrap_or_else(as_traffic)
     }
 
-    /// `set server … check-port` and `check-addr`. Unlike `port` and `addr` on its line, they do not take TLS from checks.
-    pub fn move_checks(&mut self, port: Option<u16>, address: Option<IpAddr>) {
-        self.check.tls = Some(self.is_checked_by_tls());
+    /// `set server … check-port` and `check-addr`. Only since HAProxy 3.2 they take TLS from checks, as `port` and `addr` do.
+    pub fn move_checks(&mut self, port: Option<u16>, address: Option<IpAddr>, version: WrittenFor) {
+        if !version.is_at_least("3.2") {
+            self.check.tls = Some(self.is_checked_by_tls());
+        }
         self.check.moved_from.get_or_insert((self.check.port, self.check.address));
         (self.check.port, self.check.address) = (port, address);
     }

@@ -152,7 +152,7 @@ pub(super) fn shutdown(call: &mut Call<'_>) -> Answer {
 /// `set server`
 pub(super) fn set(call: &mut Call<'_>) -> Answer {
     let it = find(call)?;
-    let value = call.word(2);
+    let (value, version) = (call.word(2), call.world.config.global.written_for);
     let checked = || match it.server.config.check.enabled {
         true => Ok(()),
         false => Err("health checks are not enabled on this server\n"),
@@ -185,7 +185,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         ("check-port", _) => {
             checked()?;
             let port = Some(port(value)?).filter(|port| *port > 0);
-            it.change(call, |server| server.move_checks(port, server.check.address))?;
+            it.change(call, |server| server.move_checks(port, server.check.address, version))?;
             return Ok(String::new());
         }
         ("check-addr", _) => {
@@ -196,7 +196,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
                 _ => None,
             };
             it.change(call, |server| {
-                server.move_checks(port.or(server.check.port), Some(address))
+                server.move_checks(port.or(server.check.port), Some(address), version);
             })?;
             return Ok(String::new());
         }
