@@ -37,8 +37,7 @@ impl Engine {
     /// [`Input::Handover`](crate::Input::Handover): the whole unit.
     pub(crate) fn hand_over(&mut self, lead: RouterId) {
         if let Some(master) = self.master_of_unit(lead) {
-            // A member that a reload has just added must resign too: the successor's group waits for it, and
-            // `yield_over` would take it for one that has a successor.
+            // A member that a reload has just added must resign too: the successor's group waits for it.
             self.unit_to_master(master, self.group_cause(master));
         }
         for id in self.unit_led_by(lead) {
@@ -143,18 +142,32 @@ impl Engine {
     /// The maximum wait for a successor is over.
     pub(crate) fn yield_over(&mut self, id: RouterId) {
         let Some(yielding) = self.routers[id].yielding else { return };
-        let partners_gone =
-            self.unit(id).iter().any(|&member| self.routers[member].state != State::Master);
+        let partners_gone = self.unit(id).iter().any(|&member| self.has_gone(member));
         if yielding.why == YieldReason::Handover && !partners_gone {
             // No successor: keep the addresses, so that they stay reachable.
             let waited = self.now.mono.since(yielding.since);
             self.hold_again(id);
             for member in self.unit_led_by(id) {
-                self.event(member, EventKind::HandoverFailed { waited });
-                self.master_again(member);
+                if self.routers[member].state == State::Master {
+                    self.event(member, EventKind::HandoverFailed { waited });
+                    self.master_again(member);
+                } else if self.routers[member].end_handover() {
+                    self.event(member, EventKind::Reclaimed);
+                }
             }
         } else {
             self.yielded(id, None);
+        }
+    }
+
+    /// Whether a member has left its addresses to another node. One that a reload has just added never had them.
+    fn has_gone(&self, id: RouterId) -> bool {
+        let router = &self.routers[id];
+        let is_new = router.last_transition.as_ref().is_some_and(|it| it.from == State::Init);
+        match router.state {
+            State::Master | State::Init => false,
+            State::Backup => !is_new || router.master.is_some(),
+            State::Fault => true,
         }
     }
 

@@ -296,3 +296,22 @@ fn a_handover_right_after_a_reload_that_adds_a_member_leaves_no_gap() {
         }
     }
 }
+
+#[test]
+fn a_member_that_is_added_during_a_handover_is_no_sign_of_a_successor() {
+    let mut lan = settled(group(150, 100));
+    lan.no_gap = vec!["A".into(), "B".into()];
+    lan.input(1, Input::Stop);
+    let router = lan.id(0, "A");
+    lan.input(0, Input::Handover { router });
+    lan.run(ms(400));
+    let mut config = lan.nodes[0].config.clone();
+    config.routers.push(router_at("C", 0, 0, 53, Version::V2, Family::V4, 150));
+    config.groups[0].members.push("C".into());
+    lan.input(0, Input::Reload(Box::new(config)));
+    lan.run(ms(10_000));
+    assert_eq!(lan.broken, None);
+    for name in ["A", "B", "C"] {
+        assert_eq!(lan.holders(name), [0], "{name}");
+    }
+}
