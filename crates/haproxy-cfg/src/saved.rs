@@ -219,6 +219,7 @@ pub fn restore_tls(config: &mut Config, states: Option<&str>) {
         }
     }
     for (at, place) in switched {
-        Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]).switch_tls(true);
+        let server = Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[at]).servers[place]);
+        server.switch_tls(true, config.global.written_for);
     }
 }

@@ -130,17 +130,23 @@ impl Server {
         self.check.tls.unwrap_or_else(as_traffic)
     }
 
-    /// `set server … check-port` and `check-addr`. Only since HAProxy 3.2 they take TLS from checks, as `port` and `addr` do.
-    pub fn move_checks(&mut self, port: Option<u16>, address: Option<IpAddr>, version: WrittenFor) {
+    /// Before HAProxy 3.2, checks go on with or without TLS as they began, whatever is ordered.
+    fn keep_tls_of_checks(&mut self, version: WrittenFor) {
         if !version.is_at_least("3.2") {
             self.check.tls = Some(self.is_checked_by_tls());
         }
+    }
+
+    /// `set server … check-port` and `check-addr`
+    pub fn move_checks(&mut self, port: Option<u16>, address: Option<IpAddr>, version: WrittenFor) {
+        self.keep_tls_of_checks(version);
         self.check.moved_from.get_or_insert((self.check.port, self.check.address));
         (self.check.port, self.check.address) = (port, address);
     }
 
     /// `set server … ssl on` and `off`
-    pub fn switch_tls(&mut self, on: bool) {
+    pub fn switch_tls(&mut self, on: bool, version: WrittenFor) {
+        self.keep_tls_of_checks(version);
         (self.no_tls, self.is_tls_ordered) = (false, true);
         self.tls.iter_mut().for_each(|tls| tls.traffic = on);
     }

@@ -278,11 +278,8 @@ fn secure(call: &Call<'_>, it: &Named, wanted: &str) -> Answer {
                 .to_owned(),
         );
     }
-    it.change(call, |server| {
-        // The order is about traffic: checks go on as they began.
-        server.check.tls = Some(server.is_checked_by_tls());
-        server.switch_tls(on);
-    })?;
+    let version = call.world.config.global.written_for;
+    it.change(call, |server| server.switch_tls(on, version))?;
     Ok("server ssl setting updated.\n".to_owned())
 }
 
