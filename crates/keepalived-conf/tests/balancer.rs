@@ -444,7 +444,7 @@ fn what_runs_as_it_was_meant_is_no_error() {
          vrrp_script s {\n script /bin/true\n interval 0\n timeout 0\n rise 0\n}\n\
          vrrp_instance V {\n state MASTER\n interface eth0\n virtual_router_id 5\n \
          authentication {\n auth_type PASS\n auth_pass 1111\n }\n virtual_ipaddress {\n 192.0.2.1/32 brd +\n }\n}\n\
-         vrrp_instance W {\n state SLAVE\n interface eth0\n virtual_router_id 6\n \
+         vrrp_instance W {\n state SLAVE\n interface eth0\n virtual_router_id 6\n garp_interval 0\n \
          virtual_ipaddress {\n 192.0.2.2\n }\n}\n\
          virtual_server 192.0.2.1 80 {\n lb_algo rr\n sh-port\n ops\n lb_kind DR\n protocol TCP\n \
          persistence_timeout 0\n quorum 0\n retry 0\n sorry_server_inhibit\n real_server 192.0.2.9 80 {\n \

@@ -5,7 +5,7 @@ use super::Role::{Balancer, Bfd, Failover, Mail};
 use super::Value::{Block as Blk, Bool, Command, Flag, Interface};
 use super::lines::{ADDRESS_LINES, ROUTE_LINES, RULE_LINES};
 use super::{
-    ANY, Block, Content, I32, IP, Keyword, Place, U32, U32_SECONDS, Value, Zero, count, int,
+    ANY, Block, Content, I32, IP, Keyword, Place, TEXT, U32, U32_SECONDS, Value, Zero, count, int,
     micros, seconds, special,
 };
 use crate::model::vrrp::{HmacConfig, NotifyScripts};
@@ -372,6 +372,8 @@ const ROUTER: &[Keyword] = &[
     ).zero(Zero::Default)
     .instance(|i| &mut i.rx_buffer)
     .lenient(),
+    kw("garp_interval", TEXT, "", "Gap between gratuitous ARPs, as VyOS writes it.")
+        .obsolete("write vrrp_garp_interval in global_defs"),
     kw("debug", int(0, 4), "0", "Level of debugging.")
         .instance(|i| &mut i.debug)
         .ignored("it never did anything"),
