@@ -480,6 +480,18 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
 /// It cannot be used.
 pub(crate) fn install(proxy: &dyn super::Running, file: &Path, pem: &str) -> Result<(), String> {
     let pem = Arc::from(pem.as_bytes());
+    // A line that was removed may come back.
+    let world = proxy.world();
+    let mut shelves = lock(&world.process.pem_files);
+    let shelf = shelves.of(Kind::Certificate);
+    for managed in world.config.managed.iter().filter(|it| it.file == file) {
+        let name = managed.name.to_string_lossy();
+        if let Some(kept) = shelf.unused.get_mut(&*name) {
+            *kept = Arc::clone(&pem);
+            shelf.responses.remove(&*name);
+        }
+    }
+    drop(shelves);
     proxy.amend(&mut |config| {
         // Lines may have several names for it: by a `crt-store`, or with a slash more.
         let name = |it: &Certificate| it.path.to_string_lossy().into_owned();
