@@ -8,7 +8,7 @@ use status::control::fd;
 use status::journal;
 use sys::process::Command;
 
-use super::settings::{Settings, daemon_name, moved_for};
+use super::settings::{Settings, moved_for};
 use super::{ROLE_WORD, Supervisor};
 use crate::cli::keepalived::Options;
 use crate::historian::HISTORIAN_WORD;
@@ -23,7 +23,7 @@ pub(super) fn path(options: &Options, settings: &Settings, role: &str) -> PathBu
         let suffix = part(settings.instance.as_deref()) + &part(settings.namespace_with(options));
         return journal::path(&journal::directory(), role, &suffix);
     };
-    let name = daemon_name(pid).to_string_lossy();
+    let name = pid.file_stem().unwrap_or_default().to_string_lossy();
     let is_lost_at_boot = ["/run", "/var/run", "/tmp"].iter().any(|place| pid.starts_with(place));
     let beside = pid.parent().filter(|_| !is_lost_at_boot).map(Path::to_owned);
     let directory = beside.unwrap_or_else(journal::directory);

@@ -1,7 +1,6 @@
 //! The settings that the supervisor itself needs. The model is dropped afterwards, so that the
 //! supervisor stays small.
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -188,7 +187,7 @@ impl Paths {
         let spaced = namespace.map(|n| format!("_{n}")).unwrap_or_default();
         let own = pid(given.supervisor, "keepalived");
         let api = match given.supervisor {
-            Some(_) => own.with_file_name(daemon_name(&own)).with_added_extension("sock"),
+            Some(_) => own.with_extension("sock"),
             None => format!("/run/standfast/api{suffix}{spaced}.sock").into(),
         };
         let of_role = |kind: Kind| Some(pid(given.roles[kind.place()], kind.pid_name?));
@@ -199,12 +198,6 @@ impl Paths {
     pub(crate) fn pid_of(&self, kind: Kind) -> Option<&Path> {
         self.roles[kind.place()].as_deref()
     }
-}
-
-/// The name of a pid file without `.pid`. Another ending stays: it may be all that tells two daemons apart.
-pub(super) fn daemon_name(file: &Path) -> &OsStr {
-    let is_usual = file.extension().is_some_and(|it| it == "pid");
-    if is_usual { file.file_stem() } else { file.file_name() }.unwrap_or_default()
 }
 
 /// Where a pid file of the command line is, if the network namespace moves it: Keepalived mounts the directory of the
@@ -254,12 +247,6 @@ mod tests {
             assert_eq!(pid(&paths, "failover"), path);
             assert_eq!(paths.api, paths.pid.with_extension("sock"));
         }
-    }
-
-    #[test]
-    fn a_socket_keeps_the_number_of_its_pid_file() {
-        let given = PidFiles { supervisor: Some(Path::new("/k.pid.130")), ..PidFiles::default() };
-        assert_eq!(Paths::new(&Settings::default(), given, None).api, Path::new("/k.pid.130.sock"));
     }
 
     #[test]
