@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use role::{log_record, timestamp};
 use status::{Record, Severity, Timestamp, span};
-use vrrp::Now;
+use vrrp::{Now, Time};
 
 use crate::role::Role;
 
@@ -17,6 +17,34 @@ const TOLD: f64 = 600.0;
 
 const STOOD_STILL: &str = "stood-still";
 const CLOCK_SET: &str = "clock-set";
+/// To read the processor time takes a system call, so a reading serves the turns of this time.
+const READING: Duration = Duration::from_secs(1);
+
+/// Tells a standstill in the middle of a turn from long work, by the processor time that the process has `used`.
+#[derive(Debug, Default)]
+pub(crate) struct Stopwatch {
+    /// When the turn began.
+    begun: Option<Time>,
+    /// The last reading of the processor time, and when the next one is due.
+    used: Duration,
+    next_reading: Option<Time>,
+}
+
+impl Stopwatch {
+    pub(crate) fn start(&mut self, now: Time, used: impl FnOnce() -> Duration) {
+        self.begun = Some(now);
+        if self.next_reading.is_none_or(|due| due <= now) {
+            self.used = used();
+            self.next_reading = Some(now + READING);
+        }
+    }
+
+    /// If the turn was long: for how much of it the process did not run, at least.
+    pub(crate) fn stop(&mut self, now: Time, used: impl FnOnce() -> Duration) -> Option<Duration> {
+        let took = Duration::from_nanos(now.nanos().saturating_sub(self.begun.take()?.nanos()));
+        (took >= STILL).then(|| took.saturating_sub(used().saturating_sub(self.used)))
+    }
+}
 
 impl Role {
     /// Notices that this process did not run although it was due: `late` is the time from then until now.
@@ -30,8 +58,8 @@ impl Role {
         self.mishap(
             STOOD_STILL,
             format!("this node stood still for {}", span(late.as_secs_f64())),
-            "the machine was suspended, or the daemon was stopped or got no processor time: others may have \
-             taken over",
+            "the machine was suspended, or the daemon was stopped, waited for the kernel or got no processor time: \
+             others may have taken over",
             "a snapshot or migration by the hypervisor? Otherwise too much load: `vmstat 1` (columns r, st); \
              vrrp_rt_priority helps the daemon against other programs",
         );
@@ -76,5 +104,23 @@ impl Role {
             [STOOD_STILL, CLOCK_SET].contains(&&*record.kind) && record.time.until(now) < TOLD
         };
         self.frame.records.of("").into_iter().filter(is_it).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_turn_is_a_standstill_unless_it_was_work() {
+        let ms = Duration::from_millis;
+        let mut watch = Stopwatch::default();
+        let mut turn = |[from, to]: [u64; 2], [before, after]: [u64; 2]| {
+            watch.start(Time(0) + ms(from), || ms(before));
+            watch.stop(Time(0) + ms(to), || ms(after))
+        };
+        assert_eq!(turn([0, 1], [50, 51]), None);
+        assert_eq!(turn([10, 3010], [51, 3051]), Some(ms(0)));
+        assert_eq!(turn([4000, 7000], [3051, 3052]), Some(ms(2999)));
     }
 }

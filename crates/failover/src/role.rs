@@ -32,6 +32,7 @@ use crate::ids::Ids;
 use crate::interfaces::Interfaces;
 use crate::kernel::KernelState;
 use crate::linkbeat::Linkbeat;
+use crate::mishaps::Stopwatch;
 use crate::notifications::Notifications;
 use crate::plan::{self, Plan};
 use crate::routers::Routers;
@@ -95,6 +96,7 @@ pub struct Role {
     pub(crate) timers: Timers,
     /// When the machine booted by its wall clock, in seconds: it changes when the clock is set.
     pub(crate) booted: Option<f64>,
+    stopwatch: Stopwatch,
     /// Outputs of a resumed engine that are not carried out yet; its adverts are already sent.
     pub(crate) begun: Vec<Output>,
     pub(crate) stopped: bool,
@@ -222,6 +224,7 @@ impl Role {
             events,
             timers: Timers { begin, ..Timers::default() },
             booted: None,
+            stopwatch: Stopwatch::default(),
             begun: Vec::new(),
             stopped: false,
             tuning: Tuning::default(),
@@ -266,9 +269,13 @@ impl Role {
     fn turn(&mut self, ready: &mut Vec<Token>) -> io::Result<()> {
         let deadline = self.poll_timeout().map(Time::nanos);
         let ours = self.events.now();
+        if let Some(lost) = self.stopwatch.stop(Time(ours), sys::clock::used) {
+            self.notice_standstill(lost);
+        }
         let woken = self.events.wait(deadline, ready)?;
+        self.stopwatch.start(Time(woken.now), sys::clock::used);
         if let Some(due) = deadline {
-            // What we did ourselves until then is no standstill.
+            // The time of the last turn is judged above.
             let late = Duration::from_nanos(woken.now.saturating_sub(due.max(ours)));
             self.sessions.hearing.note_waking(late, Time(woken.now));
             self.notice_standstill(late);

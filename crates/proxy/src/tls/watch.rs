@@ -35,6 +35,7 @@ pub(super) fn offer(heard: &Heard, most: usize) -> Option<Box<Offer>> {
 }
 
 /// The name that the TLS library has put in lower case, as the client has `written` it: rules compare it with `Host`.
+#[cfg(feature = "http3")]
 pub(super) fn spelled(name: &str, written: Option<Vec<u8>>) -> String {
     let written = written.and_then(|it| String::from_utf8(it).ok());
     written.filter(|it| it.eq_ignore_ascii_case(name)).unwrap_or_else(|| name.to_owned())
