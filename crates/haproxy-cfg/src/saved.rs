@@ -197,7 +197,7 @@ pub fn restore_publication(config: &mut Config, states: Option<&str>) {
     }
 }
 
-/// Servers speak TLS where an operator had switched it on (`set server … ssl on`). No state switches it off: a line that
+/// Servers speak TLS where an operator had switched it on (`set server … ssl on`). No state file switches it off: a line that
 /// has got `ssl` since would stay in clear text. `states`: what counts in the place of the state files.
 pub fn restore_tls(config: &mut Config, states: Option<&str>) {
     const COLUMN: usize = 20;

@@ -19,6 +19,8 @@ use crate::transaction::time;
 const CONFIGURED: usize = 25;
 const OWN: usize = 26;
 const PORT: usize = 27;
+/// 1: an order has said whether traffic has TLS.
+const ORDERED_TLS: usize = 28;
 /// One more of them: [`configured_checks`], or a dash where no order has moved the checks.
 const CHECKS: usize = 30;
 
@@ -48,6 +50,22 @@ pub(crate) fn restore_checks(config: &mut Config, states: Option<&str>) {
                 let address = line[22].parse::<IpAddr>().ok();
                 let server = Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]);
                 server.move_checks(port, address, config.global.written_for);
+            }
+        }
+    }
+}
+
+/// The same for `set server … ssl off`: the port that was ordered with it speaks no TLS.
+pub(crate) fn restore_clear_text(config: &mut Config, states: Option<&str>) {
+    let told = States::parse(states.unwrap_or_default());
+    for proxy in &mut config.proxies {
+        for place in 0..proxy.servers.len() {
+            let server = &proxy.servers[place];
+            let Some(line) = told.line(&proxy.name, &server.name) else { continue };
+            let is_off = number(line, ORDERED_TLS) == Some(1) && line[20] == "0";
+            if is_off && !is_of_another(server, line) {
+                let server = Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]);
+                server.switch_tls(false, config.global.written_for);
             }
         }
     }

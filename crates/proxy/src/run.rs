@@ -113,6 +113,7 @@ impl Proxy {
         process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
         restore::restore_checks(&mut config, options.states.as_deref());
         haproxy_cfg::restore_tls(&mut config, options.states.as_deref());
+        restore::restore_clear_text(&mut config, options.states.as_deref());
         haproxy_cfg::restore_publication(&mut config, options.states.as_deref());
         let config = Arc::new(config);
         let openings = openings(&config, &listeners, &process.sockets).map_err(StartError)?;
