@@ -121,6 +121,8 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     let kept = shelves.of(Kind::Certificate).responses.get(&shown).cloned().flatten();
     let response = ocsp::of_file(config, &shown).or(kept);
     let mut new = Certificate { listed: Some(Arc::new(listed)), response, ..(**read).clone() };
+    let kept = shelves.of(Kind::Certificate).ocsp_updates.get(&shown).copied();
+    new.ocsp_update = new.ocsp_update.or(ocsp_update_of(config, &shown)).or(kept);
     // Renewals find their lines by the file, which a name in a `crt-store` does not tell.
     if let Some(managed) = config.managed.iter().find(|it| it.name == path) {
         new.file.clone_from(&managed.file);
@@ -132,6 +134,11 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
         return fails(error);
     }
     Ok(format!("Inserting certificate '{shown}' in crt-list '{list}'.\nSuccess!\n"))
+}
+
+/// `ocsp-update` belongs to the certificate: a new line need not repeat what its `crt-store` says.
+fn ocsp_update_of(config: &Config, path: &str) -> Option<bool> {
+    ocsp::certificates(config).filter(|it| it.path == Path::new(path)).find_map(|it| it.ocsp_update)
 }
 
 /// Changes the certificates of all `bind` lines with this list.
@@ -220,6 +227,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
         let shelf = shelves.of(Kind::Certificate);
         shelf.unused.insert(path.to_owned(), pem);
         shelf.responses.insert(path.to_owned(), ocsp::of_file(config, path));
+        shelf.ocsp_updates.extend(ocsp_update_of(config, path).map(|on| (path.to_owned(), on)));
     }
     Ok(format!("Entry '{path}' deleted in crtlist '{list}'!\n"))
 }

@@ -40,6 +40,8 @@ pub(super) struct Shelf {
     pub(super) unused: BTreeMap<String, Arc<[u8]>>,
     /// The OCSP responses of such certificates.
     pub(super) responses: BTreeMap<String, Option<Arc<[u8]>>>,
+    /// `ocsp-update` of certificates whose lines clients have removed.
+    pub(super) ocsp_updates: BTreeMap<String, bool>,
     /// What is to replace files (`set`), until `commit` or `abort`. Whoever began one and died holds up nobody who
     /// replaces another file.
     pub(super) drafts: BTreeMap<String, Draft>,
@@ -535,6 +537,7 @@ pub(super) fn delete(call: &mut Call<'_>, kind: Kind) -> Answer {
         return Err(format!("Can't remove the {plain}: {what}\n\n"));
     }
     shelves.of(kind).responses.remove(name);
+    shelves.of(kind).ocsp_updates.remove(name);
     match shelves.of(kind).unused.remove(name) {
         Some(_) if kind == Kind::Certificate => Ok(format!("Certificate '{name}' deleted!\n")),
         Some(_) => Ok(format!("{plain} '{name}' deleted!\n")),
