@@ -205,6 +205,8 @@ pub(crate) fn engine(
     // Later versions pass over these lines. Each would leave requests unjudged.
     if context.global.written_for.is_at_least("3.1") {
         (engine.connection_rate, engine.error_rate) = (None, None);
+        // `timeout hello`
+        engine.timeouts[0] = None;
     }
     if log_global {
         engine.logs.targets.extend(context.global.logs.iter().cloned());
