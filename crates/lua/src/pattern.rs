@@ -347,6 +347,8 @@ pub(crate) fn longest(pattern: &[u8]) -> Option<usize> {
             _ => {
                 p = class_end(pattern, p).ok()?;
                 match pattern.get(p) {
+                    // Nothing behind the last item can fail, so it never gives back what it took.
+                    Some(b'*' | b'+' | b'-') if pattern[p + 1..].iter().all(|&it| it == b')') => {}
                     Some(b'*' | b'+' | b'-') => loops += 1,
                     Some(b'?') => doubles += 1,
                     _ => continue,
@@ -365,6 +367,9 @@ mod tests {
     #[test]
     fn short_texts_are_for_lua_itself() {
         assert_eq!(longest(b"^[a-z-]+$"), Some(10_000_000));
+        assert_eq!(longest(b"%s+"), Some(10_000_000));
+        assert_eq!(longest(b"([^;]*)"), Some(10_000_000));
+        assert_eq!(longest(b"%s+$"), Some(3162));
         assert_eq!(longest(b"x.-y"), Some(3162));
         assert_eq!(longest(b"(a*)%1"), Some(215));
         assert_eq!(longest(&b"a?".repeat(40)), Some(0));

@@ -294,11 +294,23 @@ fn nobody_sees_the_list_of_proxies_while_another_script_makes_it() {
 #[test]
 fn a_short_script_keeps_its_turn_through_the_work_of_our_classes() {
     let text = "core.register_action('splits', { 'http-req' }, function()
-            return #core.tokenize(('name=value;'):rep(400), ';', true)
+            return #core.tokenize(('name=value;'):rep(4000), ';', true)
         end)";
     let mut scripts = Scripts::new(Settings::default());
     scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
-    assert_eq!(run(&scripts, "splits"), (Step::Done(vec![Datum::Int(400)]), 0));
+    assert_eq!(run(&scripts, "splits"), (Step::Done(vec![Datum::Int(4000)]), 0));
+}
+
+#[test]
+fn any_character_separates_tokens() {
+    let scripts = load(
+        "local function cut(...) return table.concat(core.tokenize(...), '|') end
+        core.register_action('it', { 'http-req' }, function()
+            return cut('^a]%b-', '^-]%'), cut(';a;;b;', ';', true), cut('a b', '')
+        end)",
+    );
+    let tokens = vec!["|a||b|".into(), "a|b".into(), "a b".into()];
+    assert_eq!(run(&scripts, "it").0, Step::Done(tokens));
 }
 
 #[test]

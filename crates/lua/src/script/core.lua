@@ -150,13 +150,9 @@ end
 
 function core.tokenize(text, separators, noblank)
     if type(text) == "number" then text = tostring(text) end
-    local list, from = {}, 1
-    for at = 1, #text + 1 do
-        if at > #text or separators:find(text:sub(at, at), 1, true) then
-            if at > from or not noblank then list[#list + 1] = text:sub(from, at - 1) end
-            from = at + 1
-        end
-    end
+    local other = separators == "" and "." or "[^" .. separators:gsub("%W", "%%%0") .. "]"
+    local list = {}
+    for token in text:gmatch(other .. (noblank and "+" or "*")) do list[#list + 1] = token end
     return list
 end
 
