@@ -10,6 +10,7 @@ pub const FEATURES: &[&str] = {
 const ALL: &[&str] = &[
     "LUA",
     "ACCEPT4",
+    "ACME",
     "CPU_AFFINITY",
     "CRYPT_H",
     "EPOLL",

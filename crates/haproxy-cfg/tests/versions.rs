@@ -105,3 +105,9 @@ fn defaults_are_those_of_the_named_version() {
     let written = "mode http\nbalance roundrobin\nno option abortonclose\nstats show-version";
     assert_eq!(settings("3.4", written), ("roundrobin", false, false));
 }
+
+#[test]
+fn lines_that_depend_on_acme_are_read() {
+    let text = format!("{PROXY} bind :80\n.if feature(ACME)\n retries 7\n.endif\n");
+    assert_eq!(read(&text, &Options::default()).config.unwrap().proxies[0].retries, 7);
+}
