@@ -196,6 +196,7 @@ impl Balancer {
         let signals = Readiness::new(self.frame.signals())?;
         let (mut addresses, mut marking) = (None, None);
         self.open_ipvs(true);
+        self.await_files();
         while !self.stopped {
             self.carry_out();
             if self.stopped {
@@ -249,6 +250,7 @@ impl Balancer {
                 event = self.checks.event() => self.handle_check_events(event),
                 answer = self.names.answer() => {
                     self.core.handle(answer, now());
+                    self.apply_files();
                     // Servers that left the name may have connections.
                     self.count_again();
                 }

@@ -1,7 +1,6 @@
 //! Handles inputs: the supervisor's orders, check results, addresses, reports of the other threads,
 //! and clients' requests.
 
-use notify::event::{TrackKind, TrackerState};
 use role::{Asked, Order};
 use status::Severity;
 use status::api::{Reply, Request, ServerRequest};
@@ -67,12 +66,7 @@ impl Balancer {
     // ---- the other threads ------------------------------------------------------------------
 
     pub(crate) fn handle_threads(&mut self) {
-        for tracker in self.frame.tracker_reports() {
-            if let (TrackKind::File, TrackerState::Value(value)) = (tracker.id.kind, tracker.state)
-            {
-                self.checks.checkers.file_value(&tracker.id.name, value);
-            }
-        }
+        self.take_file_values();
         while let Some(call) = self.frame.next_call::<ServerRequest>() {
             if let Asked::Own(request) = &call.asked
                 && let Some(order) = request.order()

@@ -19,7 +19,7 @@
 //! | whether the kernel has IPVS | `ipvs` |
 //! | our part of its table, and when it is looked at | `kernel`, `upkeep` |
 //! | packets that nftables marks for services by mark | `marking` |
-//! | the running health checks | `checks` |
+//! | the running health checks, and their tracked files | `checks`, `files` |
 //! | the configuration from the supervisor | `decode` |
 //! | DNS names, addresses of this host, scripts | `dns`, `addresses`, `scripts` |
 //! | the state for clients and dump files | `report` |
@@ -32,6 +32,7 @@ mod checks;
 pub mod core;
 mod decode;
 mod dns;
+mod files;
 mod inputs;
 mod ipvs;
 mod kernel;

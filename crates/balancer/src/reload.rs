@@ -50,6 +50,7 @@ impl Balancer {
         self.core.handle(Input::Reload(Box::new(plan)), now());
         self.adjust_limits();
         self.watch_addresses();
+        self.await_files();
         self.carry_out();
         // A group's addresses may have changed without its service.
         self.set_marks();

@@ -42,6 +42,30 @@ fn a_tracked_file_changes_the_weight() {
 }
 
 #[test]
+fn a_server_that_a_file_keeps_out_is_never_in_the_table() {
+    let mut scene = Scene::new("");
+    let path = scene.path("out");
+    std::fs::write(&path, "1\n").unwrap();
+    let file =
+        |name: &str| format!("track_file {name} {{\n file {}\n weight 0\n}}\n", path.display());
+    let service =
+        |vip: &str, name: &str| web(vip, "", &format!("FILE_CHECK {{\n track_file {name}\n }}"));
+    let first = file("a") + &service("198.51.100.1", "a");
+    scene.text.clone_from(&first);
+    let stage = scene.start();
+    // Each service takes one request, and its server none.
+    let requests = || stage.kernel.lock().counts().requests;
+    assert_eq!(requests(), 1);
+    let known_file = first + &service("198.51.100.2", "a");
+    stage.reload(&known_file, 2);
+    assert_eq!(requests(), 2);
+    stage.reload(&(known_file + &file("b") + &service("198.51.100.3", "b")), 3);
+    assert_eq!(requests(), 3);
+    std::fs::write(&path, "0\n").unwrap();
+    stage.await_table(VIP, &[(at("203.0.113.2:80"), 10)]);
+}
+
+#[test]
 fn only_the_start_of_the_daemon_overwrites_a_tracked_file() {
     for (restarts, weight) in [(0, 11), (1, 7)] {
         let mut scene = Scene::new("");

@@ -12,7 +12,7 @@ use std::os::fd::AsFd;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use keepalived_conf::model::checker::{Checker, CheckerKind};
+use keepalived_conf::model::checker::{Checker, CheckerKind, File};
 use probe::{Failure, Success, Weight, tcp};
 use rustc_hash::FxHashMap;
 use sys::readiness::{WritableSet, writable_now};
@@ -170,6 +170,12 @@ impl Checkers {
         inner.apply_reported(
             |kind| matches!(kind, CheckerKind::File(check) if &*check.file == name),
         );
+    }
+
+    /// The result that such a check would have now; `None`: no value of its file was reported yet.
+    #[must_use]
+    pub fn file_result(&self, check: &File) -> Option<Result<Success, Failure>> {
+        self.inner.borrow().files.get(&check.file).map(|value| file::judge(check, *value))
     }
 
     /// Forgets the values of files that are no longer tracked: they would be stale when the files come back.

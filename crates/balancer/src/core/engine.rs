@@ -156,6 +156,14 @@ impl Core {
         self.outputs.pop_front()
     }
 
+    /// The checks without a result that the waiting outputs will start.
+    pub(crate) fn new_checks(&self) -> impl Iterator<Item = &CheckOrder> {
+        self.outputs.iter().filter_map(|output| match output {
+            Output::StartCheck(order) if order.resumed.is_none() => Some(order),
+            _ => None,
+        })
+    }
+
     /// The draining servers, and those that left a DNS name. While there are any, report their connections periodically.
     #[must_use]
     pub fn draining(&self) -> Vec<Draining> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keepalived_conf::model::checker::{File, Timing};
+use keepalived_conf::model::checker::Timing;
 use probe::Target;
 use proptest::prelude::*;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
