@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use findings::files::{FileSystem as _, RealFiles};
+
 use crate::cli::{haproxy, keepalived};
 use crate::machine;
 
@@ -108,21 +110,49 @@ fn settings(own: &str, original: &str) -> String {
     }
 }
 
-/// The original's unit if it is among these services, what the administrator has written for them, the file that they
-/// share with the original one, and those of `EnvironmentFile=`: the later counts more.
+/// The units of these services, and their files of variables: the later counts more.
 fn settings_of(services: &[&str], original: &str) -> String {
-    let read = |path: String| fs::read_to_string(path).unwrap_or_default();
+    let units = units(services, original);
+    format!("{units}\n{}", variables_of(&units, original)).replace("\\\n", " ")
+}
+
+/// What the files of variables of a service say.
+pub(crate) fn variables(service: &str, original: &str) -> String {
+    variables_of(&units(&[service], original), original).replace("\\\n", " ")
+}
+
+/// The original's unit if it is among these services, and what the administrator has written for them.
+fn units(services: &[&str], original: &str) -> String {
     // That of RHEL and Fedora reads /etc/haproxy/conf.d too.
     let is_in_force = services.contains(&original) && unit(original).is_empty();
-    let written = services.iter().flat_map(|it| [unit(it), added(it)]);
-    let units: Vec<String> =
-        is_in_force.then(|| shipped(original)).into_iter().chain(written).collect();
-    let shared = FOLDERS.map(|folder| format!("{folder}/{original}"));
-    let lines = units.iter().flat_map(|it| it.lines());
-    let named = lines.filter_map(|it| it.trim().strip_prefix("EnvironmentFile="));
-    let named = named.map(|it| it.trim_start_matches('-').to_owned());
-    let files: Vec<String> = shared.into_iter().chain(named).map(read).collect();
-    [units, files].concat().join("\n").replace("\\\n", " ")
+    let first = is_in_force.then(|| specified(&shipped(original), original));
+    let written = services.iter().map(|it| specified(&[unit(it), added(it)].join("\n"), it));
+    first.into_iter().chain(written).collect::<Vec<_>>().join("\n")
+}
+
+/// A unit with the usual specifiers of systemd replaced. Others stay, and so does `%%`.
+fn specified(unit: &str, service: &str) -> String {
+    let replaced = |part: &str| {
+        part.replace("%n", "%N.service")
+            .replace("%N", service)
+            .replace("%p", service)
+            .replace("%H", &sys::users::host_name())
+            .replace("%E", "/etc")
+            .replace("%t", "/run")
+    };
+    unit.split("%%").map(replaced).collect::<Vec<_>>().join("%%")
+}
+
+/// The text of the files that our service shares with the original one, and of those of `EnvironmentFile=`.
+fn variables_of(units: &str, original: &str) -> String {
+    let mut files = FOLDERS.map(|folder| Path::new(folder).join(original)).to_vec();
+    for pattern in units.lines().filter_map(|it| it.trim().strip_prefix("EnvironmentFile=")) {
+        match pattern {
+            "" => files.clear(),
+            _ => files.extend(RealFiles.glob(pattern.trim_start_matches(['-', ' ']))),
+        }
+    }
+    files.iter().flat_map(fs::read_to_string).collect::<Vec<_>>().join("\n")
 }
 
 fn of_failover(settings: &str) -> PathBuf {
@@ -211,6 +241,19 @@ mod tests {
             "ExecStart=\nExecStart=/usr/sbin/haproxy -Ws -f ${CONFIG} -f /b -p $PIDFILE $EXTRAOPTS";
         assert_eq!(of_proxy(&format!("{unit}\nCONFIG=/a\nMORE=-f /c")), two);
         assert_eq!(of_failover("ExecStart=@standfast keepalived -n -f /a"), PathBuf::from("/a"));
+    }
+
+    #[test]
+    fn files_of_variables_are_found_as_systemd_finds_them() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("a.env"), "V=1").unwrap();
+        fs::write(folder.path().join("b.env"), "V=2").unwrap();
+        let read = |name: &str| {
+            let unit = format!("EnvironmentFile=-{}/{name}", folder.path().display());
+            variables_of(&specified(&unit, "b"), "no-such-program")
+        };
+        let names = ["%N.env", "%%N.env", "*.env", "a.env\nEnvironmentFile="];
+        assert_eq!(names.map(read), ["V=2", "", "V=1\nV=2", ""]);
     }
 
     #[test]
