@@ -185,6 +185,15 @@ fn own_settings(unit: &str) -> BTreeSet<String> {
     settings(unit).into_iter().filter(is_own).collect()
 }
 
+/// What the administrator has set for a service. The variables in its files count: the same line may name other
+/// files in another unit (`%N`).
+fn all_settings(service: &str, original: &str) -> BTreeSet<String> {
+    let variables = services::variables(service, original);
+    let lines = assignments(&variables).map(|(name, _)| format!("Environment={name}="));
+    let unit: Vec<String> = lines.chain([services::unit(service)]).collect();
+    &settings(&services::added(service)) | &own_settings(&unit.join("\n"))
+}
+
 /// The original program that a line of a unit runs.
 fn called(name: &str, value: &str) -> Option<&'static str> {
     let is_it =
@@ -197,8 +206,7 @@ pub(super) fn edited() -> Vec<&'static str> {
     let mut edited = Vec::new();
     for (original, own) in PAIRS.into_iter().filter(|it| !services::is_alias(it.0, it.1)) {
         for (service, other) in [(original, own), (own, original)] {
-            let [set, known] = [service, other]
-                .map(|it| &settings(&services::added(it)) | &own_settings(&services::unit(it)));
+            let [set, known] = [service, other].map(|it| all_settings(it, original));
             let [files, read] = [service, other].map(|it| services::files(&[it], original));
             let usual = services::files(&[], original);
             let is_empty = |folder| fs::read_dir(folder).is_ok_and(|mut it| it.next().is_none());
