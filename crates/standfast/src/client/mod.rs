@@ -91,10 +91,13 @@ fn unreachable(path: &std::path::Path, error: &io::Error) -> String {
             "only root and the members of api_group may ask the daemon ({path}): use sudo"
         );
     }
-    let original = match crate::doctor::runs_only_original("keepalived") {
-        true => "Keepalived itself runs here, and cannot be asked: journalctl -u keepalived\n",
-        false => "",
-    };
+    let original = [("Keepalived", "keepalived"), ("HAProxy", "haproxy")]
+        .into_iter()
+        .find(|(_, role)| crate::doctor::runs_only_original(role))
+        .map(|(name, role)| {
+            format!("{name} itself runs here, and cannot be asked: journalctl -u {role}\n")
+        })
+        .unwrap_or_default();
     format!(
         "{path}: {error}\n{original}Is the daemon running? One with a pid file of its own has its \
          socket beside it: --socket PATH"

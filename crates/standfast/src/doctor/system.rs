@@ -258,7 +258,7 @@ pub(crate) fn runs_own_proxy() -> bool {
 
 /// Whether HAProxy itself serves here in the place of ours: how ours once ended does not matter then.
 pub(crate) fn runs_original_proxy() -> bool {
-    !runs_own_proxy() && programs().iter().any(|program| program.role == "haproxy")
+    runs_only_original("haproxy") && !enabled().contains("standfast-proxy")
 }
 
 /// Whether the original of this name runs at this moment and ours does not, whichever starts with the machine.

@@ -23,6 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_master_without_its_proxy", missing),
     ("a_master_whose_proxy_was_stopped", stopped),
     ("keepalived_itself_beside_our_proxy", original),
+    ("haproxy_itself_where_no_daemon_runs", original_proxy),
     ("an_owner_keeps_its_address", owner),
     ("two_masters_that_cannot_be_told_apart", twins),
     ("another_proxy_with_a_task_of_its_own", neighbour),
@@ -245,6 +246,15 @@ fn original(stage: &mut Stage) {
     assert!(wait_until(LIMIT, is_told).is_some(), "{}", plan());
     let status = text(&stage.run("standfast", &["status"]).stderr);
     assert!(status.contains("Keepalived itself runs"), "{status}");
+}
+
+fn original_proxy(stage: &mut Stage) {
+    stage.write("/run/h.cfg", "listen web\n bind :80\n");
+    stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
+    let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
+    let plan = || text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stderr);
+    let is_told = || plan().contains("HAProxy itself runs").then_some(());
+    assert!(wait_until(LIMIT, is_told).is_some(), "{}", plan());
 }
 
 fn stopped(stage: &mut Stage) {
