@@ -423,6 +423,14 @@ fn backend(backend: &Backend, now: Timestamp, found: &mut Vec<Problem>) {
         }
         None => last.check.clone(),
     };
+    // An order outlasts reloads and may be forgotten: its end would end the outage.
+    let why =
+        match backend.servers.iter().find(|it| !is_down(it) && !it.state.contains("resolution")) {
+            Some(it) if backend.state == "DOWN" => {
+                format!("{why}; {} is {}, weight {}", it.name, it.state, it.weight)
+            }
+            _ => why,
+        };
     found.push(Problem {
         why,
         remedy: remedy.to_owned(),
@@ -540,6 +548,20 @@ mod tests {
         let mut found = Vec::new();
         backend(&web, Timestamp::default(), &mut found);
         assert_eq!(found[0].why, "a is coming back: 1 of 2 checks have passed");
+    }
+
+    #[test]
+    fn an_outage_names_a_server_that_is_only_drained() {
+        let server = |name: &str, state: &str| Server {
+            name: name.into(),
+            state: state.into(),
+            ..Server::default()
+        };
+        let servers = vec![server("a", "DOWN"), server("b", "DRAIN")];
+        let web = Backend { state: "DOWN".into(), servers, ..Backend::default() };
+        let mut found = Vec::new();
+        backend(&web, Timestamp::default(), &mut found);
+        assert!(found[0].why.contains("b is DRAIN"), "{}", found[0].why);
     }
 
     #[test]
