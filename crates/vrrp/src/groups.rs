@@ -49,6 +49,21 @@ impl Engine {
         })
     }
 
+    /// To be called before a group resigns. A member that a reload has just added sends priority 0 too, although it is
+    /// not MASTER yet: the successor's group would wait for it for a master-down time.
+    pub(crate) fn resign_if_joining(&mut self, id: RouterId) {
+        let router = &self.routers[id];
+        let is_joining = match router.state {
+            State::Backup => true,
+            // One that could not start may have the VRID of another router.
+            State::Init => router.faults.is_empty(),
+            State::Master | State::Fault => false,
+        };
+        if is_joining && self.master_of_unit(id).is_some() {
+            self.send_advert_as_backup(id, 0, None);
+        }
+    }
+
     /// Whether a MASTER yields to an advert of a better one (`tie`: with the same priority, from a
     /// higher address).
     ///

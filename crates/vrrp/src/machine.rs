@@ -116,6 +116,9 @@ impl Engine {
     /// If any member is in FAULT, all change to FAULT.
     fn unit_to_fault(&mut self, culprit: RouterId) {
         let unit = self.unit_led_by(culprit);
+        for &member in &unit {
+            self.resign_if_joining(member);
+        }
         let group = self.routers[culprit].group.map(|group| self.groups[group].config.name.clone());
         let culprit_name = self.routers[culprit].config.name.clone();
         let mut told = false;

@@ -17,6 +17,9 @@ impl Engine {
     pub(crate) fn stop(&mut self) {
         self.stopping = true;
         for id in self.order.clone() {
+            self.resign_if_joining(id);
+        }
+        for id in self.order.clone() {
             match self.routers[id].state {
                 State::Master => self.start_yielding(id, YieldReason::Stop),
                 _ => self.end(id, Cause::Stopped),

@@ -315,3 +315,32 @@ fn a_member_that_is_added_during_a_handover_is_no_sign_of_a_successor() {
         assert_eq!(lan.holders(name), [0], "{name}");
     }
 }
+
+#[test]
+fn a_member_that_a_reload_has_just_added_resigns_with_its_group() {
+    for is_stop in [true, false] {
+        let mut lan = group(150, 100);
+        lan.nodes[0].config.routers[0].tracks = vec![script(7, None)];
+        lan.boot(0);
+        lan.boot(1);
+        tracker(&mut lan, 0, 7, TrackerState::Up);
+        lan.run(ms(10_000));
+        for (node, priority) in [(0, 150), (1, 100)] {
+            let mut config = lan.nodes[node].config.clone();
+            config.routers.push(router_at("C", node, 0, 53, Version::V2, Family::V4, priority));
+            config.groups[0].members.push("C".into());
+            lan.input(node, Input::Reload(Box::new(config)));
+        }
+        lan.run(ms(500));
+        assert_eq!((lan.state(0, "A"), lan.state(0, "C")), (Master, Backup));
+        if is_stop {
+            lan.no_gap = vec!["A".into(), "B".into()];
+            lan.input(0, Input::Stop);
+        } else {
+            tracker(&mut lan, 0, 7, TrackerState::Down);
+        }
+        let waited = until(&mut lan, |lan| ["A", "B", "C"].iter().all(|it| lan.holders(it) == [1]));
+        assert!(waited < 700.0, "{is_stop}: {waited}");
+        assert!(!fifo(&mut lan, 0).contains(&"INSTANCE C MASTER 150".into()));
+    }
+}
