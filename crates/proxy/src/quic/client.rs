@@ -23,6 +23,8 @@ const PIECE: usize = 16384;
 const PATIENCE: u32 = 10_000;
 /// A stream that is broken off counts as so many of them.
 const BROKEN_OFF: u32 = 10;
+/// After this time a client has heard that it is to go, and a process that stops has given up its socket.
+const NOTICE: Millis = 1000;
 
 /// A request with its response.
 #[derive(Debug)]
@@ -71,7 +73,10 @@ pub(crate) struct Client {
     /// How often a stream has begun to wait for room.
     turns: u64,
     last: u32,
-    parting: bool,
+    /// When the client was asked to go.
+    parting: Option<Millis>,
+    /// The last stream that will be served.
+    limit: Option<u32>,
     ended: bool,
     /// There may be something to send.
     speaks: bool,
@@ -109,7 +114,8 @@ impl Client {
             writable: Vec::new(),
             turns: 0,
             last: 0,
-            parting: false,
+            parting: None,
+            limit: None,
             ended: false,
             speaks: true,
             nuisance: 0,
@@ -232,13 +238,28 @@ impl Client {
         self.exchanges.iter().filter(|exchange| exchange.begun).count()
     }
 
-    /// Asks for no more requests; those that come all the same are served.
+    /// Asks for no more requests; those that come all the same are served, but see [`Self::set_limit`].
     pub(crate) fn part(&mut self) {
-        if !(self.parting || self.ended) {
-            self.parting = true;
+        if self.parting.is_none() && !self.ended {
+            self.parting = Some(clock::now());
             // Which one is the last is not known yet (RFC 9114, section 5.2).
             self.go_away((1 << 62) - 4);
         }
+    }
+
+    /// Names the last stream to a client that was asked to go and still opens new ones. quic-go does so up to the number
+    /// in `GOAWAY`: while it is busy it would keep a former configuration.
+    fn set_limit(&mut self) {
+        let stays = self.parting.is_some_and(|since| since + NOTICE <= clock::now());
+        // Its next connection comes from the same port. Our own socket would keep that from the next process.
+        if !stays || self.limit.is_some() || self.connection.has_own_gate {
+            return;
+        }
+        // So many may be on their way, and not every client can repeat a request.
+        let most = self.connection.inner.max_concurrent_streams(Dir::Bi);
+        let limit = self.last.saturating_add(most as u32);
+        self.limit = Some(limit);
+        self.go_away(u64::from(limit) * 4);
     }
 
     /// No request is served from this stream of QUIC on.
@@ -292,11 +313,17 @@ impl Client {
     fn hear(&mut self, event: StreamEvent) {
         match event {
             StreamEvent::Opened { dir: Dir::Bi } => {
+                self.set_limit();
                 while let Some(id) = self.connection.inner.streams().accept(Dir::Bi) {
                     // The numbers of the others are used up.
                     let Ok(id) = u32::try_from(id.index() + 1) else {
                         return self.fail(Code::NoError);
                     };
+                    if self.limit.is_some_and(|limit| id > limit) {
+                        self.nuisance += BROKEN_OFF;
+                        self.break_off(id, Code::RequestRejected);
+                        continue;
+                    }
                     self.last = id;
                     self.exchanges.push(Exchange {
                         id,

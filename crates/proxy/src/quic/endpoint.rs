@@ -429,6 +429,7 @@ impl Socket {
             inner,
             handle,
             gate: Arc::clone(&self.gate),
+            has_own_gate: false,
             incoming: messages,
             waiting,
             endpoint: self.sender.clone(),

@@ -119,6 +119,8 @@ pub struct Connection {
     inner: quinn_proto::Connection,
     handle: ConnectionHandle,
     gate: Arc<Gate>,
+    /// See [`Message::Parted`].
+    has_own_gate: bool,
     /// What came for it, and how many events of that wait.
     incoming: mpsc::UnboundedReceiver<Message>,
     waiting: Arc<AtomicUsize>,
@@ -159,7 +161,7 @@ impl Connection {
                     self.waiting.fetch_sub(1, Ordering::Relaxed);
                     self.inner.handle_event(event);
                 }
-                Message::Parted(Some(own)) => self.gate = own,
+                Message::Parted(Some(own)) => (self.gate, self.has_own_gate) = (own, true),
                 Message::Parted(None) => {
                     self.close(Code::NoError as u32);
                     self.parts = true;

@@ -1,11 +1,15 @@
-//! Who may begin a connection: the rules of `quic-initial`, and the client's port.
+//! Who may begin a connection: the rules of `quic-initial`, and the client's port. And who may stay after a reload.
 
+use std::fs;
 use std::net::Ipv4Addr;
 
 use quinn::{ConnectionError, Endpoint, TransportErrorCode};
 use tokio::time::timeout;
 
-use super::{CONFIG, Duration, NOWHERE, client_config, is_other, run, start_with};
+use super::{
+    CONFIG, Duration, GET, NOWHERE, POST, answer, client_config, connect, endpoint, fields,
+    is_other, pem, run, start_with,
+};
 
 #[test]
 fn rules_decide_on_the_first_packet() {
@@ -39,5 +43,38 @@ fn rules_decide_on_the_first_packet() {
         for client in unheard.into_iter().flatten() {
             assert!(timeout(Duration::ZERO, client).await.is_err());
         }
+    });
+}
+
+#[test]
+fn a_busy_client_that_a_reload_rejects_cannot_stay() {
+    if is_other() {
+        return;
+    }
+    let global = "global\n  master-worker\n  tune.quic.frontend.max-streams-bidi 5";
+    let subject = start_with("staying", &format!("{global}{CONFIG}"), NOWHERE);
+    run(async {
+        let connection = connect(&endpoint(), subject.port).await;
+        let (mut upload, its_answer) = connection.open_bi().await.expect("a stream");
+        upload.write_all(&fields(&POST)).await.expect("it reads");
+        let mut control = connection.accept_uni().await.expect("a control stream");
+        let mut room = [0; 64];
+        control.read(&mut room).await.expect("settings");
+        let pem = pem("staying");
+        subject.reload("frontend fe", "frontend fe\n  tcp-request connection reject");
+        let heard = timeout(Duration::from_secs(10), control.read(&mut room)).await;
+        let _ = fs::remove_file(pem);
+        assert!(matches!(heard, Ok(Ok(Some(_)))) && room[0] == 7, "no GOAWAY: {heard:?}");
+        tokio::time::sleep(Duration::from_millis(1500)).await;
+        for expected in ["200", "200", "200", "200", "200", "REQUEST_REJECTED"] {
+            let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
+            let _ = sending.write_all(&fields(&GET)).await;
+            let _ = sending.finish();
+            assert_eq!(answer(hearing).await.ok().as_deref(), Some(expected));
+        }
+        let last = control.read(&mut room).await.ok().flatten().map(|length| &room[..length]);
+        assert!(matches!(last, Some([7, .., 1, 24])), "the seventh stream is not named: {last:?}");
+        let _ = upload.finish();
+        assert_eq!(answer(its_answer).await.ok().as_deref(), Some("200"));
     });
 }
