@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     if words == [supervisor::ROLE_WORD, supervisor::queries::ANSWER_WORD] {
         return ExitCode::from(supervisor::queries::answer());
     }
-    if words == [supervisor::ROLE_WORD, haproxy::WORKER_WORD] {
+    if name == "haproxy" && words.ends_with(&[supervisor::ROLE_WORD, haproxy::WORKER_WORD]) {
         return ExitCode::from(haproxy::worker());
     }
     if words == [supervisor::ROLE_WORD, haproxy::KEEPER_WORD] {

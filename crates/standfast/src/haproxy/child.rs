@@ -44,8 +44,11 @@ impl Worker {
         let (ours, theirs) = Channel::pair()?;
         let theirs: OwnedFd = theirs.as_fd().try_clone_to_owned()?;
         let (files, their_files) = Channel::pair()?;
+        // Checks and monitoring find it by our command line, as they find HAProxy's. It does not read these words.
+        let mut words = std::env::args_os();
         let mut command = Command::itself()
-            .name(crate::called::name())
+            .name(words.next().unwrap_or_default())
+            .args(words)
             .args([ROLE_WORD, WORKER_WORD])
             // In the background the worker closes it itself.
             .stdout(Stdio::Inherit)

@@ -13,7 +13,7 @@ use super::passing::{Heard, Inbox};
 use super::serve::Server;
 use super::{say, start};
 
-/// The hidden argument after `role` that starts a worker.
+/// The hidden argument after `role` that starts a worker. Both follow the master's arguments.
 pub(crate) const WORKER_WORD: &str = "haproxy";
 /// The file descriptor of its end of the channel.
 pub(super) const CHANNEL: i32 = 3;
