@@ -3,6 +3,7 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
@@ -335,8 +336,8 @@ impl Master {
         if !self.has_served {
             return Some(1);
         }
-        if code == 0 {
-            // The worker was stopped by somebody else.
+        if code == 0 || status.signal() == Some(Signal::Terminate.number()) {
+            // The worker was stopped by somebody else. After `-st`, another one would share the ports with our successor.
             log::warn!("All workers exited. Exiting... (0)");
             return Some(0);
         }
