@@ -210,13 +210,16 @@ fn append_with(path: &Path, mode: u32, more: i32) -> io::Result<File> {
     }
 }
 
-/// Opens a file for writing and empties it, or creates it. A link or FIFO in its place is replaced.
+/// Creates an empty file for writing. A link, FIFO or file in its place is replaced, so that neither its owner nor its
+/// mode stays. A file that cannot be removed, such as a mounted one, is emptied.
 ///
 /// # Errors
 /// The system's error.
 pub fn create(path: &Path) -> io::Result<File> {
     if path.symlink_metadata().is_ok_and(|it| it.is_symlink() || it.file_type().is_fifo()) {
         std::fs::remove_file(path)?;
+    } else if path.is_file() {
+        let _ = std::fs::remove_file(path);
     }
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o644);

@@ -374,13 +374,6 @@ pub(super) fn write_pid(options: &Options) -> Result<Option<PidFile>, String> {
     let Some(path) = &options.pid_file else { return Ok(None) };
     let before = read_pid(path);
     let mut file = sys::fsafe::create(path)
-        .or_else(|error| match error.kind() {
-            // That of a start as another user: HAProxy replaces it too.
-            io::ErrorKind::PermissionDenied if std::fs::remove_file(path).is_ok() => {
-                sys::fsafe::create(path)
-            }
-            _ => Err(error),
-        })
         .map_err(|error| format!("Cannot create pidfile {} : {error}", path.display()))?;
     if let Err(error) = file.write_all(format!("{}\n", std::process::id()).as_bytes()) {
         log::warn!("[haproxy.main()] pidfile {} is empty : {error}", path.display());
