@@ -8,7 +8,9 @@ use std::os::fd::OwnedFd;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use nix::sys::wait::waitpid;
-use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, dup2_stdout, fork, pipe2, setsid};
+use nix::unistd::{
+    ForkResult, Pid, dup2_stderr, dup2_stdin, dup2_stdout, fork, pipe2, setpgid, setsid,
+};
 
 /// In the daemon: reports the result of the start to the foreground process.
 #[derive(Debug)]
@@ -80,6 +82,8 @@ pub fn daemonize() -> io::Result<Starting> {
                     unsafe { libc::_exit(0) }
                 }
                 ForkResult::Child => {
+                    // Scripts stop a daemon by `kill -- -PID`.
+                    setpgid(Pid::this(), Pid::this())?;
                     Ok(Starting { pipe: ManuallyDrop::new(writer.into()), silence })
                 }
             }
