@@ -76,16 +76,16 @@ fn begin() -> Result<Server, String> {
     let silence = DevNull::prepare().map_err(failed)?;
     let clerk = Some(Clerk::new(files));
     let mut server = Server::start(&options, config, listeners, signals, clerk, states)?;
-    if options.background {
-        // A process that reads our standard error to its end must not wait for us.
-        silence.replace_stdio().map_err(failed)?;
-    }
     if let Some(watched) = watched {
         server.be_watched(watched.into());
     }
     server.keep_events(events_to);
     // The last thread. A worker that lacks it may lack those of the checks too, and must not take another one's place.
     server.keep_states(states_to).map_err(|error| format!("cannot start a thread: {error}"))?;
+    if options.background {
+        // A process that reads our standard error to its end must not wait for us.
+        silence.replace_stdio().map_err(failed)?;
+    }
     server.obey(channel, inbox).map_err(failed)?;
     Ok(server)
 }
