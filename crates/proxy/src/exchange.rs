@@ -224,6 +224,10 @@ impl Session {
             let (taken, is_all) = Remainder::take(&mut down, &mut link.side);
             (remainder, is_clean) = (Some(taken), is_all);
         }
+        // A stream tells whether its body is whole. A client of HTTP/1.0 gets no chunks that would pass this on.
+        let hides_cut = framing == Framing::UntilClose
+            && !(upgraded || mute || is_http2)
+            && matches!(link.side.stream, Stream::Http2(_));
         link.has_uploaded = ended.is_ok() && up.is_whole() && up.data > 0;
         // Streams are for one request; where they share a connection, it waits by itself.
         let single = match &mut link.side.stream {
@@ -278,6 +282,12 @@ impl Session {
         self.txn.record.active = self.since_request();
         self.txn.counted = (up.told(), down.told());
         self.conclude(up.data, counted + down.data);
+        if hides_cut && !down.is_done() {
+            // After an orderly end it would take the part for the whole.
+            self.client.stream.reset_on_drop();
+            self.client.stream = Stream::nowhere();
+            rest.unread = false;
+        }
         if let Some(service) = &mut self.txn.service
             && up.is_whole()
             && down.is_whole()
