@@ -535,7 +535,8 @@ async fn ask_others(
         let (resolver, host) = (Rc::clone(resolver), host.to_owned());
         questions.spawn_local(async move { addresses(&resolver, order, &host).await });
     }
-    timeout(patience, first_answer(questions, patience)).await.ok()?.ok()
+    let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
+    timeout(patience, first_answer(questions, patience, patience / 2, is_poor)).await.ok()?.ok()
 }
 
 /// The addresses of a host that came with the SRV records: then nobody need ask for them. HAProxy takes the first
@@ -606,35 +607,47 @@ pub(crate) async fn look_up_anywhere(
 
 /// All addresses of a name; none if nobody has any. All are asked at once: a client waits, and one may be down.
 async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
-    let mut questions = JoinSet::new();
+    let (mut questions, order) = (JoinSet::new(), order(section, ipv4_first));
     for server in &section.servers {
         let Ok(resolver) = Client::new(section, server) else { continue };
-        let (name, order) = (name.to_owned(), order(section, ipv4_first));
+        let name = name.to_owned();
         questions.spawn(async move { addresses(&resolver, order, &name).await });
     }
-    first_answer(questions, section.timeout).await.unwrap_or_default()
+    let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
+    first_answer(questions, section.timeout, section.timeout, is_poor).await.unwrap_or_default()
+}
+
+/// Whether IPv4 is preferred, and these have none: then IPv6 may well be out of reach.
+fn lacks_ipv4(order: Order, ips: &[IpAddr]) -> bool {
+    order[0] && !ips.iter().any(IpAddr::is_ipv4)
 }
 
 /// The first good answer of name servers that were asked at once. When one has said that there is no such name, the
-/// others have `patience` to know better: a silent one is not waited for to the end.
+/// others have `patience` to know better: a silent one is not waited for to the end. After an answer that `is_poor` they
+/// have `grace`.
 async fn first_answer<T: 'static>(
     mut questions: JoinSet<Result<T, Trouble>>,
     patience: Duration,
+    grace: Duration,
+    is_poor: impl Fn(&T) -> bool,
 ) -> Result<T, Trouble> {
-    let (mut trouble, mut limit) = (Trouble::Timeout, Duration::MAX);
+    let (mut trouble, mut limit, mut poor) = (Trouble::Timeout, Duration::MAX, None);
     while let Ok(Some(answer)) = timeout(limit, questions.join_next()).await {
         match answer.unwrap_or(Err(Trouble::Other)) {
+            Ok(found) if is_poor(&found) => poor = poor.or(Some(found)),
             Ok(found) => return Ok(found),
             // What another one has answered says more.
             Err(Trouble::Timeout) => {}
             Err(Trouble::Unasked) if trouble != Trouble::Timeout => {}
             Err(why) => trouble = why,
         }
-        if trouble.is_denial() {
+        if poor.is_some() {
+            limit = grace;
+        } else if trouble.is_denial() {
             limit = patience;
         }
     }
-    Err(trouble)
+    poor.ok_or(trouble)
 }
 
 /// TXT records of a name, from the first name server of a section that answers.

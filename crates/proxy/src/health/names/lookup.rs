@@ -1,7 +1,7 @@
 //! A name is asked for once, however many backends have it: name servers limit how often they answer.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,20 +95,21 @@ impl Lookup {
         if let Some(round) = last.as_ref().filter(|it| it.due > least && Some(it.due) != known) {
             return round.clone();
         }
-        let mut answers = self.ask(families).await;
+        let before = last.as_ref().and_then(|it| it.answers.as_deref().ok()).unwrap_or_default();
+        let mut answers = self.ask(families, before).await;
         // A moment's trouble must not count for a whole round, which may be longer than `hold`. Who is silent has been
         // asked again already.
         let is_news = last.as_ref().is_none_or(|it| it.answers.is_ok());
         if is_news && answers.as_ref().is_err_and(|why| *why != Trouble::Timeout) {
             sleep(self.section.timeout.min(interval)).await;
-            answers = self.ask(families).await;
+            answers = self.ask(families, before).await;
         }
         let due = Instant::now() + interval;
         last.insert(Round { answers, due }).clone()
     }
 
-    /// Asks all name servers at once; the first good answer counts.
-    async fn ask(&self, families: Families) -> Result<Vec<Record>, Trouble> {
+    /// Asks all name servers at once; the first good answer counts. `before`: that of the last round.
+    async fn ask(&self, families: Families, before: &[Record]) -> Result<Vec<Record>, Trouble> {
         let mut questions = JoinSet::new();
         for source in &self.sources {
             let all = self.sources.iter().map(|it| Rc::clone(&it.resolver));
@@ -124,6 +125,27 @@ impl Lookup {
         }
         // Who has the SRV records may still be asking for their hosts: that another one has none must not end that.
         let patience = if is_service(&self.name) { Duration::MAX } else { self.section.timeout };
-        first_answer(questions, patience).await
+        let is_poor = |records: &Vec<Record>| lacks_family(families, before, records);
+        first_answer(questions, patience, self.section.timeout, is_poor).await
     }
+}
+
+/// Whether a host has no address of a preferred family, which another name server may know. IPv6 is preferred by default,
+/// and most hosts have none: it is missed only where it was there `before`.
+fn lacks_family(families: Families, before: &[Record], now: &[Record]) -> bool {
+    let (before, now) = (families_of(before), families_of(now));
+    now.iter().any(|&(host, ipv4)| {
+        let other = (host, !ipv4);
+        let is_wanted = families.both || families.order[0] != ipv4;
+        is_wanted && !now.contains(&other) && (!ipv4 || before.contains(&other))
+    })
+}
+
+/// Each host with each family that it has: `true` is IPv4.
+fn families_of(records: &[Record]) -> HashSet<(&str, bool)> {
+    let mut all = HashSet::new();
+    for record in records {
+        all.extend(record.ips.iter().flatten().map(|ip| (record.target.as_str(), ip.is_ipv4())));
+    }
+    all
 }
