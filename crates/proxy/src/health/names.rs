@@ -25,7 +25,7 @@ use sample::pattern::Net;
 use sample::xxh32;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::client::Client;
 use self::family::only_ipv4;
@@ -42,6 +42,8 @@ use crate::state::{ProxyState, ServerState, World, lock};
 /// Targets of SRV records that are looked up, and how many of them at the same time.
 const MOST_TARGETS: usize = 1024;
 const TARGETS_AT_ONCE: usize = 32;
+/// When a question is tried again for which there was no descriptor, if somebody waits for it.
+const PUT_OFF: Duration = Duration::from_millis(100);
 
 /// One place that a name leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -608,10 +610,19 @@ pub(crate) async fn look_up_anywhere(
 /// All addresses of a name; none if nobody has any. All are asked at once: a client waits, and one may be down.
 async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
     let (mut questions, order) = (JoinSet::new(), order(section, ipv4_first));
+    let (began, longest) = (Instant::now(), section.timeout.saturating_mul(section.retries.max(1)));
     for server in &section.servers {
         let Ok(resolver) = Client::new(section, server) else { continue };
         let name = name.to_owned();
-        questions.spawn(async move { addresses(&resolver, order, &name).await });
+        questions.spawn(async move {
+            // `maxconn` leaves a client one more descriptor, not one for each name server. Other questions end soon.
+            loop {
+                match addresses(&resolver, order, &name).await {
+                    Err(Trouble::Unasked) if began.elapsed() < longest => sleep(PUT_OFF).await,
+                    answer => return answer,
+                }
+            }
+        });
     }
     let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
     first_answer(questions, section.timeout, section.timeout, is_poor).await.unwrap_or_default()
