@@ -11,6 +11,7 @@ mod judge;
 mod odd_name;
 #[cfg(feature = "http3")]
 pub(crate) mod quic;
+mod quirks;
 pub(crate) mod read;
 pub(crate) mod sessions;
 pub(crate) mod signature;
@@ -273,7 +274,7 @@ pub async fn accept(
     let known = known.insert(unfinished::offered(&socket));
     let (hello, is_hidden) = read?;
     let mut start = StartHandshake::from_parts(hello, socket);
-    let has_early_data = start.io.heard_so_far().is_some_and(early::is_announced);
+    let quirks = start.io.heard_so_far().map(quirks::Quirks::of).unwrap_or_default();
     if secrets.is_none() && acceptor.captured == 0 && !is_hidden {
         // Nobody asks for the rest.
         start.io.heard();
@@ -299,9 +300,7 @@ pub async fn accept(
     if let Some(secrets) = &secrets {
         Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
     }
-    if has_early_data {
-        early::pass_over(Arc::make_mut(&mut config));
-    }
+    quirks.adapt(&mut config);
     let rest = unfinished::go_on(start, config, known);
     let mut stream =
         odd_name::finish(is_hidden, rest).await.map_err(|error| match error.kind() {

@@ -111,6 +111,11 @@ impl ClientHello {
             .is_some_and(|[.., extensions]| each_extension(extensions).any(|it| it.0 == kind))
     }
 
+    /// Whether the one in what the client has sent has an empty session ID.
+    pub fn lacks_session_id(stream: &[u8]) -> bool {
+        messages(stream).get(4 + 34) == Some(&0)
+    }
+
     /// The name that the one in what the client has sent asks for (SNI), letter by letter.
     pub fn name(stream: &[u8]) -> Option<Vec<u8>> {
         let all = messages(stream);
