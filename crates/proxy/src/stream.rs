@@ -78,7 +78,10 @@ pub enum Stream {
 
 /// Counts a connection with TLS, to a client or to a server, until it ends.
 #[derive(Debug)]
-pub struct Secured(());
+pub struct Secured {
+    /// `tune.ssl.maxrecord`
+    record: Option<u16>,
+}
 
 /// How many [`Secured`] there are now.
 pub(crate) static SECURED: AtomicU32 = AtomicU32::new(0);
@@ -90,7 +93,13 @@ impl Secured {
     pub(crate) fn begin() -> Self {
         SECURED.fetch_add(1, Ordering::Relaxed);
         SECURED_EVER.fetch_add(1, Ordering::Relaxed);
-        Self(())
+        Self { record: None }
+    }
+
+    /// At most so many bytes of data go into one record.
+    pub(crate) fn with_record(mut self, record: Option<u16>) -> Self {
+        self.record = record;
+        self
     }
 }
 
@@ -456,6 +465,9 @@ impl Stream {
             Self::Plain(socket) if head.is_empty() => Pin::new(socket).poll_write(context, body),
             Self::Plain(socket) if body.is_empty() => Pin::new(socket).poll_write(context, head),
             Self::Plain(socket) => Pin::new(socket).poll_write_vectored(context, &parts),
+            Self::Tls(stream, Secured { record: Some(record) }) => {
+                crate::tls::write::poll_short(stream, context, [head, body], usize::from(*record))
+            }
             Self::Tls(stream, _) => Pin::new(stream).poll_write_vectored(context, &parts),
             Self::Http2(stream) => return stream.poll_send(context, [head, body]),
             #[cfg(feature = "http3")]

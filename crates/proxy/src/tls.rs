@@ -18,6 +18,7 @@ pub(crate) mod signature;
 mod turn;
 mod unfinished;
 mod watch;
+pub(crate) mod write;
 
 use std::collections::HashMap;
 use std::io;
@@ -300,7 +301,7 @@ pub async fn accept(
     if let Some(secrets) = &secrets {
         Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
     }
-    quirks.adapt(&mut config);
+    quirks.adapt(&mut config, acceptor.record);
     let rest = unfinished::go_on(start, config, known);
     let mut stream =
         odd_name::finish(is_hidden, rest).await.map_err(|error| match error.kind() {
@@ -318,7 +319,8 @@ pub async fn accept(
     if let Some(choice) = choice {
         choice.add_facts(session, &mut tls);
     }
-    Ok((Stream::Tls(Box::new(TlsStream::Server(stream)), Secured::begin()), tls))
+    let secured = Secured::begin().with_record(acceptor.record);
+    Ok((Stream::Tls(Box::new(TlsStream::Server(stream)), secured), tls))
 }
 
 fn curve_name(group: rustls::NamedGroup) -> &'static str {

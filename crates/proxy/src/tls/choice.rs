@@ -34,6 +34,8 @@ pub struct Acceptor {
     issuer: Option<Issuer>,
     /// `tune.ssl.capture-buffer-size`: so many bytes of what clients offer are kept.
     pub(super) captured: usize,
+    /// `tune.ssl.maxrecord`, if that is less than a record can have.
+    pub(super) record: Option<u16>,
 }
 
 /// A certificate with its settings.
@@ -133,8 +135,6 @@ fn base(tls: &ServerTls) -> Result<Base, String> {
     let named = tls.versions.ciphers.is_some() || tls.versions.suites.is_some();
     config.ignore_client_order = named && !tls.client_order;
     config.send_tls13_tickets = 1;
-    // With the frame of a record.
-    config.max_fragment_size = (tls.record > 0).then(|| tls.record.max(32) + 5);
     // Without tickets sessions are kept here.
     config.session_storage = sessions::storage(rules);
     let keys = tls.ticket_keys.as_ref().map_or(&[][..], |file| &file.keys);
@@ -189,6 +189,7 @@ impl Acceptor {
         let common = base(tls)?;
         let nobody = Arc::new(common.0.clone());
         let captured = tls.captured;
+        let record = (1..16384).contains(&tls.record).then(|| tls.record.max(32) as u16);
         let issuer = tls
             .issuer
             .as_ref()
@@ -196,7 +197,7 @@ impl Acceptor {
         let issuer = issuer.transpose()?;
         let (names, default) = (HashMap::new(), Vec::new());
         let strict = tls.strict_sni;
-        let mut all = Self { names, default, strict, nobody, issuer, captured };
+        let mut all = Self { names, default, strict, nobody, issuer, captured, record };
         // Each line with options copies this. A list may have thousands, most of them with the same ones.
         let line = ServerTls { certificates: Vec::new(), ..tls.clone() };
         let mut bases = HashMap::<_, (&Arc<OwnTls>, Base)>::new();
