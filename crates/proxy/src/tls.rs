@@ -638,7 +638,7 @@ impl ServerCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signatures.offer()
+        self.signatures.offer_to_server()
     }
 }
 

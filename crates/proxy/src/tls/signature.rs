@@ -21,7 +21,14 @@ const NAMES: &[(Scheme, &str)] = &[
     (Scheme::RSA_PKCS1_SHA256, "RSA+SHA256 rsa_pkcs1_sha256"),
     (Scheme::RSA_PKCS1_SHA384, "RSA+SHA384 rsa_pkcs1_sha384"),
     (Scheme::RSA_PKCS1_SHA512, "RSA+SHA512 rsa_pkcs1_sha512"),
+    (Scheme::ML_DSA_44, "mldsa44"),
+    (Scheme::ML_DSA_65, "mldsa65"),
+    (Scheme::ML_DSA_87, "mldsa87"),
 ];
+
+/// Servers are offered these only where a line names them. In a hello with a ticket they crash the process that keeps
+/// the tickets of Erlang/OTP 25, and its listener then fails for other clients too.
+const ON_REQUEST: [Scheme; 3] = [Scheme::ML_DSA_44, Scheme::ML_DSA_65, Scheme::ML_DSA_87];
 
 /// Those of old servers and of RSA-PSS keys, which the library cannot verify: `verify none` does not.
 const UNVERIFIED: &[(Scheme, &str)] = &[
@@ -98,6 +105,13 @@ impl Allowed {
             }
             all
         })
+    }
+
+    /// The same where that is a server.
+    pub(super) fn offer_to_server(&self) -> Vec<Scheme> {
+        let mut all = self.offer();
+        all.retain(|scheme| self.named.is_some() || !ON_REQUEST.contains(scheme));
+        all
     }
 
     /// Whether the other side has kept to that: the library does not look.
