@@ -381,10 +381,10 @@ pub(super) fn write_pid(options: &Options) -> Result<Option<PidFile>, String> {
     Ok(Some(PidFile { file, before }))
 }
 
-/// Writes the pid file again if somebody has removed it, or the disk was full. One that names another process may be
-/// that of our successor.
+/// Writes the pid file again if somebody has removed it, the disk was full, or its process is gone. One that names another
+/// living process may be that of our successor.
 pub(super) fn renew_pid(options: &Options) {
-    if options.pid_file.as_deref().and_then(read_pid).is_none()
+    if options.pid_file.as_deref().and_then(read_pid).and_then(sys::process::name_of).is_none()
         && let Err(error) = write_pid(options)
     {
         log::warn!("{error}");
