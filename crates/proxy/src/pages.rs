@@ -1,4 +1,4 @@
-//! The answers that are built in, word for word as HAProxy 2.6 sends them.
+//! The answers that are built in, word for word as HAProxy 2.6 sends them; 414 and 431 as 3.2 does.
 
 use http::reason;
 
@@ -18,10 +18,12 @@ pub(crate) fn page(status: u16) -> Option<(&'static str, &'static str)> {
         408 => ("Request Time-out", "Your browser didn't send a complete request in time."),
         410 => ("Gone", "The resource is no longer available and will not be available again."),
         413 => ("Payload Too Large", "The request entity exceeds the maximum allowed."),
+        414 => ("URI Too Long", "The URI provided was too long for the server to process."),
         421 => ("Misdirected Request", "Request sent to a non-authoritative server."),
         422 => ("Unprocessable Content", "The server cannot process the contained instructions."),
         425 => ("Too Early", "Your browser sent early data."),
         429 => ("Too Many Requests", "You have sent too many requests in a given amount of time."),
+        431 => ("Request Header Fields Too Large", "Request Header Fields Too Large."),
         500 => ("Internal Server Error", "An internal server error occurred."),
         501 => (
             "Not Implemented",
@@ -66,6 +68,8 @@ mod tests {
             (403, 93),
             (405, 146),
             (408, 110),
+            (414, 110),
+            (431, 105),
             (501, 136),
             (503, 107),
             (504, 92),
