@@ -169,6 +169,10 @@ impl inputs::World for World {
         })
     }
 
+    fn has_frontend(&self, name: &str) -> bool {
+        self.frontends.contains_key(name)
+    }
+
     fn capacity(&self, backend: &str) -> Option<Capacity> {
         let pool = lock(&Self::proxy(self, backend)?.pool);
         let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));

@@ -363,6 +363,10 @@ pub struct SocketId {
 pub trait World {
     /// A proxy's state by its name.
     fn proxy(&self, name: &str) -> Option<ProxyStatus>;
+    /// Whether a frontend has this name.
+    fn has_frontend(&self, _name: &str) -> bool {
+        false
+    }
     /// What the servers of a backend could take yet. This looks at each of them.
     fn capacity(&self, _backend: &str) -> Option<Capacity> {
         None

@@ -450,6 +450,10 @@ pub(super) static ROWS: &[Row] = &[
         Some(Value::Bool(table.contains(&key_of(&table, &value)?, clock(inputs))))
     })
     .args(0, &[Kind::Table]),
+    Row::new(&["fe_exists"], Some(Text), Some(Bool), |value, _, inputs| {
+        let name = value.bytes();
+        Some(Value::Bool(std::str::from_utf8(&name).is_ok_and(|it| inputs.world.has_frontend(it))))
+    }),
     Row::new(&["nbsrv"], Some(Text), Some(Int), |value, _, inputs| {
         let name = value.bytes();
         let facts = inputs.world.proxy(std::str::from_utf8(&name).ok()?)?;
