@@ -234,6 +234,14 @@ impl Session {
                     }
                     (Halt::BadServer, true)
                 }
+                // The server has closed in the middle of a head.
+                Err(Halt::Server)
+                    if !nothing
+                        && !is_lost
+                        && self.txn.world.config.global.written_for.is_at_least("3.0") =>
+                {
+                    (Halt::Server, retry.junk)
+                }
                 Err(Halt::Server) => (Halt::Server, retry.empty),
                 Err(Halt::BadServer) => (Halt::BadServer, retry.junk),
                 Err(Halt::ServerTimeout) => (Halt::ServerTimeout, retry.timeout),
