@@ -154,8 +154,8 @@ impl Session {
             upgraded,
         );
         self.txn.record.status = status;
-        // The head keeps its length: between two streams the chunks are ours alone.
-        let has_trailers = is_http2
+        // The head keeps its length: between two streams the chunks are ours alone. What is compressed goes in chunks anyway.
+        let has_trailers = (is_http2 || compressor.is_some())
             && !mute
             && matches!(parsed.framing, Framing::Length(_))
             && link.side.await_trailers();
