@@ -32,6 +32,8 @@ pub(super) struct Worker {
     pub(super) awaited: Option<Wait>,
     /// It has not yet heard that its file is written.
     pub(super) is_unanswered: bool,
+    /// It has outlived a reload: in HAProxy it would be a former worker.
+    pub(super) is_reloaded: bool,
 }
 
 impl Worker {
@@ -76,6 +78,7 @@ impl Worker {
             is_loading: true,
             awaited,
             is_unanswered: false,
+            is_reloaded: false,
         })
     }
 

@@ -336,7 +336,9 @@ impl Master {
         if !self.has_served {
             return Some(1);
         }
-        if code == 0 || status.signal() == Some(Signal::Terminate.number()) {
+        // Scripts end the worker from before a reload, and expect that another one serves.
+        let is_terminated = status.signal() == Some(Signal::Terminate.number());
+        if code == 0 || (is_terminated && !worker.is_reloaded) {
             // The worker was stopped by somebody else. After `-st`, another one would share the ports with our successor.
             log::warn!("All workers exited. Exiting... (0)");
             return Some(0);

@@ -233,6 +233,7 @@ impl Master {
                 return Err(format!("the worker does not respond: {error}"));
             }
             (worker.is_loading, worker.awaited) = (true, Some(Wait::begin(now)));
+            worker.is_reloaded |= !is_renewal;
         }
         let last = std::mem::replace(&mut self.generation, generation);
         let held = std::mem::replace(&mut self.listeners, listeners);

@@ -126,6 +126,7 @@ impl Predecessor {
                 is_loading,
                 awaited,
                 is_unanswered: false,
+                is_reloaded: true,
             })
         };
         let complain = |error: &io::Error| log::error!("a worker before: {error}");
