@@ -322,6 +322,7 @@ pub(crate) fn between(old: &Model, new: &Model, status: &Status) -> Vec<Change> 
         vrrp: Vec::new(),
         address_vmacs: Vec::new(),
         virtual_servers: Vec::new(),
+        has_unused_virtual_server: false,
         ..model.clone()
     };
     if others(old) != others(new) {

@@ -153,6 +153,7 @@ impl<'a> Lowering<'a> {
             "vrrp_instance" => self.instance(item, keyword),
             "virtual_server" => {
                 let server = cx.virtual_server(item, keyword, model);
+                model.has_unused_virtual_server |= server.is_none();
                 model.virtual_servers.extend(server);
             }
             _ => cx.unhandled(keyword, item),

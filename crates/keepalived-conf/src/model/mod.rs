@@ -89,6 +89,8 @@ pub struct Model {
     /// `virtual_server`. They are passed on one by one ([`crate::passing`]).
     #[serde(skip)]
     pub virtual_servers: Vec<VirtualServer>,
+    /// A `virtual_server` is not among them, mostly because it has no real server.
+    pub has_unused_virtual_server: bool,
     /// What the machine says about all of that; empty until it was asked.
     #[serde(skip)]
     pub outside: Outside,

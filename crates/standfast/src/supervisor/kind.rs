@@ -127,7 +127,9 @@ static ROLES: [Descriptor; 5] = [
         is_wanted: |model| {
             // A sync daemon for an instance belongs to the failover role.
             let sync = &model.global.vrrp.lvs_sync_daemon;
-            !model.virtual_servers.is_empty()
+            // Octavia sends no heartbeat without the pid file, also while all members of a pool are disabled.
+            model.has_unused_virtual_server
+                || !model.virtual_servers.is_empty()
                 || sync.as_ref().is_some_and(|sync| sync.instance.is_none())
         },
         share: |model, to| passing::encode(model, Share::Balancer, to),

@@ -25,6 +25,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("without_ipvs_the_remedy_is_told", without_ipvs),
     ("only_one_of_them_by_option", only),
     ("only_virtual_servers_need_no_failover_role", alone),
+    ("a_virtual_server_without_servers_has_its_pid_file", without_servers),
     ("a_reload_starts_and_stops_the_balancer", reload),
     ("ha_suspend_follows_the_addresses_through_reloads", suspended),
     ("both_refuse_a_bad_reload", bad_reload),
@@ -283,6 +284,13 @@ fn only(stage: &mut Stage) {
     stage.wait_vip();
     wait_answer(stage, None);
     assert_eq!(stage.stop(), 0);
+}
+
+fn without_servers(stage: &mut Stage) {
+    stage.start(&format!("{CONFIG}virtual_server 198.51.100.100 53 {{\n protocol UDP\n}}\n"));
+    stage.wait_pid(PID_FILE);
+    assert_eq!(stage.stop(), 0);
+    assert!(!stage.exists(PID_FILE));
 }
 
 fn alone(stage: &mut Stage) {
