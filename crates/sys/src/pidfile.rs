@@ -113,6 +113,12 @@ impl PidFile {
         self.missing.is_none_or(|pid| self.set(pid).is_ok())
     }
 
+    /// Shows to [`is_ending`] that the file will soon be free: from now on only its first byte is locked.
+    pub fn announce_end(&self) {
+        // If this fails, the next daemon does not wait.
+        let _ = fcntl(&self.file, FcntlArg::F_OFD_SETLK(&range(libc::F_UNLCK, 1)));
+    }
+
     /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
@@ -130,8 +136,7 @@ impl Drop for PidFile {
 
 /// The pid in a pid file, if a Keepalived process with that pid is running.
 pub fn running(path: &Path) -> Option<u32> {
-    let flags = (OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits();
-    let mut file = OpenOptions::new().read(true).custom_flags(flags).open(path).ok()?;
+    let mut file = open_to_read(path).ok()?;
     read_pid(&mut file).filter(|pid| is_keepalived(*pid))
 }
 
@@ -140,6 +145,16 @@ pub fn is_held(path: &Path) -> bool {
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits();
     let file = OpenOptions::new().write(true).custom_flags(flags).open(path);
     matches!(file.and_then(|file| lock(&file)), Ok(false))
+}
+
+/// Whether a [`PidFile`] of this path exists, and has announced its end.
+pub fn is_ending(path: &Path) -> bool {
+    open_to_read(path).is_ok_and(|file| is_locked_from(&file, 0) && !is_locked_from(&file, 1))
+}
+
+fn open_to_read(path: &Path) -> io::Result<File> {
+    let flags = (OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits();
+    OpenOptions::new().read(true).custom_flags(flags).open(path)
 }
 
 fn open(path: &Path) -> Result<File, PidFileError> {
@@ -153,13 +168,26 @@ fn open(path: &Path) -> Result<File, PidFileError> {
     })
 }
 
+/// A lock of this kind for all bytes from `start` on.
+fn range(kind: libc::c_int, start: u8) -> libc::flock {
+    // SAFETY: a struct of integers.
+    let mut range: libc::flock = unsafe { zeroed() };
+    range.l_type = kind as libc::c_short;
+    range.l_whence = libc::SEEK_SET as libc::c_short;
+    range.l_start = start.into();
+    range
+}
+
+/// Whether somebody else has locked a byte from `start` on, or may have.
+fn is_locked_from(file: &File, start: u8) -> bool {
+    let mut found = range(libc::F_WRLCK, start);
+    let _ = fcntl(file, FcntlArg::F_OFD_GETLK(&mut found));
+    libc::c_int::from(found.l_type) != libc::F_UNLCK
+}
+
 /// Tries to lock the file.
 fn lock(file: &File) -> io::Result<bool> {
-    // SAFETY: a struct of integers.
-    let mut whole: libc::flock = unsafe { zeroed() };
-    whole.l_type = libc::F_WRLCK as libc::c_short;
-    whole.l_whence = libc::SEEK_SET as libc::c_short;
-    match fcntl(file, FcntlArg::F_OFD_SETLK(&whole)) {
+    match fcntl(file, FcntlArg::F_OFD_SETLK(&range(libc::F_WRLCK, 0))) {
         Ok(_) => Ok(true),
         Err(nix::Error::EAGAIN | nix::Error::EACCES) => Ok(false),
         Err(error) => Err(error.into()),

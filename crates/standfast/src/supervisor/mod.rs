@@ -292,6 +292,7 @@ impl Supervisor {
             let _ = std::fs::create_dir_all(parent);
         }
         sys::fsafe::set_umask(settings.umask);
+        startup::await_stopping_daemon(&paths.pid);
         let pid_file = match PidFile::create(&paths.pid, std::process::id()) {
             Ok(file) => Some(file),
             Err(error @ PidFileError::Running(_)) => {

@@ -416,6 +416,9 @@ impl Supervisor {
         if std::mem::replace(&mut self.stopping, true) {
             return;
         }
+        if let Some(file) = &self.pid_file {
+            file.announce_end();
+        }
         for role in &mut self.roles {
             role.start_at = None;
         }

@@ -3,7 +3,8 @@
 
 use std::io;
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use notify::event::Outcome;
 use notify::settings::ScriptCommand;
@@ -11,6 +12,9 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
 const SCRIPT_END: Token = Token(4);
+/// Timeout and interval for waiting until a daemon has stopped.
+const STOPPING: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(20);
 
 /// The signal received while waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +25,18 @@ pub(super) enum Heard {
     Reload,
     /// Stop the daemon. The script is terminated too.
     Stop,
+}
+
+/// Waits while the daemon of this pid file stops. `kill …; sleep 2; keepalived` would otherwise leave none: scripts,
+/// mail and the wait for a successor can make our stop longer than Keepalived's.
+pub(super) fn await_stopping_daemon(pid_file: &Path) {
+    if sys::pidfile::is_ending(pid_file) {
+        log::info!("the daemon that holds {} is stopping; waiting for its end", pid_file.display());
+    }
+    let begun = Instant::now();
+    while sys::pidfile::is_ending(pid_file) && begun.elapsed() < STOPPING {
+        std::thread::sleep(LOOK);
+    }
 }
 
 /// Runs the script until it ends or a signal stops the start. Logs the result.

@@ -16,6 +16,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_new_master_logs_its_announcements_once", announcements),
     ("dont_release_vrrp_leaves_an_address_on_its_vmac", dont_release),
     ("a_second_daemon_is_told_and_ends_with_0", already_running),
+    ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
     ("a_stale_pid_file_is_taken_over", stale_pid_file),
     ("a_full_disk_keeps_no_address_away", full_disk),
     ("files_of_an_instance_are_in_the_pid_dir", instance_files),
@@ -99,6 +100,18 @@ fn already_running(stage: &mut Stage) {
     assert_eq!(output.status.code(), Some(0));
     assert!(text(&output.stderr).contains("daemon is already running"));
     assert_eq!(stage.removals(), 0);
+}
+
+fn start_during_stop(stage: &mut Stage) {
+    let slow = CONFIG.replace("priority", "notify_stop \"/bin/sleep 2\" root\n priority");
+    stage.start(&slow);
+    stage.daemon().signal(Signal::SIGTERM);
+    stage.wait_no_vip();
+    stage.write(CONFIG_PATH, CONFIG);
+    let _next = Reaped(stage.spawn("keepalived", &["-n", "-G", "-f", CONFIG_PATH], &[]));
+    assert_eq!(stage.exit_status(), 0);
+    let is_back = wait_until(LIMIT, || stage.lab.holds(1, VIP).then_some(()));
+    assert!(is_back.is_some(), "no daemon is left");
 }
 
 fn stale_pid_file(stage: &mut Stage) {
