@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, Per
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::unistd::geteuid;
 
 use crate::ffi::zeroed;
 
@@ -66,6 +67,7 @@ impl PidFile {
     /// See [`PidFileError`]. The file is unchanged then.
     pub fn create(path: impl Into<PathBuf>, pid: u32) -> Result<Self, PidFileError> {
         let path = path.into();
+        remove_foreign(&path);
         for _ in 0..ATTEMPTS {
             let mut file = open(&path)?;
             if !file.metadata()?.is_file() {
@@ -150,6 +152,18 @@ pub fn is_held(path: &Path) -> bool {
 /// Whether a [`PidFile`] of this path exists, and has announced its end.
 pub fn is_ending(path: &Path) -> bool {
     open_to_read(path).is_ok_and(|file| is_locked_from(&file, 0) && !is_locked_from(&file, 1))
+}
+
+/// Removes a stale file of another user, if the directory allows it. We might not be able to write it, and that user
+/// could choose who gets the signals that are meant for us.
+fn remove_foreign(path: &Path) {
+    let Ok(file) = open_to_read(path) else { return };
+    let is_foreign = file.metadata().is_ok_and(|it| it.is_file() && it.uid() != geteuid().as_raw());
+    let is_stale = is_foreign && !is_locked_from(&file, 0) && running(path).is_none();
+    // Of two starts at once neither must remove the new file of the other. `flock` needs no right to write.
+    if is_stale && file.try_lock().is_ok() && is_same(path, &file) {
+        let _ = std::fs::remove_file(path);
+    }
 }
 
 fn open_to_read(path: &Path) -> io::Result<File> {
@@ -270,6 +284,21 @@ mod tests {
             let file = PidFile::create(&path, 5).unwrap();
             assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "5\n");
         }
+    }
+
+    #[test]
+    fn a_file_of_another_user_is_replaced_unless_it_is_held() {
+        let (_directory, path) = directory();
+        let give_away = || std::os::unix::fs::chown(&path, Some(4711), None);
+        std::fs::write(&path, "99999999\n").unwrap();
+        if give_away().is_err() {
+            // Only root can.
+            return;
+        }
+        let _file = PidFile::create(&path, 5).unwrap();
+        assert_eq!(path.metadata().unwrap().uid(), geteuid().as_raw());
+        give_away().unwrap();
+        assert!(matches!(PidFile::create(&path, 6), Err(PidFileError::Running(Some(5)))));
     }
 
     #[test]
