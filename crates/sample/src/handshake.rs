@@ -76,6 +76,26 @@ fn each(all: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     })
 }
 
+/// The first answer of a server of TLS 1.2 with each message in a record of its own, or in several of at most `longest`
+/// bytes. All from the first record of another kind on stays as it is: it may be encrypted.
+pub fn in_own_records(answer: &[u8], longest: u16) -> Vec<u8> {
+    let clear = records(answer).take_while(|(kind, _)| *kind == HANDSHAKE);
+    let (clear, rest) = answer.split_at(clear.last().map_or(0, |(_, content)| content.end));
+    let all = messages(clear);
+    let (mut framed, mut start) = (Vec::new(), 0);
+    for (_, content) in each(&all) {
+        let end = start + 4 + content.len();
+        for part in all[start..end].chunks(usize::from(longest)) {
+            framed.extend_from_slice(&[HANDSHAKE, 3, 3]);
+            framed.extend_from_slice(&(part.len() as u16).to_be_bytes());
+            framed.extend_from_slice(part);
+        }
+        start = end;
+    }
+    framed.extend_from_slice(rest);
+    framed
+}
+
 /// Takes a vector out whose length stands before it in so many bytes.
 fn vector<'a>(rest: &mut &'a [u8], size: usize) -> Option<&'a [u8]> {
     let (length, after) = rest.split_at_checked(size)?;
@@ -257,6 +277,16 @@ mod tests {
             let come: Vec<_> = places.iter().copied().filter(|at| *at < end).collect();
             assert_eq!(ClientHello::places_of_kind(&stream[..end], 11), come, "{end}");
         }
+    }
+
+    #[test]
+    fn messages_get_records_of_their_own_until_the_change_of_ciphers() {
+        let frame = |part: &[u8]| [&[22, 3, 3, 0, part.len() as u8][..], part].concat();
+        let two = [2, 0, 0, 3, 7, 8, 9, 14, 0, 0, 0];
+        let secret = [vec![20, 3, 3, 0, 1, 1], frame(&two)].concat();
+        let answer = [frame(&two[..9]), frame(&two[9..]), secret.clone()].concat();
+        let wanted = [frame(&two[..5]), frame(&two[5..7]), frame(&two[7..]), secret].concat();
+        assert_eq!(in_own_records(&answer, 5), wanted);
     }
 
     #[test]

@@ -4,16 +4,20 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
-use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
-use sample::handshake::ClientHello;
+use rustls::{ProtocolVersion, ServerConfig, ServerConnection};
+use sample::handshake::{ClientHello, in_own_records};
 use sample::inputs::Tls;
 use sample::x509::Certificate;
+use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 
 use super::{odd_name, txn};
 use crate::stream::Socket;
+
+/// The most bytes that a record can carry.
+const FULL_RECORD: u16 = 16384;
 
 /// Certificates, and [`Tls::verified`] for them.
 type Refused = (Vec<Vec<u8>>, [u32; 2]);
@@ -54,6 +58,17 @@ pub(super) fn refuse(chain: &[CertificateDer<'_>], verified: [u32; 2]) {
     let _ = REFUSED.try_with(|refused| refused.set(Some((chain, verified))));
 }
 
+/// Takes the answer to a hello from the library, if it is of TLS 1.2. The library would send its messages in one record,
+/// of which BusyBox reads only the first.
+fn take_answer(session: &mut ServerConnection, longest: u16) -> Option<Vec<u8>> {
+    if session.protocol_version() != Some(ProtocolVersion::TLSv1_2) {
+        return None;
+    }
+    let mut answer = Vec::<u8>::new();
+    while session.write_tls(&mut answer).is_ok_and(|written| written > 0) {}
+    Some(in_own_records(&answer, longest))
+}
+
 /// Answers the hello and does the rest. `known` gets what is agreed on, and a certificate that is refused.
 ///
 /// # Errors
@@ -64,10 +79,16 @@ pub(super) async fn go_on(
     known: &mut Tls,
 ) -> io::Result<TlsStream<Socket>> {
     let rest = async {
-        let begun = start.into_stream_with(config, |session| {
+        let mut answer = None;
+        let mut begun = start.into_stream_with(config, |session| {
             *known = Tls { sni: known.sni.take(), ..*txn(session) };
+            answer = take_answer(session, FULL_RECORD);
         });
-        let stream = begun.await;
+        if let Some((answer, socket)) = answer.zip(begun.get_mut()) {
+            socket.write_all(&answer).await?;
+        }
+        // By reference, so that this future does not keep room for it twice.
+        let stream = (&mut begun).await;
         if let Some(refused) = REFUSED.with(Cell::take) {
             (known.peer, known.verified) = refused;
         }
