@@ -79,7 +79,7 @@ pub enum Stream {
 /// Counts a connection with TLS, to a client or to a server, until it ends.
 #[derive(Debug)]
 pub struct Secured {
-    /// `tune.ssl.maxrecord`
+    /// `tune.ssl.maxrecord`, or what the client has asked for.
     record: Option<u16>,
 }
 

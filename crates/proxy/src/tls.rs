@@ -302,7 +302,7 @@ pub async fn accept(
         Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
     }
     quirks.adapt(&mut config, acceptor.record);
-    let rest = unfinished::go_on(start, config, known);
+    let rest = unfinished::go_on(start, config, quirks.longest_record, known);
     let mut stream =
         odd_name::finish(is_hidden, rest).await.map_err(|error| match error.kind() {
             kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, Left),
@@ -319,7 +319,7 @@ pub async fn accept(
     if let Some(choice) = choice {
         choice.add_facts(session, &mut tls);
     }
-    let secured = Secured::begin().with_record(acceptor.record);
+    let secured = Secured::begin().with_record(quirks.data_record(acceptor.record));
     Ok((Stream::Tls(Box::new(TlsStream::Server(stream)), secured), tls))
 }
 

@@ -131,6 +131,15 @@ impl ClientHello {
             .is_some_and(|[.., extensions]| each_extension(extensions).any(|it| it.0 == kind))
     }
 
+    /// The most bytes that the one in what the client has sent wants in a record (`max_fragment_length`, RFC 6066).
+    pub fn longest_record(stream: &[u8]) -> Option<u16> {
+        let all = messages(stream);
+        let [.., extensions] = client_parts(&all)?;
+        let (_, content) = each_extension(extensions).find(|it| it.0 == 1)?;
+        let [code @ 1..=4] = *content else { return None };
+        Some(256_u16 << code)
+    }
+
     /// Whether the one in what the client has sent has an empty session ID.
     pub fn lacks_session_id(stream: &[u8]) -> bool {
         messages(stream).get(4 + 34) == Some(&0)

@@ -7,9 +7,6 @@ use sample::handshake::ClientHello;
 
 use super::early;
 
-/// The number of the extension `max_fragment_length`.
-const SHORT_RECORDS: u16 = 1;
-
 /// What a hello shows, and the library does not tell.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Quirks {
@@ -17,8 +14,8 @@ pub(super) struct Quirks {
     /// The library's tickets of TLS 1.3 have a nonce of 32 bytes, and many builds of wolfSSL end the connection at more
     /// than 8. Its hello has no session ID, which nearly all other clients of TLS 1.3 send (RFC 8446, appendix D.4).
     may_fail_on_ticket: bool,
-    /// It may have no room for a long record, also in the handshake.
-    wants_short_records: bool,
+    /// It may have no room for more bytes in a record, also in the handshake.
+    pub(super) longest_record: Option<u16>,
 }
 
 impl Quirks {
@@ -27,8 +24,13 @@ impl Quirks {
         Self {
             has_early_data: early::is_announced(bytes),
             may_fail_on_ticket: ClientHello::lacks_session_id(bytes),
-            wants_short_records: ClientHello::has_extension(bytes, SHORT_RECORDS),
+            longest_record: ClientHello::longest_record(bytes),
         }
+    }
+
+    /// The most bytes of data in a record for this client. `record`: `tune.ssl.maxrecord`.
+    pub(super) fn data_record(self, record: Option<u16>) -> Option<u16> {
+        record.into_iter().chain(self.longest_record).min()
     }
 
     /// Changes the settings for this client's handshake. `record`: `tune.ssl.maxrecord`.
@@ -39,9 +41,10 @@ impl Quirks {
         if self.may_fail_on_ticket {
             Arc::make_mut(config).send_tls13_tickets = 0;
         }
-        if let Some(record) = record.filter(|_| self.wants_short_records) {
+        // For TLS 1.3, and not by default: the library also splits messages that would fit into a record of their own.
+        if let Some(longest) = record.and(self.longest_record) {
             // With the frame of a record.
-            Arc::make_mut(config).max_fragment_size = Some(usize::from(record) + 5);
+            Arc::make_mut(config).max_fragment_size = Some(usize::from(longest) + 5);
         }
     }
 }

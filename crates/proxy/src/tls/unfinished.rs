@@ -76,13 +76,14 @@ fn take_answer(session: &mut ServerConnection, longest: u16) -> Option<Vec<u8>> 
 pub(super) async fn go_on(
     start: StartHandshake<Socket>,
     config: Arc<ServerConfig>,
+    longest_record: Option<u16>,
     known: &mut Tls,
 ) -> io::Result<TlsStream<Socket>> {
     let rest = async {
         let mut answer = None;
         let mut begun = start.into_stream_with(config, |session| {
             *known = Tls { sni: known.sni.take(), ..*txn(session) };
-            answer = take_answer(session, FULL_RECORD);
+            answer = take_answer(session, longest_record.unwrap_or(FULL_RECORD));
         });
         if let Some((answer, socket)) = answer.zip(begun.get_mut()) {
             socket.write_all(&answer).await?;
