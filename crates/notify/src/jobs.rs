@@ -1,7 +1,7 @@
 //! Running child processes: their results, timeouts and process groups.
 
 use std::collections::BTreeMap;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -36,6 +36,8 @@ pub(crate) struct Limits {
 #[derive(Debug)]
 struct Job<P> {
     child: Child,
+    /// The child has ended, and the job waits for this process of its group.
+    survivor: Option<OwnedFd>,
     program: PathBuf,
     output: Option<Output>,
     purpose: P,
@@ -106,15 +108,24 @@ impl<P> Jobs<P> {
         let id = JobId(self.next);
         self.next += 1;
         let phase = Phase::Running(limit.map(|limit| now + limit));
-        let job =
-            Job { child, program, output, purpose, started: now, phase, kill_after, postponed: 0 };
+        let job = Job {
+            child,
+            survivor: None,
+            program,
+            output,
+            purpose,
+            started: now,
+            phase,
+            kill_after,
+            postponed: 0,
+        };
         self.jobs.insert(id, job);
         Ok(id)
     }
 
-    /// Descriptors that become readable when a job ends.
+    /// Descriptors that become readable when a job may have ended.
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = (JobId, BorrowedFd<'_>)> {
-        self.jobs.iter().map(|(id, job)| (*id, job.child.as_fd()))
+        self.jobs.iter().map(|(id, job)| (*id, job.awaited()))
     }
 
     /// Descriptors that become readable when there is output for [`Jobs::read_output`].
@@ -201,6 +212,14 @@ impl<P> Jobs<P> {
         if !job.child.has_ended() {
             return None;
         }
+        // A wrapper ends at once by SIGTERM, while the script that it has called may still have a lock to remove.
+        // After a timeout the next run must not wait for that, as in Keepalived.
+        if matches!(job.phase, Phase::Terminating { limit: false, .. }) {
+            job.survivor = job.child.watch_group_member();
+            if job.survivor.is_some() {
+                return None;
+            }
+        }
         if !matches!(job.phase, Phase::Running(_)) {
             // Also kill what ignored SIGTERM. The ended process is not reaped yet, so its number
             // still identifies this group.
@@ -260,6 +279,14 @@ impl<P> Jobs<P> {
 }
 
 impl<P> Job<P> {
+    /// The process whose end is awaited. SIGKILL does not reach a survivor that has left the group.
+    fn awaited(&self) -> BorrowedFd<'_> {
+        match &self.survivor {
+            Some(survivor) if !matches!(self.phase, Phase::Killed { .. }) => survivor.as_fd(),
+            _ => self.child.as_fd(),
+        }
+    }
+
     fn terminate(&mut self, now: Instant, limit: bool) {
         script::signal_group(&self.child, GroupSignal::Terminate);
         self.phase = Phase::Terminating { kill_at: now + self.kill_after, limit };

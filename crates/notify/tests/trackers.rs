@@ -304,6 +304,25 @@ fn hundreds_of_scripts_all_run_and_notifications_go_between() {
     assert_eq!(harness.stop(PATIENCE), CLEAN);
 }
 
+/// A lock that stays would let each later run fail.
+#[test]
+fn a_check_behind_a_wrapper_may_clean_up_when_it_is_ended() {
+    let dir = tempfile::tempdir().unwrap();
+    let lock = dir.path().join("lock");
+    let inner = r#"trap 'sleep 0.1; rm "$0"' TERM
+                   (trap '' TERM; exec sh -c 'echo $$ > "$0"; exec sleep 1000' "$0") & wait"#;
+    let check = shell(r#"sh -c "$1" "$2" || exit 1"#, [inner, lock.to_str().unwrap()]);
+    let mut config = ScriptTrackerConfig::new("s", check);
+    config.timeout = Duration::from_secs(1000);
+    let harness = Harness::start(with_scripts(vec![config]));
+    await_true("it runs", || read(&lock).ends_with('\n'));
+    let stubborn: u32 = read(&lock).trim().parse().unwrap();
+    harness.worker.reload(WorkerConfig::default());
+    await_true("the lock is gone", || !lock.exists());
+    await_true("what ignores SIGTERM is killed", || !is_alive(stubborn));
+    assert_eq!(harness.stop(PATIENCE), CLEAN);
+}
+
 /// Check scripts are of no use any more when a stop begins: a stubborn one does not delay it.
 #[test]
 fn a_stop_does_not_wait_for_check_scripts() {

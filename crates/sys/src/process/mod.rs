@@ -497,6 +497,18 @@ impl Child {
         gone_is_fine(check(unsafe { libc::kill(-self.pid, signal) }))
     }
 
+    /// A descriptor that becomes readable when one of the other processes of its group ends. `None` if none
+    /// of them is found alive, and after it was reaped.
+    pub fn watch_group_member(&self) -> Option<OwnedFd> {
+        if self.status.is_some() {
+            return None;
+        }
+        // SAFETY: no pointers.
+        let group_of = |pid: u32| unsafe { libc::getpgid(pid.cast_signed()) };
+        let others = ids().ok()?.filter(|pid| *pid != self.id() && group_of(*pid) == self.pid);
+        others.filter_map(|pid| watch(pid).ok()).find(|end| !is_readable(end))
+    }
+
     fn wait_with(&mut self, flags: i32) -> io::Result<Option<ExitStatus>> {
         if self.status.is_none() {
             let mut status = 0;
