@@ -317,6 +317,7 @@ impl Engine {
             kill_after: KILL_AFTER,
             on_parent_exit: OnParentExit::Continue,
             heard: false,
+            may_detach: false,
         };
         match self.jobs.start(&command, terms, purpose, now) {
             Ok(_) => self.outbox.put(Report::ScriptDequeued(subject)),

@@ -14,6 +14,9 @@ use crate::settings::ScriptCommand;
 /// Time for a killed script to end. It cannot while it waits for a disk.
 const DYING: Duration = Duration::from_secs(2);
 
+/// A program that ends so soon, and leaves a process in its group, has gone into the background.
+const DETACHING: Duration = Duration::from_secs(1);
+
 /// Identifies a running job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct JobId(u64);
@@ -30,6 +33,8 @@ pub(crate) struct Limits {
     /// Whether its output is read with [`Jobs::read_output`]; otherwise it goes to /dev/null. Not
     /// for a script that may outlive us, because its writes would fail.
     pub(crate) heard: bool,
+    /// If it goes into the background, the job lasts as long as its process group.
+    pub(crate) may_detach: bool,
 }
 
 /// A process and its purpose.
@@ -38,6 +43,7 @@ struct Job<P> {
     child: Child,
     /// The child has ended, and the job waits for this process of its group.
     survivor: Option<OwnedFd>,
+    may_detach: bool,
     program: PathBuf,
     output: Option<Output>,
     purpose: P,
@@ -95,7 +101,7 @@ impl<P> Jobs<P> {
         purpose: P,
         now: Instant,
     ) -> Result<JobId, NotStarted> {
-        let Limits { limit, kill_after, on_parent_exit, heard } = terms;
+        let Limits { limit, kill_after, on_parent_exit, heard, may_detach } = terms;
         let program = command.program.clone();
         self.left.retain_mut(|(_, reader)| matches!(reader.try_wait(), Ok(None)));
         let heard = heard && !self.left.iter().any(|(left, _)| *left == program);
@@ -111,6 +117,7 @@ impl<P> Jobs<P> {
         let job = Job {
             child,
             survivor: None,
+            may_detach,
             program,
             output,
             purpose,
@@ -212,9 +219,7 @@ impl<P> Jobs<P> {
         if !job.child.has_ended() {
             return None;
         }
-        // A wrapper ends at once by SIGTERM, while the script that it has called may still have a lock to remove.
-        // After a timeout the next run must not wait for that, as in Keepalived.
-        if matches!(job.phase, Phase::Terminating { limit: false, .. }) {
+        if job.awaits_group(now) {
             job.survivor = job.child.watch_group_member();
             if job.survivor.is_some() {
                 return None;
@@ -279,6 +284,19 @@ impl<P> Jobs<P> {
 }
 
 impl<P> Job<P> {
+    /// Whether it lasts beyond the end of its child, as long as others of the group live.
+    fn awaits_group(&self, now: Instant) -> bool {
+        match self.phase {
+            Phase::Running(_) => {
+                self.may_detach && (self.survivor.is_some() || now < self.started + DETACHING)
+            }
+            // A wrapper ends at once by SIGTERM, while the script that it has called may still have a lock to remove.
+            // After a timeout the next run must not wait for that, as in Keepalived.
+            Phase::Terminating { limit, .. } => !limit,
+            Phase::Killed { .. } => false,
+        }
+    }
+
     /// The process whose end is awaited. SIGKILL does not reach a survivor that has left the group.
     fn awaited(&self) -> BorrowedFd<'_> {
         match &self.survivor {
@@ -312,6 +330,7 @@ mod tests {
             kill_after: SECOND,
             on_parent_exit: OnParentExit::Terminate,
             heard: false,
+            may_detach: false,
         };
         let id = jobs.start(&command, terms, (), now).unwrap();
         jobs.postpone(3 * SECOND);

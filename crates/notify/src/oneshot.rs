@@ -23,6 +23,7 @@ pub fn run(command: &ScriptCommand, timeout: Duration) -> Outcome {
         kill_after: KILL_AFTER,
         on_parent_exit: OnParentExit::Terminate,
         heard: false,
+        may_detach: false,
     };
     let id = match jobs.start(command, terms, (), Instant::now()) {
         Ok(id) => id,

@@ -228,6 +228,21 @@ fn a_hung_reader_does_not_hold_a_stop_beyond_its_deadline() {
     await_true("it is gone", || !is_alive(pid));
 }
 
+/// A second one would take letters out of the lines of the first.
+#[test]
+fn a_reader_in_the_background_is_not_started_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("out");
+    let mut config = FifoConfig::new(dir.path().join("fifo"));
+    config.reader = Some(shell(r#"cat "$2" >> "$1" &"#, [out.to_str().unwrap()]));
+    let harness = Harness::start(with_fifos(vec![config]));
+    assert_eq!(fifo_event(&harness), FifoEvent::Opened { created: true });
+    harness.worker.notify(event(0));
+    await_true("it reads", || read(&out).ends_with('\n'));
+    assert_eq!(harness.report_within(Duration::from_millis(300)), None);
+    assert_eq!(harness.stop(PATIENCE), CLEAN);
+}
+
 #[test]
 fn a_reader_that_dies_is_started_again() {
     let dir = tempfile::tempdir().unwrap();

@@ -277,6 +277,7 @@ impl Slot {
             kill_after: KILL_AFTER,
             on_parent_exit: OnParentExit::Terminate,
             heard: false,
+            may_detach: true,
         };
         match jobs.start(&command, terms, purpose, now) {
             Ok(job) => self.reader = Reader::Running { job, next_delay, replaced: false },

@@ -344,6 +344,7 @@ impl ScriptTrackers {
                 kill_after: KILL_AFTER,
                 on_parent_exit: OnParentExit::Terminate,
                 heard: true,
+                may_detach: false,
             };
             let started = jobs.start(&config.command, terms, purpose, now);
             slot.tracker.started(now);
