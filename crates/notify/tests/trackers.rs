@@ -121,7 +121,7 @@ fn a_run_that_takes_too_long_has_failed_and_is_killed_with_its_children() {
 fn a_script_that_fails_says_why() {
     // Whoever runs it may open /dev/stderr; much of what it writes does not stop it.
     let mut check = shell::<&str>(
-        "head -c 300000 /dev/zero; echo; echo a; echo the reason > /dev/stderr || exit 9; exit 3",
+        "head -c 300000 /dev/zero; echo; echo a; echo the reason 1<> /dev/stderr || exit 9; exit 3",
         [],
     );
     if nix::unistd::Uid::effective().is_root() {

@@ -36,8 +36,8 @@ impl Output {
         let (ours, theirs) = pipe2(OFlag::O_CLOEXEC)?;
         // Only our end: scripts do not expect non-blocking output.
         fcntl(&ours, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        // `echo … > /dev/stderr` reopens it as the script's user.
-        fchmod(&theirs, Mode::from_bits_truncate(0o622))?;
+        // `echo … > /dev/stderr` reopens it as the script's user; some programs do so for reading too.
+        fchmod(&theirs, Mode::from_bits_truncate(0o666))?;
         // Open it for reading too, so that the script does not get SIGPIPE if we exit.
         let both = format!("/proc/self/fd/{}", theirs.as_raw_fd());
         let theirs =
