@@ -93,6 +93,12 @@ pub(super) fn begin(length: usize, kind: u8, flags: u8, stream: u32, out: &mut V
     out.extend_from_slice(&[a, b, c, kind, flags, d, e, f, g]);
 }
 
+/// Gives the frame at the beginning of `written` another length and other flags.
+pub(super) fn amend(length: usize, flags: u8, written: &mut [u8]) {
+    written[..3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
+    written[4] = flags;
+}
+
 /// Writes a frame that holds one number: RST_STREAM and WINDOW_UPDATE.
 pub(super) fn number(kind: u8, stream: u32, value: u32, out: &mut Vec<u8>) {
     begin(4, kind, 0, stream, out);

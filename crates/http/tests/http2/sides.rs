@@ -4,7 +4,7 @@ use http::Head;
 use http::h1::{Framing, Limits};
 use http::h2::{Connection, Read, Role, Settings};
 
-use crate::{CONTINUATION, HEADERS, PING, frame, frames};
+use crate::{CONTINUATION, DATA, END_STREAM, HEADERS, PING, frame, frames};
 
 /// Both sides of a connection, which know each other's settings.
 fn sides() -> [Connection<()>; 2] {
@@ -203,4 +203,24 @@ fn values_go_without_the_space_that_rules_leave_around_them() {
     exchange(&mut client, &mut server);
     server.send_head(id, &answer, true, b"");
     assert!(server.output().ends_with(b"x\x05a; b;"));
+}
+
+#[test]
+fn pieces_share_a_frame_while_it_is_the_last_one_and_has_room() {
+    let [mut client, mut server] = sides();
+    let [first, second] = [(); 2].map(|()| post(&mut client).unwrap());
+    exchange(&mut client, &mut server);
+    client.send(first, b"begun", false);
+    client.sent(1);
+    let rest = client.output().len();
+    for (id, length) in [(first, 16_000), (first, 384), (first, 1), (second, 2)] {
+        client.send(id, &vec![0; length], false);
+    }
+    post(&mut client).unwrap();
+    client.send(second, b"the ", false);
+    client.send(second, b"end", true);
+
+    let data = frames(&client.output()[rest..]).into_iter().filter(|it| it.0 == DATA);
+    let data: Vec<_> = data.map(|(_, flags, id, payload)| (id, payload.len(), flags)).collect();
+    assert_eq!(data, [(first, 16_384, 0), (first, 1, 0), (second, 2, 0), (second, 7, END_STREAM)]);
 }

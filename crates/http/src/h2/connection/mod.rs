@@ -163,6 +163,8 @@ pub struct Connection<W> {
     sent: usize,
     /// Where in the output the last data ends.
     data_end: usize,
+    /// The stream of that data, and its length.
+    last_data: (u32, usize),
     /// The preface came, and the first frame after it.
     greeted: [bool; 2],
     /// No stream is opened any more, by whom it may be.
@@ -243,6 +245,7 @@ impl<W: Default> Connection<W> {
             out,
             sent: 0,
             data_end: 0,
+            last_data: (0, 0),
             greeted: [role == Role::Client, false],
             parting: false,
             leaving: false,

@@ -12,6 +12,8 @@ use crate::h1::Parsed;
 /// Room for what streams say: more frames will follow in the same turn. It is too much for a connection that waits
 /// to keep.
 const TURN: usize = 2 * spare::SMALL;
+/// Pieces of data are joined up to the size of a frame that everybody takes.
+const JOINED: usize = 16384;
 
 impl<W: Default> Connection<W> {
     // ---- its streams ------------------------------------------------------------------------------
@@ -250,12 +252,30 @@ impl<W: Default> Connection<W> {
         self.nuisance = self.nuisance.saturating_sub(1);
         let flags = if ends { flag::END_STREAM } else { 0 };
         spare::make_room(&mut self.out, TURN.max(data.len() + 64));
-        frame::begin(data.len(), kind::DATA, flags, id, &mut self.out);
-        self.out.extend_from_slice(data);
         // A bare end needs no room, so there may be any number of them.
-        if !data.is_empty() {
-            self.data_end = self.output().len();
+        if data.is_empty() {
+            return frame::begin(0, kind::DATA, flags, id, &mut self.out);
         }
+        if self.joins_last_frame(id, data.len()) {
+            let start = self.out.len() - self.last_data.1 - frame::HEAD;
+            self.last_data.1 += data.len();
+            frame::amend(self.last_data.1, flags, &mut self.out[start..]);
+        } else {
+            self.last_data = (id, data.len());
+            frame::begin(data.len(), kind::DATA, flags, id, &mut self.out);
+        }
+        self.out.extend_from_slice(data);
+        self.data_end = self.output().len();
+    }
+
+    /// The output ends with a frame of this stream's data, of which nothing has gone, and `more` bytes fit into it. Small
+    /// chunks must not become a frame each: Tomcat and Cowboy take that for an attack, and end the connection.
+    fn joins_last_frame(&self, id: u32, more: usize) -> bool {
+        let (stream, length) = self.last_data;
+        stream == id
+            && self.data_end == self.output().len()
+            && self.data_end >= frame::HEAD + length
+            && length + more <= JOINED
     }
 
     /// Ends a stream with trailers, which stand there as lines of HTTP/1.
