@@ -54,7 +54,7 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
             problems.extend(missing.map(|ip| format!("{} is announced without {ip}", it.name)));
         }
     }
-    if let Some(balancing) = status.balancing.as_ref().filter(|it| !it.ipvs.available) {
+    if let Some(balancing) = status.balancing.as_ref().filter(|it| it.lacks_ipvs()) {
         let reason = balancing.ipvs.problem.as_deref().unwrap_or_default();
         problems.push(format!("no virtual server works: {reason}"));
     }
@@ -126,9 +126,11 @@ mod tests {
         let missing = Item { set: false, ..Item::default() };
         bare.failover.as_mut().unwrap().instances[0].addresses.push(missing);
         assert_eq!(answer(of_node(&bare), true).status, 503);
-        // A kernel without IPVS.
+        // A kernel without IPVS matters only to virtual servers.
         let balancing = Some(Balancing::default());
-        let idle = Status { balancing, ..node(State::Master, RoleState::Running) };
+        let mut idle = Status { balancing, ..node(State::Master, RoleState::Running) };
+        assert_eq!(answer(of_node(&idle), true).status, 200);
+        idle.balancing.as_mut().unwrap().virtual_servers.push(VirtualServer::default());
         assert_eq!(answer(of_node(&idle), true).status, 503);
         let node = node(State::Backup, RoleState::Running);
         assert_eq!(answer(of_instance(node.failover.as_ref(), "A"), true).status, 503);

@@ -220,7 +220,7 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
 
 fn balancer(balancing: &Balancing, found: &mut Vec<Problem>) {
     let ipvs = &balancing.ipvs;
-    if !ipvs.available {
+    if balancing.lacks_ipvs() {
         found.push(Problem {
             why: ipvs.problem.clone().unwrap_or_default(),
             remedy: ipvs.remedy.clone().unwrap_or_default(),

@@ -395,6 +395,11 @@ pub struct Settings {
 }
 
 impl Balancing {
+    /// Whether there are virtual servers, and no IPVS for them. The role also runs for an empty `virtual_server`.
+    pub fn lacks_ipvs(&self) -> bool {
+        !self.ipvs.available && !self.virtual_servers.is_empty()
+    }
+
     /// The virtual servers that `text` selects; [`ALL`] selects all.
     ///
     /// # Errors
