@@ -10,8 +10,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keepalived_conf::model::Global;
 use keepalived_conf::model::global::ProcessTuning;
+use keepalived_conf::model::{Global, TrackFile};
 use notify::event::KnownTrackers;
 use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
@@ -60,6 +60,8 @@ pub(crate) struct Balancer {
     pub(crate) core: Core,
     pub(crate) scripts: Scripts,
     pub(crate) checks: Checks,
+    /// The files that the worker tracks.
+    pub(crate) files: Vec<TrackFile>,
     pub(crate) names: Names,
     /// This host's addresses, for `ha_suspend`.
     addresses: Option<Addresses>,
@@ -125,6 +127,7 @@ impl Balancer {
             core: Core::new(plan, &found.services, now()),
             scripts,
             checks: Checks::new(global.random_seed.map(u64::from)),
+            files: worker.files.clone(),
             names: Names::new(replacements.names.unwrap_or_else(dns::system)),
             addresses: None,
             ipvs: IpvsAccess::new(replacements.ipvs.unwrap_or_else(|| opener(&global))),

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use checkers::CheckId;
+use keepalived_conf::model::TrackFile;
 use keepalived_conf::model::checker::CheckerKind;
 use notify::event::{TrackKind, TrackerState};
 
@@ -24,6 +25,13 @@ impl Balancer {
                 self.checks.checkers.file_value(&tracker.id.name, value);
             }
         }
+    }
+
+    /// At a reload a value stays only if its name still stands for the same path.
+    pub(crate) fn set_files(&mut self, files: &[TrackFile]) {
+        let mut kept = std::mem::replace(&mut self.files, files.to_vec());
+        kept.retain(|old| files.iter().any(|new| new.name == old.name && new.path == old.path));
+        self.checks.checkers.retain_files(|name| kept.iter().any(|it| *it.name == *name));
     }
 
     /// Waits until the worker has read the files of new checks, and applies them.

@@ -40,7 +40,7 @@ impl Balancer {
         role::apply_scheduling(&self.global.checker_process, &global.checker_process, "checker");
         self.global = global;
         self.frame.runs(generation);
-        self.checks.checkers.retain_files(|name| worker.files.iter().any(|it| *it.name == *name));
+        self.set_files(&worker.files);
         // Update FIFOs and files first: the reload's events go to those of the new configuration.
         self.frame.reload_worker(worker);
         self.frame.set_up_mail(MailConfig::of(&self.global), true);

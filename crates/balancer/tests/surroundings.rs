@@ -66,6 +66,25 @@ fn a_server_that_a_file_keeps_out_is_never_in_the_table() {
 }
 
 #[test]
+fn a_new_check_does_not_get_the_value_of_a_former_path() {
+    let mut scene = Scene::new("");
+    let [old, new] = [("old", "0"), ("new", "1")].map(|(name, value)| {
+        let path = scene.path(name);
+        std::fs::write(&path, value).unwrap();
+        format!("track_file f {{\n file {}\n weight 0\n}}\n", path.display())
+    });
+    let service = |vip: &str| web(vip, "", "FILE_CHECK {\n track_file f\n }");
+    scene.text = old + &service("198.51.100.1");
+    let stage = scene.start();
+    stage.await_table(VIP, &[(at("203.0.113.2:80"), 10)]);
+    let before = stage.kernel.lock().counts().requests;
+    stage.reload(&(new + &service("198.51.100.1") + &service("198.51.100.2")), 2);
+    stage.await_table(VIP, &[]);
+    // The new service comes without its server, and the old one loses it.
+    assert_eq!(stage.kernel.lock().counts().requests - before, 2);
+}
+
+#[test]
 fn only_the_start_of_the_daemon_overwrites_a_tracked_file() {
     for (restarts, weight) in [(0, 11), (1, 7)] {
         let mut scene = Scene::new("");
