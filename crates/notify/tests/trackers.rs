@@ -380,11 +380,9 @@ fn a_file_that_is_being_written_is_not_taken_for_an_empty_one() {
     let harness = Harness::start(with_files(vec![config]));
     assert_eq!(harness.tracker().state, TrackerState::Value(1));
     for value in 2..200 {
-        // Attribute changes make the worker look in the middle of the write.
-        let file = fs::File::create(&path).unwrap();
-        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+        // This makes the worker look while it is empty.
+        fs::write(&path, "").unwrap();
         fs::write(&path, value.to_string()).unwrap();
-        drop(file);
         assert_eq!(harness.tracker().state, TrackerState::Value(value));
     }
     fs::write(&path, "").unwrap();

@@ -129,12 +129,12 @@ impl FileWatch {
 
     /// Watches a directory; true if it was not watched before.
     fn add(&mut self, directory: &Path) -> bool {
+        // Not `IN_ATTRIB`: a `chmod` would have the file read while `slow_command > FILE` keeps it empty.
         let flags = AddWatchFlags::IN_CLOSE_WRITE
             | AddWatchFlags::IN_MOVED_TO
             | AddWatchFlags::IN_MOVED_FROM
             | AddWatchFlags::IN_CREATE
             | AddWatchFlags::IN_DELETE
-            | AddWatchFlags::IN_ATTRIB
             | AddWatchFlags::IN_ONLYDIR;
         match self.inotify.add_watch(directory, flags) {
             // The same path may be another directory now.
@@ -257,7 +257,7 @@ pub(crate) fn is_silent(file: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use super::*;
 
@@ -310,6 +310,17 @@ mod tests {
         f.assert_seen("linked");
         fs::remove_file(&f.file).unwrap();
         f.assert_seen("removed");
+    }
+
+    #[test]
+    fn a_chmod_is_no_change() {
+        let f = Fixture::new("f");
+        let _writer = fs::File::create(&f.file).unwrap();
+        let mut f = f.start();
+        for path in [f.file.as_path(), f.dir.path()] {
+            fs::set_permissions(path, fs::Permissions::from_mode(0o750)).unwrap();
+        }
+        assert!(f.watch.changed().is_empty());
     }
 
     #[test]
