@@ -90,11 +90,7 @@ pub async fn run(
         Err(not_started) => return fail(ScriptFailure::NotStarted(not_started.reason)),
     };
     // On timeout the script is dropped, and the reaper terminates it in the background.
-    let mut deadline = Deadline::since(began, timeout);
-    let Some(outcome) = deadline.wait(script.outcome()).await else {
-        return end(ScriptFailure::TimedOut { within: timeout });
-    };
-    match outcome {
+    match script.outcome(Deadline::since(began, timeout)).await {
         Outcome::Exited(status) => match judge(status, dynamic) {
             Some(weight) => Ok(Success {
                 weight,
@@ -103,7 +99,6 @@ pub async fn run(
             None => fail(ScriptFailure::Exited { status, dynamic }),
         },
         Outcome::Signalled(signal) => fail(ScriptFailure::Signalled(signal)),
-        // The timeout is measured here; the script did start.
         Outcome::TimedOut => end(ScriptFailure::TimedOut { within: timeout }),
         Outcome::NotStarted(reason) => fail(ScriptFailure::NotStarted(reason)),
     }
@@ -124,10 +119,7 @@ pub async fn outcome(
         return Ok(Outcome::NotStarted(ScriptFailure::Unkillable { count }.to_string()));
     }
     match reaper.start(command, owner) {
-        Ok(script) => {
-            let mut deadline = Deadline::since(began, within);
-            Ok(deadline.wait(script.outcome()).await.unwrap_or(Outcome::TimedOut))
-        }
+        Ok(script) => Ok(script.outcome(Deadline::since(began, within)).await),
         Err(not_started) if not_started.obstacle == Obstacle::Shortage => Err(not_started),
         Err(not_started) => Ok(Outcome::NotStarted(not_started.reason)),
     }
@@ -229,7 +221,14 @@ impl ChildReaper {
             Ok(end) => {
                 self.living.count.set(self.living.count.get() + 1);
                 let living = self.living.clone();
-                let process = Process { child: Some(child), end, owner, unkillable: false, living };
+                let process = Process {
+                    child: Some(child),
+                    end,
+                    owner,
+                    timed_out: false,
+                    unkillable: false,
+                    living,
+                };
                 Ok(Script { process: Some(process), orphans: self.orphans.clone() })
             }
             Err(error) => {
@@ -257,6 +256,7 @@ struct Process {
     end: Readiness,
     /// Whose it is.
     owner: u64,
+    timed_out: bool,
     unkillable: bool,
     living: Rc<RunningScripts>,
 }
@@ -278,10 +278,23 @@ impl Process {
         self.child.take().map(script::reap)
     }
 
-    /// Terminates it and all processes of its group.
+    /// A wrapper ends at once by SIGTERM, while the script that it has called may still have a lock to remove.
+    /// After a timeout only the wrapper is awaited, as in Keepalived.
+    async fn cleaned_up(&self) {
+        self.ended().await;
+        while !self.timed_out
+            && let Some(member) = self.child.as_ref().and_then(Child::watch_group_member)
+            && let Ok(end) = Readiness::new(member)
+        {
+            if end.readable().await.is_err() {
+                break;
+            }
+        }
+    }
+
+    /// Ends all processes of its group, which have got SIGTERM. A second one would interrupt their cleanup.
     async fn end(mut self) {
-        self.signal(GroupSignal::Terminate);
-        let _ = timeout(KILL_AFTER, self.ended()).await;
+        let _ = timeout(KILL_AFTER, self.cleaned_up()).await;
         // Kill what ignored SIGTERM. The script is not reaped yet, so its process group id cannot
         // have been reused.
         self.signal(GroupSignal::Kill);
@@ -315,9 +328,13 @@ struct Script {
 
 impl Script {
     /// Waits for its exit status.
-    async fn outcome(mut self) -> Outcome {
-        if let Some(process) = &self.process {
-            process.ended().await;
+    async fn outcome(mut self, mut deadline: Deadline) -> Outcome {
+        if let Some(process) = &mut self.process {
+            let ended = deadline.wait(process.ended()).await;
+            if ended.is_none() {
+                process.timed_out = true;
+                return Outcome::TimedOut;
+            }
         }
         // Only this function takes it.
         self.process.take().and_then(Process::reap).unwrap_or(Outcome::TimedOut)
@@ -405,6 +422,26 @@ mod tests {
             assert_eq!(failure.to_string(), failure.cause.to_string(), "no time");
             nix::sys::signal::killpg(group, nix::sys::signal::Signal::SIGKILL).unwrap();
             wait_for(async || reaper.living.unkillable.borrow().is_empty().then_some(())).await;
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
+    }
+
+    /// A lock that stays would let each later run fail.
+    #[tokio::test]
+    async fn a_cancelled_script_behind_a_wrapper_may_clean_up() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = directory.path().join("lock");
+        let inner =
+            r#"trap 'sleep 0.1; rm "$0"' TERM; sh -c ': > "$0"; exec sleep 60' "$0" & wait"#;
+        let args = ["-c", r#"sh -c "$0" "$1" || exit 1"#, inner, lock.to_str().unwrap()];
+        let command = ScriptCommand::new("/bin/sh").with_args(args.map(str::to_owned));
+        let test = async {
+            let reaper = ChildReaper::spawn();
+            let script = reaper.start(&command, ID).unwrap();
+            wait_for(async || lock.exists().then_some(())).await;
+            drop(script);
+            reaper.all_ended().await;
+            assert!(!lock.exists());
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }
