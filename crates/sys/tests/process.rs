@@ -138,9 +138,11 @@ fn a_file_without_interpreter_line_needs_the_shell() {
     assert_eq!(output(Command::new(&path).args(["it"]).shell_fallback()), "got it\n");
 }
 
-/// Who executes the file waits as long as this process holds its lease, as for a file system that hangs.
+/// Who executes the file waits as long as this process holds its lease, as for a file system that hangs. It tries
+/// again while a process that another test has just made holds the file open for writing.
 const HOLDER: &str = "$| = 1; $SIG{IO} = 'IGNORE'; open(my $file, '<', $ARGV[0]) or die; \
-                      fcntl($file, 1024, 1) or die $!; print \"held\\n\"; sleep 60";
+                      until (fcntl($file, 1024, 1)) { die $! if ++$tries > 1000; select(undef, undef, undef, 0.01) } \
+                      print \"held\\n\"; sleep 60";
 
 #[test]
 fn a_file_that_does_not_answer_holds_up_only_its_own_process() {
