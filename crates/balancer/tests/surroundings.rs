@@ -78,7 +78,9 @@ fn a_new_check_does_not_get_the_value_of_a_former_path() {
     let stage = scene.start();
     stage.await_table(VIP, &[(at("203.0.113.2:80"), 10)]);
     let before = stage.kernel.lock().counts().requests;
-    stage.reload(&(new + &service("198.51.100.1") + &service("198.51.100.2")), 2);
+    // Another server: the same one would begin with the result that it has in the first service.
+    let second = service("198.51.100.2").replace("203.0.113.2", "203.0.113.3");
+    stage.reload(&(new + &service("198.51.100.1") + &second), 2);
     stage.await_table(VIP, &[]);
     // The new service comes without its server, and the old one loses it.
     assert_eq!(stage.kernel.lock().counts().requests - before, 2);
