@@ -82,7 +82,7 @@ pub async fn run(
     if let Some(count) = reaper.living.unkillable(owner, began) {
         return end(ScriptFailure::Unkillable { count });
     }
-    let script = match reaper.start(script, owner) {
+    let script = match reaper.start(script, owner, Kind::MiscCheck) {
         Ok(script) => script,
         Err(not_started) if not_started.obstacle == Obstacle::Shortage => {
             return end(ScriptFailure::Shortage(not_started.reason));
@@ -104,7 +104,8 @@ pub async fn run(
     }
 }
 
-/// Runs a command like [`run`], and returns how it ended without interpreting it.
+/// Runs a command like [`run`], and returns how it ended without interpreting it. Only its timeout ends the
+/// command. Drop the future only at shutdown: the command then runs on, and nobody here reaps it.
 ///
 /// # Errors
 /// There are no descriptors, processes or memory for it, which is not the fault of the command.
@@ -118,7 +119,7 @@ pub async fn outcome(
     if let Some(count) = reaper.living.unkillable(owner, began) {
         return Ok(Outcome::NotStarted(ScriptFailure::Unkillable { count }.to_string()));
     }
-    match reaper.start(command, owner) {
+    match reaper.start(command, owner, Kind::ExternalCheck) {
         Ok(script) => Ok(script.outcome(Deadline::since(began, within)).await),
         Err(not_started) if not_started.obstacle == Obstacle::Shortage => Err(not_started),
         Err(not_started) => Ok(Outcome::NotStarted(not_started.reason)),
@@ -140,6 +141,15 @@ fn judge(status: i32, dynamic: bool) -> Option<Option<Weight>> {
 pub struct ChildReaper {
     orphans: UnboundedSender<Process>,
     living: Rc<RunningScripts>,
+}
+
+/// The originals end their scripts differently, and scripts with locks rely on that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// Keepalived terminates it at a reload or stop.
+    MiscCheck,
+    /// HAProxy lets it run on then.
+    ExternalCheck,
 }
 
 /// Counts running scripts.
@@ -215,8 +225,11 @@ impl ChildReaper {
         }
     }
 
-    fn start(&self, command: &ScriptCommand, owner: u64) -> Result<Script, NotStarted> {
-        let child = command.start(OnParentExit::Terminate)?;
+    fn start(&self, command: &ScriptCommand, owner: u64, kind: Kind) -> Result<Script, NotStarted> {
+        let child = command.start(match kind {
+            Kind::MiscCheck => OnParentExit::Terminate,
+            Kind::ExternalCheck => OnParentExit::Continue,
+        })?;
         match Readiness::new(&child) {
             Ok(end) => {
                 self.living.count.set(self.living.count.get() + 1);
@@ -225,6 +238,7 @@ impl ChildReaper {
                     child: Some(child),
                     end,
                     owner,
+                    kind,
                     timed_out: false,
                     unkillable: false,
                     living,
@@ -251,11 +265,12 @@ impl ChildReaper {
 /// parent reaps it.
 #[derive(Debug)]
 struct Process {
-    /// `None`: reaped.
+    /// `None`: reaped, or left running at shutdown.
     child: Option<Child>,
     end: Readiness,
     /// Whose it is.
     owner: u64,
+    kind: Kind,
     timed_out: bool,
     unkillable: bool,
     living: Rc<RunningScripts>,
@@ -279,10 +294,10 @@ impl Process {
     }
 
     /// A wrapper ends at once by SIGTERM, while the script that it has called may still have a lock to remove.
-    /// After a timeout only the wrapper is awaited, as in Keepalived.
+    /// After the timeout of a `MISC_CHECK` only the wrapper is awaited, as in Keepalived.
     async fn cleaned_up(&self) {
         self.ended().await;
-        while !self.timed_out
+        while (self.kind == Kind::ExternalCheck || !self.timed_out)
             && let Some(member) = self.child.as_ref().and_then(Child::watch_group_member)
             && let Ok(end) = Readiness::new(member)
         {
@@ -320,7 +335,7 @@ impl Drop for Process {
     }
 }
 
-/// A script with a waiting caller. If it is dropped early, the reaper takes it over.
+/// A script with a waiting caller. If it is dropped early, the reaper takes it over; but see [`outcome`].
 struct Script {
     process: Option<Process>,
     orphans: UnboundedSender<Process>,
@@ -343,7 +358,10 @@ impl Script {
 
 impl Drop for Script {
     fn drop(&mut self) {
-        if let Some(process) = self.process.take() {
+        let Some(mut process) = self.process.take() else { return };
+        if process.kind == Kind::ExternalCheck && !process.timed_out {
+            process.child = None;
+        } else {
             process.signal(GroupSignal::Terminate);
             // At shutdown the process is dropped here or in the channel.
             let _ = self.orphans.send(process);
@@ -406,7 +424,7 @@ mod tests {
         ]);
         let test = async {
             let reaper = ChildReaper::spawn();
-            let script = reaper.start(&command, ID).unwrap();
+            let script = reaper.start(&command, ID, Kind::MiscCheck).unwrap();
             let group = wait_for(async || {
                 let text = std::fs::read_to_string(&file).unwrap_or_default();
                 text.strip_suffix('\n').and_then(|group| group.parse().ok())
@@ -426,20 +444,41 @@ mod tests {
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
+    /// A script behind a wrapper that takes a moment to remove its lock after SIGTERM.
+    fn wrapped(lock: &std::path::Path) -> ScriptCommand {
+        let inner =
+            r#"trap 'sleep 0.1; rm "$0"' TERM; sh -c ': > "$0"; exec sleep 60' "$0" & wait"#;
+        let args = ["-c", r#"sh -c "$0" "$1" || exit 1"#, inner, lock.to_str().unwrap()];
+        ScriptCommand::new("/bin/sh").with_args(args.map(str::to_owned))
+    }
+
     /// A lock that stays would let each later run fail.
     #[tokio::test]
     async fn a_cancelled_script_behind_a_wrapper_may_clean_up() {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("lock");
-        let inner =
-            r#"trap 'sleep 0.1; rm "$0"' TERM; sh -c ': > "$0"; exec sleep 60' "$0" & wait"#;
-        let args = ["-c", r#"sh -c "$0" "$1" || exit 1"#, inner, lock.to_str().unwrap()];
-        let command = ScriptCommand::new("/bin/sh").with_args(args.map(str::to_owned));
+        let command = wrapped(&lock);
         let test = async {
             let reaper = ChildReaper::spawn();
-            let script = reaper.start(&command, ID).unwrap();
+            let script = reaper.start(&command, ID, Kind::MiscCheck).unwrap();
             wait_for(async || lock.exists().then_some(())).await;
             drop(script);
+            reaper.all_ended().await;
+            assert!(!lock.exists());
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
+    }
+
+    #[tokio::test]
+    async fn an_external_check_behind_a_wrapper_may_clean_up_after_its_timeout() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = directory.path().join("lock");
+        let test = async {
+            let reaper = ChildReaper::spawn();
+            let script = reaper.start(&wrapped(&lock), ID, Kind::ExternalCheck).unwrap();
+            wait_for(async || lock.exists().then_some(())).await;
+            let ended = script.outcome(Deadline::new(Duration::ZERO)).await;
+            assert!(matches!(ended, Outcome::TimedOut));
             reaper.all_ended().await;
             assert!(!lock.exists());
         };

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,11 +15,15 @@ use haproxy_cfg::model::server::Host;
 pub(super) use probe::command::ChildReaper;
 use sys::process::in_path;
 use sys::script::{Outcome, ScriptCommand};
+use tokio::task::spawn_local;
+use tokio::time::timeout;
 
 use super::subject::{Subject, put_off};
 
 /// Where programs are searched for that have no path, unless `external-check path` says so.
 const PATH: &str = "/bin:/usr/bin";
+/// How long a command waits for the one from before a reload. That one may hang, and the reload have corrected it.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Runs the command; its exit status is the verdict.
 pub(super) async fn run(
@@ -25,14 +31,21 @@ pub(super) async fn run(
     command: &str,
     path: Option<&str>,
     within: Duration,
-    reaper: &ChildReaper,
+    reaper: &Rc<ChildReaper>,
 ) -> Verdict {
     let program = in_path(command, OsStr::new(path.unwrap_or(PATH)));
     let command = prepared(ScriptCommand::new(program), subject, path);
-    let owner = std::sync::Arc::as_ptr(&subject.server).addr() as u64;
-    let outcome = match probe::command::outcome(&command, within, owner, reaper).await {
-        Ok(outcome) => outcome,
-        Err(shortage) => return put_off(shortage.reason),
+    let owner = Arc::as_ptr(&subject.server).addr() as u64;
+    let (checks, reaper) = (Arc::clone(&subject.server.checks), Rc::clone(reaper));
+    // A task of its own, which no reload breaks off: a script that leaves its lock behind fails from then on.
+    let running = spawn_local(async move {
+        let _turn = timeout(PATIENCE, checks.command.lock()).await;
+        probe::command::outcome(&command, within, owner, &reaper).await
+    });
+    let outcome = match running.await {
+        Ok(Ok(outcome)) => outcome,
+        Ok(Err(shortage)) => return put_off(shortage.reason),
+        Err(error) => return put_off(error.to_string()),
     };
     match outcome {
         Outcome::Exited(0) => Verdict::new(Status::ProcessOk),

@@ -1,6 +1,7 @@
 //! Whom a check is about, and one check of it from its begin to its verdict.
 
 use std::cell::OnceCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -114,7 +115,7 @@ impl Subject {
     }
 
     /// Checks it once.
-    pub(super) async fn check(&self, reaper: &ChildReaper) -> Verdict {
+    pub(super) async fn check(&self, reaper: &Rc<ChildReaper>) -> Verdict {
         let began = Instant::now();
         let interval = self.server.config.check.interval;
         let mut deadline = Deadline::new(self, interval);
