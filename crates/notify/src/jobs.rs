@@ -14,7 +14,7 @@ use crate::settings::ScriptCommand;
 /// Time for a killed script to end. It cannot while it waits for a disk.
 const DYING: Duration = Duration::from_secs(2);
 
-/// A program that ends so soon, and leaves a process in its group, has gone into the background.
+/// A program that succeeds so soon, and leaves a process in its group, has gone into the background.
 const DETACHING: Duration = Duration::from_secs(1);
 
 /// Identifies a running job.
@@ -288,7 +288,9 @@ impl<P> Job<P> {
     fn awaits_group(&self, now: Instant) -> bool {
         match self.phase {
             Phase::Running(_) => {
-                self.may_detach && (self.survivor.is_some() || now < self.started + DETACHING)
+                self.may_detach
+                    && self.child.has_succeeded()
+                    && (self.survivor.is_some() || now < self.started + DETACHING)
             }
             // A wrapper ends at once by SIGTERM, while the script that it has called may still have a lock to remove.
             // After a timeout the next run must not wait for that, as in Keepalived.

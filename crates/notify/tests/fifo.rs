@@ -244,6 +244,17 @@ fn a_reader_in_the_background_is_not_started_again() {
 }
 
 #[test]
+fn a_reader_that_fails_and_leaves_a_child_is_not_in_the_background() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = FifoConfig::new(dir.path().join("fifo"));
+    let script = r#"while test -d "$1"; do sleep 0.1; done & exit 1"#;
+    config.reader = Some(shell(script, [dir.path().to_str().unwrap()]));
+    let harness = Harness::start(with_fifos(vec![config]));
+    assert_eq!(fifo_event(&harness), FifoEvent::Opened { created: true });
+    assert!(matches!(fifo_event(&harness), FifoEvent::ReaderEnded { .. }));
+}
+
+#[test]
 fn a_reader_that_dies_is_started_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");

@@ -28,6 +28,7 @@ use std::process::ExitStatus;
 use nix::sys::prctl;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 
 use self::stat::Stat;
 use crate::ffi::check;
@@ -443,6 +444,16 @@ impl Child {
         // The /proc of another namespace has another process by this number.
         let now = self.stat.as_ref().and_then(Stat::read);
         now.is_some_and(|now| now.flags & ENDING != 0 && now.parent == std::process::id())
+    }
+
+    /// Whether it has exited with status 0. This does not reap it, so its number still identifies its group.
+    pub fn has_succeeded(&self) -> bool {
+        if let Some(status) = self.status {
+            return status.success();
+        }
+        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        let id = Id::Pid(nix::unistd::Pid::from_raw(self.pid));
+        matches!(waitid(id, flags), Ok(WaitStatus::Exited(_, 0)))
     }
 
     /// Returns its exit status if it has ended. May be called repeatedly.
