@@ -134,7 +134,7 @@ impl Balancer {
     }
 
     fn frame(&self, virtual_servers: Vec<out::VirtualServer>) -> Balancing {
-        let daemons = if self.kernel.is_open() { self.wanted_daemons() } else { Vec::new() };
+        let daemons = self.wanted_daemons();
         Balancing {
             schema: SCHEMA,
             time: stamp(),

@@ -126,10 +126,13 @@ mod tests {
         let missing = Item { set: false, ..Item::default() };
         bare.failover.as_mut().unwrap().instances[0].addresses.push(missing);
         assert_eq!(answer(of_node(&bare), true).status, 503);
-        // A kernel without IPVS matters only to virtual servers.
+        // A kernel without IPVS matters only to virtual servers and synchronisation daemons.
         let balancing = Some(Balancing::default());
         let mut idle = Status { balancing, ..node(State::Master, RoleState::Running) };
         assert_eq!(answer(of_node(&idle), true).status, 200);
+        idle.balancing.as_mut().unwrap().ipvs.sync_daemons.push("master lo 7".to_owned());
+        assert_eq!(answer(of_node(&idle), true).status, 503);
+        idle.balancing = Some(Balancing::default());
         idle.balancing.as_mut().unwrap().virtual_servers.push(VirtualServer::default());
         assert_eq!(answer(of_node(&idle), true).status, 503);
         let node = node(State::Backup, RoleState::Running);

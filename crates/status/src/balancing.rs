@@ -55,7 +55,7 @@ pub struct Ipvs {
     /// Refused requests, in sentences; beyond 16 a last one has the number of the rest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<String>,
-    /// The synchronisation daemons that this role runs (`lvs_sync_daemon` without an instance).
+    /// The synchronisation daemons that this role runs while IPVS is available (`lvs_sync_daemon` without an instance).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sync_daemons: Vec<String>,
 }
@@ -395,9 +395,11 @@ pub struct Settings {
 }
 
 impl Balancing {
-    /// Whether there are virtual servers, and no IPVS for them. The role also runs for an empty `virtual_server`.
+    /// Whether there are virtual servers or synchronisation daemons, and no IPVS for them.
+    /// The role also runs for an empty `virtual_server`.
     pub fn lacks_ipvs(&self) -> bool {
-        !self.ipvs.available && !self.virtual_servers.is_empty()
+        let is_needed = !self.virtual_servers.is_empty() || !self.ipvs.sync_daemons.is_empty();
+        is_needed && !self.ipvs.available
     }
 
     /// The virtual servers that `text` selects; [`ALL`] selects all.
