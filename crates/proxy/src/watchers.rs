@@ -392,7 +392,9 @@ fn last_check(health: &HealthView) -> Option<String> {
     // The reason phrase alone misleads: `OK` where another status is expected.
     let code = check.code.filter(|code| *code != 0 && check.status.ends_with("L7STS"));
     let about = code.map_or_else(|| about.to_owned(), |code| format!("{about}, code {code}"));
-    Some(if check.text.is_empty() { about } else { format!("{about}: {}", check.text) })
+    // The server has chosen this text, and terminals show it.
+    let text = check.text.replace(char::is_control, " ");
+    Some(if text.is_empty() { about } else { format!("{about}: {text}") })
 }
 
 /// A command that asks a server that is down what its HTTP check asks.
@@ -477,6 +479,17 @@ mod tests {
         let world = world("listen web\n mode http\n bind :80\n server a 127.0.0.1:9\n");
         world.proxies[0].servers[0].counters.response_errors.store(3, Relaxed);
         assert_eq!(status(&world).backends[0].servers[0].errors, 3);
+    }
+
+    #[test]
+    fn the_answer_to_a_check_cannot_control_a_terminal() {
+        use balance::health::{Status, Verdict};
+        let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
+        let server = &world.proxies[0].servers[0];
+        *lock(&server.checks.check) = Some(Verdict::new(Status::L4Ok));
+        let mut health = HealthView::of(server, crate::transaction::time());
+        health.check.as_mut().unwrap().text = "a\x1b[2J\x07b\u{9b}c\nä".to_owned();
+        assert_eq!(last_check(&health).unwrap(), "Layer4 check passed: a [2J b c ä");
     }
 
     #[test]
