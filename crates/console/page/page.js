@@ -92,9 +92,8 @@ function change(old, fresh) {
     // Blanks between elements that have gone.
     while (place?.nodeType === 3 && next.nodeType === 1) place = drop(place);
     let same = place;
-    if (next.id && place?.id !== next.id) {
-      same = [...old.children].find((it) => it.id === next.id);
-    }
+    // Only among those that are not used yet: two proxies may have backends of one name.
+    while (next.id && same && same.id !== next.id) same = same.nextSibling;
     if (!same || same.nodeName !== next.nodeName || (same.id ?? '') !== (next.id ?? '')) {
       old.insertBefore(document.importNode(next, true), place);
       continue;

@@ -68,11 +68,11 @@ impl<'a> Service<'a> {
         }
     }
 
-    fn of_backend(backend: &'a proxy::Backend, now: Timestamp) -> Self {
+    fn of_backend(of: &ProxyStatus, backend: &'a proxy::Backend, now: Timestamp) -> Self {
         let servers = backend.servers.iter().map(|server| Server::of_proxy(server, now)).collect();
         Self {
             name: &backend.name,
-            kind: "backend",
+            kind: if of.stopping { "backend of a proxy that is stopping" } else { "backend" },
             down: (backend.state == "DOWN").then_some("no server is up"),
             open: backend.sessions.into(),
             servers,
@@ -143,7 +143,7 @@ pub(super) fn write(out: &mut String, view: &View<'_>) {
     let status = view.status;
     let mut services = Vec::new();
     for proxy in &status.proxies {
-        services.extend(proxy.backends.iter().map(|it| Service::of_backend(it, view.now)));
+        services.extend(proxy.backends.iter().map(|it| Service::of_backend(proxy, it, view.now)));
     }
     let virtual_servers = status.balancing.iter().flat_map(|balancing| &balancing.virtual_servers);
     services.extend(virtual_servers.map(Service::of_virtual));

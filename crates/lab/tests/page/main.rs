@@ -104,6 +104,7 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     browser.wait("document.querySelectorAll('#timeline rect.master').length > 1");
     assert_eq!(browser.complaints, Vec::<String>::new());
 
+    equal_names(&mut browser);
     late_answer(&mut browser);
     tokens(&mut browser);
     // A bookmark has the token in it.
@@ -114,6 +115,17 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     lab.daemon(2).kill_tree();
     browser.wait("document.getElementById('verdict').textContent.startsWith('No answer since')");
     Ok(())
+}
+
+/// After `-sf` the backend of the old process does not take the place of the new one's.
+fn equal_names(browser: &mut Browser) {
+    let changed = "{
+        const body = (text) => new DOMParser().parseFromString(text, 'text/html').body;
+        const old = body('<p id=web>UP</p>');
+        change(old, body('<p id=web>DOWN,</p><p id=web>UP</p>'));
+        old.textContent
+    }";
+    assert_eq!(browser.value(changed), "DOWN,UP");
 }
 
 /// The answer to an earlier order does not take the place of the question that is open.
