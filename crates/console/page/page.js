@@ -21,6 +21,7 @@ let lastAsked = Promise.resolve();
 // A path alone would inherit `user:token@` from a bookmark, and `fetch` refuses that.
 const here = (path) => location.origin + path;
 const page = () => here(location.pathname + location.search);
+const nodeName = () => document.getElementById('asof').firstChild.data.trim();
 const token = () => sessionStorage.getItem('token');
 const headers = () => (token() ? { Authorization: `Bearer ${token()}` } : {});
 
@@ -49,7 +50,7 @@ async function refresh() {
     if ((!touched && getSelection().isCollapsed) || performance.now() - shown > HELD) {
       shown = performance.now();
       const fresh = new DOMParser().parseFromString(text, 'text/html');
-      document.title = fresh.title;
+      entitle(fresh.title);
       change(document.body, fresh.body);
     }
   } catch (error) {
@@ -65,15 +66,20 @@ async function refresh() {
   }
 }
 
+// A tab in the background does not ask, but its title is still seen: it must have no verdict.
+function entitle(title) {
+  document.title = document.hidden ? nodeName() : title;
+}
+
 // An old state must not look like the present one.
 function lost() {
+  entitle(`? No answer – ${nodeName()}`);
   const head = document.querySelector('body > header');
   if (head.className === 'lost') return;
   head.className = 'lost';
   const time = head.querySelector('time').textContent;
   head.querySelector('b').textContent = '?';
   document.getElementById('verdict').textContent = `No answer since ${time}`;
-  document.title = `? No answer – ${document.title}`;
 }
 
 // Makes an element equal to another one. What the reader has opened or written stays.
@@ -210,6 +216,7 @@ document.addEventListener('visibilitychange', () => {
   if (document.hidden) {
     clearTimeout(timer);
     events.close();
+    entitle();
   } else {
     follow();
     refresh();

@@ -105,6 +105,7 @@ fn failover(subject: &Subject) -> Result<(), LabError> {
     assert_eq!(browser.complaints, Vec::<String>::new());
 
     equal_names(&mut browser);
+    background(&mut browser);
     late_answer(&mut browser);
     tokens(&mut browser);
     // A bookmark has the token in it.
@@ -126,6 +127,15 @@ fn equal_names(browser: &mut Browser) {
         old.textContent
     }";
     assert_eq!(browser.value(changed), "DOWN,UP");
+}
+
+/// A tab that does not ask does not say that all is well.
+fn background(browser: &mut Browser) {
+    let tell = "document.dispatchEvent(new Event('visibilitychange')), document.title";
+    let hide = "Object.defineProperty(document, 'hidden', { value: true, configurable: true })";
+    assert_eq!(browser.value(&format!("{hide}, {tell}")), "lb2");
+    browser.value(&format!("delete document.hidden, {tell}"));
+    browser.wait("document.title.includes('All is well')");
 }
 
 /// The answer to an earlier order does not take the place of the question that is open.
