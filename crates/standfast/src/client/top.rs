@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use status::Timestamp;
 use status::daemon::Status;
-use status::overview::{Node, Nodes};
+use status::overview::{Node, Nodes, Problem, Weight};
 
 use self::figures::{Figures, Sample};
 use self::picture::View;
@@ -57,6 +57,7 @@ pub(crate) fn top(api: &Api, shown: Shown) -> Result<String, Error> {
 
 fn watch(api: &Api, colour: bool) -> Result<(), Error> {
     let mut samples = VecDeque::from([look(api)?]);
+    let mut had_daemon = has_daemon(&samples[0]);
     let mut screen = Screen::open()?;
     let (sender, looks) = sync_channel(1);
     let asked = api.clone();
@@ -74,7 +75,9 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
     let mut is_new = true;
     loop {
         match looks.try_recv() {
-            Ok(Ok(sample)) => {
+            Ok(Ok(mut sample)) => {
+                let lost = lost_daemon(&mut had_daemon, has_daemon(&sample));
+                sample.nodes.problems.extend(lost);
                 view.trouble = None;
                 if !view.is_paused {
                     samples.push_back(sample);
@@ -113,6 +116,21 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
     }
 }
 
+fn has_daemon(sample: &Sample) -> bool {
+    sample.status.daemon.started > Timestamp::default()
+}
+
+/// A machine whose daemon has ended must not look like one that has only a proxy.
+fn lost_daemon(was_seen: &mut bool, runs: bool) -> Option<Problem> {
+    *was_seen |= runs;
+    (*was_seen && !runs).then(|| Problem {
+        weight: Weight::Outage,
+        what: "the daemon has ended".to_owned(),
+        why: "nothing is known of virtual IPs and other nodes".to_owned(),
+        ..Problem::default()
+    })
+}
+
 /// The state of everything, now.
 fn look(api: &Api) -> Result<Sample, Error> {
     let (status, nodes) = match api.read::<Status>("/v1/status") {
@@ -136,4 +154,17 @@ fn alone(proxies: Vec<status::proxy::ProxyStatus>) -> (Status, Nodes) {
 
 fn now() -> Timestamp {
     Timestamp::from_micros(sys::clock::unix_now().as_micros() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_daemon_that_was_seen_is_missed_until_it_is_back() {
+        let mut was_seen = false;
+        let missed = [false, true, false, false, true]
+            .map(|runs| lost_daemon(&mut was_seen, runs).is_some());
+        assert_eq!(missed, [false, false, true, true, false]);
+    }
 }
