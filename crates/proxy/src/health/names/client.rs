@@ -138,10 +138,12 @@ impl Client {
     }
 
     /// Asks over a connection that is kept. If slow names hold all of them, over one that ends with the answer.
+    /// None is kept to a name server of UDP: as long as one is open, dnsmasq answers on it what it knew when it was opened,
+    /// or with `--no-daemon` answers nobody else.
     async fn stream(&self, question: Message) -> Result<Message, NetError> {
         let permit = timeout(self.patience, self.free.acquire()).await;
-        let mut kept =
-            self.kept.iter().filter(|_| permit.is_ok()).find_map(|it| it.try_lock().ok());
+        let keeps = permit.is_ok() && self.by_udp.is_none();
+        let mut kept = self.kept.iter().filter(|_| keeps).find_map(|it| it.try_lock().ok());
         let mut own = None;
         let connection = kept.as_deref_mut().unwrap_or(&mut own).get_or_insert_with(|| {
             let (server, context) = (self.by_tcp.clone(), Arc::clone(&self.context));
