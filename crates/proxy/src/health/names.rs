@@ -9,8 +9,9 @@ mod family;
 mod lookup;
 mod secured;
 mod share;
+mod silent;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -461,6 +462,8 @@ struct Question {
     /// The other name servers of the section, and how long they are waited for.
     others: Rc<[Rc<Client>]>,
     patience: Duration,
+    /// Hosts that are not waited for: see [`silent`].
+    silent: HashSet<String>,
 }
 
 impl Question {
@@ -498,10 +501,12 @@ impl Question {
                 let service = (service.port, weight, service.target.to_ascii());
                 let resolver = Rc::clone(resolver);
                 let (others, patience) = (Rc::clone(&self.others), self.patience);
+                let is_silent = self.silent.contains(&service.2);
                 lookups.spawn_local(async move {
                     let (port, weight, target) = service;
                     let ips = match told.is_empty() {
                         false => Ok(told),
+                        true if is_silent => Err(Trouble::Timeout),
                         true => match addresses(&resolver, order, &target).await {
                             Err(why) => {
                                 ask_others(&others, patience, order, &target).await.ok_or(why)

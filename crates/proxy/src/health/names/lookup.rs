@@ -13,9 +13,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
+use super::silent::Silent;
 use super::{Families, Question, Record, Trouble, first_answer, is_service};
 use crate::health::tally::Tally;
 use crate::state::Process;
+
+/// The least time between two questions for a name.
+const SHORTEST: Duration = Duration::from_millis(10);
 
 /// The names that are followed, by section and name.
 #[derive(Default)]
@@ -56,8 +60,11 @@ pub(super) struct Lookup {
     section: Resolvers,
     sources: Vec<Source>,
     /// By the preferred family, and by whether both are wanted. Who asks holds the lock.
-    last: [[Mutex<Option<Round>>; 2]; 2],
+    last: [[Mutex<Last>; 2]; 2],
 }
+
+/// The last round, and the hosts that were silent in it.
+type Last = (Option<Round>, Silent);
 
 /// A name server, and what is counted of it.
 #[derive(Clone)]
@@ -87,35 +94,45 @@ impl Source {
 impl Lookup {
     /// A round that the caller has not had: that of another backend, or a new one. `known`: [`Round::due`] of its last.
     pub(super) async fn next(&self, families: Families, known: Option<Instant>) -> Round {
-        let interval = self.section.interval.max(Duration::from_millis(10));
+        let interval = self.section.interval.max(SHORTEST);
         // A first round must end after this call: a reload may be made because the name has moved.
         let least = Instant::now() + if known.is_none() { interval } else { Duration::ZERO };
-        let mut last =
+        let mut guard =
             self.last[usize::from(families.order[0])][usize::from(families.both)].lock().await;
+        let (last, silent) = &mut *guard;
         if let Some(round) = last.as_ref().filter(|it| it.due > least && Some(it.due) != known) {
             return round.clone();
         }
         let before = last.as_ref().and_then(|it| it.answers.as_deref().ok()).unwrap_or_default();
-        let mut answers = self.ask(families, before).await;
+        let mut answers = self.ask(families, before, &silent.hosts()).await;
         // A moment's trouble must not count for a whole round, which may be longer than `hold`. Who is silent has been
         // asked again already.
         let is_news = last.as_ref().is_none_or(|it| it.answers.is_ok());
         if is_news && answers.as_ref().is_err_and(|why| *why != Trouble::Timeout) {
             sleep(self.section.timeout.min(interval)).await;
-            answers = self.ask(families, before).await;
+            answers = self.ask(families, before, &silent.hosts()).await;
         }
+        let records = answers.as_deref().unwrap_or_default();
+        let pause = self.section.timeout.max(SHORTEST);
+        silent.watch(records, &self.sources, families.order, pause);
         let due = Instant::now() + interval;
         last.insert(Round { answers, due }).clone()
     }
 
     /// Asks all name servers at once; the first good answer counts. `before`: that of the last round.
-    async fn ask(&self, families: Families, before: &[Record]) -> Result<Vec<Record>, Trouble> {
+    async fn ask(
+        &self,
+        families: Families,
+        before: &[Record],
+        silent: &HashSet<String>,
+    ) -> Result<Vec<Record>, Trouble> {
         let mut questions = JoinSet::new();
         for source in &self.sources {
             let all = self.sources.iter().map(|it| Rc::clone(&it.resolver));
             let others = all.filter(|it| !Rc::ptr_eq(it, &source.resolver)).collect();
             let (name, patience) = (self.name.clone(), self.section.timeout);
-            let question = Question { name, families, source: source.clone(), others, patience };
+            let (source, silent) = (source.clone(), silent.clone());
+            let question = Question { name, families, source, others, patience, silent };
             questions.spawn_local(async move {
                 Tally::count(&question.source.tally.sent);
                 let answer = question.ask().await;

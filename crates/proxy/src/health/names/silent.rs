@@ -1,0 +1,54 @@
+//! Hosts of SRV records for which the name servers were silent. They are asked for outside the rounds until they have an
+//! address, so that they do not delay changes of the other records.
+
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::lookup::Source;
+use super::{Order, Record, TARGETS_AT_ONCE, Trouble, addresses};
+
+/// For each host a task for each name server, which ends when that has given an address.
+#[derive(Default)]
+pub(super) struct Silent(HashMap<String, JoinSet<()>>);
+
+impl Silent {
+    /// Those that still have no address.
+    pub(super) fn hosts(&mut self) -> HashSet<String> {
+        self.0.retain(|_, questions| questions.try_join_next().is_none());
+        self.0.keys().cloned().collect()
+    }
+
+    /// Watches the hosts that were silent in this round, and no others. A question begins at most once in `pause`.
+    pub(super) fn watch(
+        &mut self,
+        round: &[Record],
+        sources: &[Source],
+        order: Order,
+        pause: Duration,
+    ) {
+        let silent = round.iter().filter(|it| matches!(it.ips, Err(Trouble::Timeout)));
+        let silent: HashSet<&String> = silent.map(|it| &it.target).collect();
+        self.0.retain(|host, _| silent.contains(host));
+        for host in silent {
+            // Each question takes a descriptor.
+            if self.0.len() >= TARGETS_AT_ONCE || self.0.contains_key(host) {
+                continue;
+            }
+            let questions = self.0.entry(host.clone()).or_default();
+            for source in sources {
+                let (resolver, host) = (Rc::clone(&source.resolver), host.clone());
+                questions.spawn_local(async move {
+                    let mut began = Instant::now();
+                    while addresses(&resolver, order, &host).await.is_err() {
+                        sleep_until(began + pause).await;
+                        began = Instant::now();
+                    }
+                });
+            }
+        }
+    }
+}
