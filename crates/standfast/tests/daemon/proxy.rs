@@ -129,9 +129,14 @@ impl Play {
 
     /// Whether a node has got the address since then.
     fn has_moved(&self, since: Duration) -> bool {
+        self.first_move(since).is_some()
+    }
+
+    /// When that happened first.
+    fn first_move(&self, since: Duration) -> Option<Duration> {
         let moved =
-            |it: &lab::watch::AddressChange| it.added && it.at >= since && it.address == VIP;
-        self.cluster.lab().changes().look(|all| all.iter().any(moved))
+            |it: &&lab::watch::AddressChange| it.added && it.at >= since && it.address == VIP;
+        self.cluster.lab().changes().look(|all| all.iter().find(moved).map(|it| it.at))
     }
 
     /// What the API of n1 says.
@@ -334,8 +339,11 @@ pub(crate) fn the_address_follows_the_proxy() {
     // The whole proxy dies.
     let since = play.now();
     play.cluster.program(1, "haproxy").expect("it runs").kill_tree();
-    let noticed = play.settled(2, since);
-    assert!(noticed.longest < Duration::from_secs(2), "{noticed:?}");
+    play.settled(2, since);
+    // The client is no measure here. The address may be gone before the kernel has closed the listening socket of the
+    // dying proxy: a request that waits there gets no reset then, and takes all of the client's patience.
+    let moved = wait_until(LIMIT, || play.first_move(since)).expect("n2 has the address");
+    assert!(moved < since + Duration::from_secs(2), "killed at {since:?}, moved at {moved:?}");
     play.start_proxy();
 
     // The part that serves hangs: its connections stay, and nobody is answered.
