@@ -106,3 +106,13 @@ impl Worker {
         events.register(&self.files, FILES, Interest::Readable)
     }
 }
+
+/// The master of any process, if that is a worker.
+pub(super) fn master_of(pid: u32) -> Option<u32> {
+    let line = |pid: u32| std::fs::read(format!("/proc/{pid}/cmdline")).ok();
+    let parent = sys::process::parent_of(pid)?;
+    // The whole line counts: a worker whose master has died has some other parent.
+    let mut expected = line(parent)?;
+    expected.extend(format!("{ROLE_WORD}\0{WORKER_WORD}\0").bytes());
+    (line(pid)? == expected).then_some(parent)
+}

@@ -24,7 +24,7 @@ use super::serve::Server;
 use super::upgrade::Predecessor;
 use super::virtual_ips::VirtualIps;
 use super::watched::WatchSocket;
-use super::{history, inherit, master, say};
+use super::{child, history, inherit, master, say};
 use crate::cli::haproxy::Options;
 
 /// Number and interval of attempts to bind an address that an old process still holds.
@@ -235,6 +235,8 @@ pub(super) fn run(mut options: Options) -> u8 {
             }
         }
     }
+    add_masters(&mut options.finish, &options.terminate);
+    add_masters(&mut options.terminate, &options.finish);
     // `-sf $(cat PIDFILE)` in a container that is started again.
     for old in [&mut options.finish, &mut options.terminate] {
         old.retain(|pid| !sys::init::is_own(*pid));
@@ -267,6 +269,18 @@ pub(super) fn run(mut options: Options) -> u8 {
         Err(error) => {
             log::error!("{error}");
             1
+        }
+    }
+}
+
+/// Adds the masters of workers, unless they are among the `others`. `-st $(pgrep -n haproxy)` names a worker alone, and
+/// after a reload its master would not end with it, but share the ports with us.
+fn add_masters(pids: &mut Vec<u32>, others: &[u32]) {
+    let masters: Vec<_> = pids.iter().copied().filter_map(child::master_of).collect();
+    for master in masters {
+        if !pids.contains(&master) && !others.contains(&master) {
+            // It is told first, or it would start another worker.
+            pids.insert(0, master);
         }
     }
 }

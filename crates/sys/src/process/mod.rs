@@ -72,6 +72,11 @@ pub fn in_path(name: &str, path: &OsStr) -> PathBuf {
     found.unwrap_or_else(|| name.into())
 }
 
+/// The parent of a process; `None` if the process is gone.
+pub fn parent_of(pid: u32) -> Option<u32> {
+    Some(Stat::open(pid)?.read()?.parent)
+}
+
 /// Whether a signal (SIGSTOP) or a debugger holds a process.
 pub fn is_held(pid: u32) -> bool {
     Stat::open(pid).and_then(|stat| stat.read()).is_some_and(|now| matches!(now.state, b'T' | b't'))
