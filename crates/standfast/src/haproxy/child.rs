@@ -82,6 +82,14 @@ impl Worker {
         })
     }
 
+    /// Sends it a signal. It has to see that SIGUSR1 is ours, also when `killall` has just sent one.
+    pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
+        match signal {
+            Signal::DumpData => self.child.signal_first_thread(signal.number()),
+            _ => self.child.signal(signal.number()),
+        }
+    }
+
     /// The wait for an answer that it owes, if that has a limit.
     pub(super) fn silence(&self) -> Option<Wait> {
         self.awaited.filter(|_| self.is_loading)

@@ -227,8 +227,8 @@ impl Master {
             let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
             let deadline = deadline.into_iter().chain(upgrade).chain(self.silence_timeout()).min();
             let woken = self.events.wait(deadline, &mut ready).map_err(failed)?;
-            for signal in serve::waiting(&mut self.signals) {
-                self.obey(signal);
+            for received in serve::waiting(&mut self.signals) {
+                self.obey(received.signal);
             }
             self.hear_worker()?;
             if ready.contains(&FILES) {
@@ -559,7 +559,7 @@ impl Master {
             self.programs.signal(signal.number());
         }
         for worker in self.worker.iter().chain(&self.former) {
-            if let Err(error) = worker.child.signal(signal.number()) {
+            if let Err(error) = worker.signal(signal) {
                 log::warn!("cannot send signal {} to the worker: {error}", signal.number());
             }
         }

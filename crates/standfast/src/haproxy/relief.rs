@@ -158,7 +158,7 @@ impl Master {
             log::warn!("worker {pid} is beyond mworker-max-reloads: its connections are ended");
             signal = Signal::Terminate;
         }
-        let _ = old.child.signal(signal.number());
+        let _ = old.signal(signal);
     }
 
     /// Ends old workers that have outlived too many reloads. The one that is being relieved gets its own word.

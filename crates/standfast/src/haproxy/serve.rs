@@ -12,7 +12,7 @@ use status::proxy::RELEASE_WITHIN;
 use sys::channel::Channel;
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
-use sys::signals::{Signal, Signals};
+use sys::signals::{ReceivedSignal, Signal, Signals};
 
 use super::keeper::{Clerk, STATES};
 use super::passing::{Generation, Heard, Inbox, send};
@@ -50,6 +50,8 @@ pub(super) struct Server {
     /// Who writes the journal, if no master does.
     journal: Option<Channel>,
     phase: Phase,
+    /// It has outlived a reload: in HAProxy it would be a former worker.
+    is_reloaded: bool,
 }
 
 /// The phases of a stop.
@@ -117,7 +119,7 @@ impl Server {
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
         proxy.remember_start(say::so_far());
         let (master, journal, phase) = (None, None, Phase::Serving);
-        Ok(Self { proxy, listeners, events, signals, master, journal, phase })
+        Ok(Self { proxy, listeners, events, signals, master, journal, phase, is_reloaded: false })
     }
 
     /// Starts listening to a master, and reports that we serve.
@@ -206,8 +208,8 @@ impl Server {
                 log::error!("waiting for signals: {error}");
                 return Ended::With(1);
             }
-            for signal in waiting(&mut self.signals) {
-                if let Some(ended) = self.obey_signal(signal) {
+            for received in waiting(&mut self.signals) {
+                if let Some(ended) = self.obey_signal(received) {
                     return ended;
                 }
             }
@@ -221,7 +223,23 @@ impl Server {
         }
     }
 
-    fn obey_signal(&mut self, signal: Signal) -> Option<Ended> {
+    /// Scripts send SIGUSR1 to the worker from before a reload, which in HAProxy is stopping already and has a successor.
+    /// Who wants to stop the proxy tells the master. An unknown sender may be the master too.
+    fn means_former_worker(&self, received: ReceivedSignal) -> bool {
+        received.signal == Signal::DumpData
+            && self.is_reloaded
+            && self.phase == Phase::Serving
+            && ![0, sys::process::parent_id()].contains(&received.pid)
+    }
+
+    fn obey_signal(&mut self, received: ReceivedSignal) -> Option<Ended> {
+        let ReceivedSignal { signal, pid, .. } = received;
+        if self.means_former_worker(received) {
+            log::warn!(
+                "SIGUSR1 from process {pid} is ignored: after a reload only the master takes it"
+            );
+            return None;
+        }
         if let Some((journal, stop)) = self.journal.as_ref().zip(history::stop(signal)) {
             let _ = keeper::tell(journal, &history::message(&stop, 0));
         }
@@ -386,15 +404,16 @@ impl Server {
         let cause = if generation.is_renewal { Cause::Renewal } else { Cause::Reload };
         self.proxy.reload(config, listeners.clone(), maxconn, cause)?;
         self.listeners = listeners;
+        self.is_reloaded |= !generation.is_renewal;
         Ok(())
     }
 }
 
 /// The signals that have come. The system hands them out by their numbers, so SIGTTIN before the SIGTTOU that it was to
 /// end: nobody would be accepted any more.
-pub(super) fn waiting(signals: &mut Signals) -> Vec<Signal> {
-    let mut all: Vec<_> = std::iter::from_fn(|| Some(signals.read().ok()??.signal)).collect();
-    all.sort_by_key(|signal| *signal == Signal::Resume);
+pub(super) fn waiting(signals: &mut Signals) -> Vec<ReceivedSignal> {
+    let mut all: Vec<_> = std::iter::from_fn(|| signals.read().ok().flatten()).collect();
+    all.sort_by_key(|it| it.signal == Signal::Resume);
     all
 }
 

@@ -499,6 +499,20 @@ impl Child {
         gone_is_fine(check(if result < 0 { -1 } else { 0 }))
     }
 
+    /// Signals its first thread. Such a signal does not merge with one of the same number that somebody has sent to the
+    /// process, so both senders are seen. Nothing is sent after it was reaped.
+    ///
+    /// # Errors
+    /// Not permitted, or an invalid signal.
+    pub fn signal_first_thread(&self, signal: i32) -> io::Result<()> {
+        if self.status.is_some() {
+            return Ok(());
+        }
+        // SAFETY: no pointers. The process is not reaped, so the number still identifies it.
+        let result = unsafe { libc::syscall(libc::SYS_tgkill, self.pid, self.pid, signal) };
+        gone_is_fine(check(if result < 0 { -1 } else { 0 }))
+    }
+
     /// Signals its process group (which it leads with [`Group::New`]). No error if the group is
     /// empty. After it was reaped nothing is sent, because the number may have been reused.
     ///
