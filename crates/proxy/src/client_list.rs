@@ -202,7 +202,7 @@ impl Served {
     }
 
     /// Whether it goes by a configuration before the one with this number.
-    fn is_older(&self, than: u64) -> bool {
+    pub(crate) fn is_older(&self, than: u64) -> bool {
         (than as u16).wrapping_sub(self.generation.load(Ordering::Relaxed)).cast_signed() > 0
     }
 

@@ -20,6 +20,19 @@ fn named(call: &Call<'_>) -> Option<Arc<Served>> {
     call.world.process.clients.get(number(call.word(0))?)
 }
 
+/// The connections that this client is shown. In HAProxy a prompt from before a reload stays with the old worker:
+/// haproxy-ingress keeps one for that reason, and ends all sessions that it finds there.
+fn listed(call: &Call<'_>) -> Vec<Arc<Served>> {
+    let mut all = call.world.process.clients.all();
+    if let Some(generation) = call.session.generation
+        && call.session.interactive
+        && generation < call.world.loaded
+    {
+        all.retain(|served| served.is_older(generation + 1));
+    }
+    all
+}
+
 fn number(word: &str) -> Option<u64> {
     u64::from_str_radix(word.trim_start_matches("0x"), 16).ok()
 }
@@ -109,7 +122,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let all = match named(call) {
         Some(served) if whole => vec![served],
         None if whole => return Err("Session not found.\n".to_owned()),
-        _ => call.world.process.clients.all(),
+        _ => listed(call),
     };
     let mut out = String::new();
     for served in all {

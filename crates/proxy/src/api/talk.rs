@@ -50,6 +50,8 @@ pub(super) struct Session {
     pub(super) experimental: bool,
     /// No empty line follows this answer, as in HAProxy.
     pub(super) bare: bool,
+    /// The number of the configuration that was in force when it connected.
+    pub(super) generation: Option<u64>,
 }
 
 impl Session {
@@ -65,6 +67,7 @@ impl Session {
             severity: Severity::None,
             experimental: false,
             bare: false,
+            generation: None,
         }
     }
 }
@@ -118,7 +121,8 @@ pub(super) async fn talk(
     let timeout = proxy.world().config.global.api_timeout.unwrap_or(Duration::from_secs(10));
     let word = bind.severity.as_deref().unwrap_or_default();
     let severity = Severity::from_word(word).unwrap_or_default();
-    let session = Session { severity, ..Session::new(bind.level, timeout) };
+    let generation = Some(proxy.world().generation);
+    let session = Session { severity, generation, ..Session::new(bind.level, timeout) };
     match client {
         Client::Unix(mut stream) => {
             let mut input = Input::default();
