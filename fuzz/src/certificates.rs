@@ -1,7 +1,7 @@
 //! Certificates, revocation lists, OCSP responses and the first messages of TLS, as other programs send them:
 //! nothing panics, parts are parts of the whole, and names can be shown in every form.
 
-use sample::handshake::{ClientHello, ServerHello};
+use sample::handshake::{ClientHello, RawHello, ServerHello};
 use sample::ocsp::{self, Response};
 use sample::x509::{self, Certificate, Name, Purpose, RevocationList, Signed};
 
@@ -60,7 +60,7 @@ fn named(name: &Name<'_>) {
 }
 
 fn handshake(data: &[u8]) {
-    assert!(ClientHello::name(data).is_none() || ClientHello::has_extension(data, 0));
+    assert!(ClientHello::name(data).is_none() || RawHello::of(data).extension(0).is_some());
     for kind in [0, 10, 46] {
         assert!(ClientHello::place_of_kind(data, kind).is_none_or(|at| data[at] == kind));
         let mut places = ClientHello::places_of_kind(data, kind);

@@ -24,6 +24,10 @@ pub struct ClientHello {
     pub signatures: Vec<u8>,
 }
 
+/// The first message of a client as it was sent, for a few questions: unlike [`ClientHello`] it copies no lists.
+#[derive(Debug)]
+pub struct RawHello(Vec<u8>);
+
 /// The first message of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerHello {
@@ -124,32 +128,35 @@ fn each_extension(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-impl ClientHello {
-    /// Whether the one in what the client has sent has an extension of this kind.
-    pub fn has_extension(stream: &[u8], kind: u16) -> bool {
-        client_parts(&messages(stream))
-            .is_some_and(|[.., extensions]| each_extension(extensions).any(|it| it.0 == kind))
+impl RawHello {
+    /// Assembles it from the records that the client has sent.
+    pub fn of(stream: &[u8]) -> Self {
+        Self(messages(stream))
     }
 
-    /// The most bytes that the one in what the client has sent wants in a record (`max_fragment_length`, RFC 6066).
-    pub fn longest_record(stream: &[u8]) -> Option<u16> {
-        let all = messages(stream);
-        let [.., extensions] = client_parts(&all)?;
-        let (_, content) = each_extension(extensions).find(|it| it.0 == 1)?;
-        let [code @ 1..=4] = *content else { return None };
+    /// The content of its extension of this kind.
+    pub fn extension(&self, kind: u16) -> Option<&[u8]> {
+        let [.., extensions] = client_parts(&self.0)?;
+        each_extension(extensions).find(|it| it.0 == kind).map(|(_, content)| content)
+    }
+
+    /// The most bytes that it wants in a record (`max_fragment_length`, RFC 6066).
+    pub fn longest_record(&self) -> Option<u16> {
+        let [code @ 1..=4] = *self.extension(1)? else { return None };
         Some(256_u16 << code)
     }
 
-    /// Whether the one in what the client has sent has an empty session ID.
-    pub fn lacks_session_id(stream: &[u8]) -> bool {
-        messages(stream).get(4 + 34) == Some(&0)
+    /// Whether its session ID is empty.
+    pub fn lacks_session_id(&self) -> bool {
+        self.0.get(4 + 34) == Some(&0)
     }
+}
 
+impl ClientHello {
     /// The name that the one in what the client has sent asks for (SNI), letter by letter.
     pub fn name(stream: &[u8]) -> Option<Vec<u8>> {
-        let all = messages(stream);
-        let [.., extensions] = client_parts(&all)?;
-        let (_, mut content) = each_extension(extensions).find(|it| it.0 == 0)?;
+        let hello = RawHello::of(stream);
+        let mut content = hello.extension(0)?;
         // The only kind of name that there is.
         let mut names = vector(&mut content, 2)?.strip_prefix(&[0])?;
         vector(&mut names, 2).map(<[u8]>::to_vec)
@@ -269,7 +276,8 @@ mod tests {
         assert_eq!((&hello.groups[..], &hello.formats[..]), (&[0, 29, 0, 23][..], &[0][..]));
         let parts: Vec<u8> = message.chunks(9).flat_map(record).collect();
         assert_eq!(ClientHello::read(&parts), Some(hello));
-        assert!(ClientHello::has_extension(&parts, 11) && !ClientHello::has_extension(&parts, 42));
+        let raw = RawHello::of(&parts);
+        assert_eq!([raw.extension(11), raw.extension(42)], [Some(&[1, 0][..]), None]);
         for end in 0..parts.len() {
             assert_eq!(ClientHello::read(&parts[..end]), None, "{end}");
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
-use sample::handshake::ClientHello;
+use sample::handshake::RawHello;
 
 /// The number of the extension `early_data`.
 const EXTENSION: u16 = 42;
@@ -13,9 +13,9 @@ const EXTENSION: u16 = 42;
 /// arrive behind it: with its own limit, half of that breaks the connection.
 const MOST: u32 = 1 << 20;
 
-/// Whether the hello at the beginning of these bytes says that early data follows.
-pub(super) fn is_announced(bytes: &[u8]) -> bool {
-    ClientHello::has_extension(bytes, EXTENSION)
+/// Whether the hello says that early data follows.
+pub(super) fn is_announced(hello: &RawHello) -> bool {
+    hello.extension(EXTENSION).is_some()
 }
 
 /// Changes the settings for the handshake of such a client.

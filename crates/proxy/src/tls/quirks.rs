@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rustls::ServerConfig;
-use sample::handshake::ClientHello;
+use sample::handshake::RawHello;
 
 use super::early;
 
@@ -21,10 +21,11 @@ pub(super) struct Quirks {
 impl Quirks {
     /// Of the hello at the beginning of these bytes.
     pub(super) fn of(bytes: &[u8]) -> Self {
+        let hello = RawHello::of(bytes);
         Self {
-            has_early_data: early::is_announced(bytes),
-            may_fail_on_ticket: ClientHello::lacks_session_id(bytes),
-            longest_record: ClientHello::longest_record(bytes),
+            has_early_data: early::is_announced(&hello),
+            may_fail_on_ticket: hello.lacks_session_id(),
+            longest_record: hello.longest_record(),
         }
     }
 
