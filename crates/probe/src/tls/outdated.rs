@@ -25,6 +25,8 @@ const EXTENSIONS: [u8; 47] = [
 ];
 /// The part of a ServerHello before its session id, with the header of the record.
 const FIXED: usize = 5 + 4 + 2 + 32;
+/// The length of a record with an alert.
+const ALERT: usize = 5 + 2;
 
 /// The version and suite of a ServerHello.
 enum Chosen {
@@ -51,6 +53,11 @@ async fn ask(mut stream: TcpStream, name: Option<&str>, others: &[u16]) -> Optio
     stream.write_all(&hello(name, others)).await.ok()?;
     let mut start = [0; FIXED + 1];
     stream.read_exact(&mut start).await.ok()?;
+    // A server that does not know the name may warn of that, and go on.
+    if matches!(start, [21, 3, _, 0, 2, 1, ..]) {
+        start.copy_within(ALERT.., 0);
+        stream.read_exact(&mut start[FIXED + 1 - ALERT..]).await.ok()?;
+    }
     let session = usize::from(start[FIXED]);
     let mut rest = vec![0; session + 2];
     stream.read_exact(&mut rest).await.ok()?;

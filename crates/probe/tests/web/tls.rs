@@ -321,6 +321,20 @@ fn a_server_that_speaks_only_what_we_do_not_is_not_to_blame() {
 }
 
 #[test]
+fn such_a_server_may_warn_that_it_does_not_know_the_name() {
+    let certificates = Certificates::new();
+    let options = format!(
+        "-www -tls1_2 -cipher ECDHE-ECDSA-AES256-SHA384 -servername another.example -cert2 {} -key2 {}",
+        certificates.file("good.pem").display(),
+        certificates.file("good.key").display(),
+    );
+    let server = OpenSsl::start(&certificates, &options);
+    let page = get(server.address, "/").tls().sni(Some("www.example.com"));
+    let failure = page.run().expect_err("it cannot be judged");
+    assert!(failure.cause.is_lasting(), "{failure}");
+}
+
+#[test]
 fn a_server_may_have_a_key_of_the_type_rsa_pss() {
     let certificates = Certificates::new();
     certificates.good_with_key("rsa-pss");
