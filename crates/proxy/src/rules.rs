@@ -307,11 +307,13 @@ pub(crate) fn would_track<'a>(
     })
 }
 
-/// Whether a frontend gives connections something at their beginning: variables, other addresses, marks.
+/// Whether a frontend gives connections something at their beginning: variables, other addresses, marks. A condition
+/// may do so too, as by `src_inc_gpc0`.
 pub(crate) fn sets_early(front: &Proxy) -> bool {
     let mut rules = front.connection_rules.iter().chain(&front.session_rules);
     rules.any(|rule| {
         matches!(rule.action, Action::SetVariable(..) | Action::Edit(_) | Action::Script { .. })
+            || rule.condition.as_ref().is_some_and(|it| it.needs().contains(Needs::EFFECT))
     })
 }
 

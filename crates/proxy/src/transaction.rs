@@ -434,6 +434,10 @@ impl Transaction {
         if Arc::ptr_eq(front, &before) {
             return false;
         }
+        // First: a condition that counts or bans must not be evaluated for the same connection again.
+        if sets_early(front) || sets_early(&before) {
+            return true;
+        }
         let differ = |new, old, txn: &Self| {
             would_reject(new, txn)
                 || would_expect(new, txn) != would_expect(old, txn)
@@ -444,10 +448,7 @@ impl Transaction {
         (self.client.source, self.client.destination) = self.client.ends();
         let for_sender = differ(&front.connection_rules, &before.connection_rules, self);
         (self.client.source, self.client.destination) = named;
-        for_sender
-            || differ(&front.session_rules, &before.session_rules, self)
-            || sets_early(front)
-            || sets_early(&before)
+        for_sender || differ(&front.session_rules, &before.session_rules, self)
     }
 
     /// What an expression can look at now. `payload`: bytes under inspection, `body`: those of the
