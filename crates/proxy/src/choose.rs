@@ -558,20 +558,21 @@ impl Affinity {
 
     /// What cookies of remote desktops and stick tables say, if nobody else knows.
     fn complete(&mut self, txn: &Transaction, back: &ProxyState) {
+        let stuck = self.stuck(txn, back);
         if self.server.is_none() {
             let desktop = desktop_server(txn, back).filter(|&place| self.can_be(back, place));
             self.server = desktop
                 .map(|place| (place, AffinityReason::Cookie))
-                .or_else(|| Some((self.stuck(txn, back)?, AffinityReason::StickTable)));
+                .or_else(|| Some((stuck?, AffinityReason::StickTable)));
         }
     }
 
-    /// The server that a stick table has for the client.
+    /// The server that a stick table has for the client. Every rule renews its entry, also one that does not decide.
     fn stuck(&self, txn: &Transaction, back: &ProxyState) -> Option<usize> {
         let rules = back.config.stick_rules.iter();
-        let mut rules = rules.filter(|rule| matches!(rule.kind, StickKind::On | StickKind::Match));
+        let rules = rules.filter(|rule| matches!(rule.kind, StickKind::On | StickKind::Match));
         let mut asked = Vec::new();
-        rules.find_map(|rule| {
+        let places = rules.filter_map(|rule| {
             if !applies(&rule.when, txn, Received::default()) {
                 return None;
             }
@@ -599,7 +600,8 @@ impl Affinity {
             };
             let place = named.or_else(|| servers.position(numbered));
             place.filter(|&place| self.can_be(back, place))
-        })
+        });
+        places.reduce(|first, _| first)
     }
 
     /// Clients go to their server even when it is down.
