@@ -405,7 +405,7 @@ impl Session {
             }
         } else {
             if upgrade {
-                h2::websocket::restore_key(&mut self.txn.request);
+                h2::websocket::add_key(&mut self.txn.request);
             }
             if framing == Framing::Chunked {
                 // The head may still have a length, if a server of HTTP/2 was asked before this one.

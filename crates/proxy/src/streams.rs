@@ -179,7 +179,7 @@ impl Session {
         let mut session = Self::of_request(state, self.ready, client, timer, counted);
         session.txn.inherit(&self.txn);
         session.txn.request = request;
-        h2::websocket::add_key(&mut session.txn.request);
+        h2::websocket::remove_placeholder(&mut session.txn.request);
         session.speaks = self.speaks;
         session.own = self.own.share();
         self.ready = clock::now();

@@ -11,15 +11,16 @@ fn is_asked(request: &Head) -> bool {
     http::h2::protocol(request).is_some_and(|name| name.eq_ignore_ascii_case(b"websocket"))
 }
 
-/// Gives a request of HTTP/2 for a WebSocket the key that a server of HTTP/1 wants.
-pub(crate) fn add_key(request: &mut Head) {
+/// Rules and servers do not see what only stands in the place of a key.
+pub(crate) fn remove_placeholder(request: &mut Head) {
     if request.get(b"sec-websocket-key") == Some(http::h2::NO_KEY) {
-        request.set(b"sec-websocket-key", &key());
+        request.remove(b"sec-websocket-key");
     }
 }
 
-/// Gives it another one if rules have removed that.
-pub(crate) fn restore_key(request: &mut Head) {
+/// Gives a request of HTTP/2 for a WebSocket the key that a server of HTTP/1 wants. One of HTTP/2 gets none of ours:
+/// nghttpx would pass it on beside its own, and servers refuse two.
+pub(crate) fn add_key(request: &mut Head) {
     if request.version() >= Version::Http2
         && is_asked(request)
         && !request.has(b"sec-websocket-key")
