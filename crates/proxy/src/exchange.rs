@@ -171,6 +171,12 @@ impl Session {
         down.body.drop_trailers(self.txn.front.config.options.drop_response_trailers);
         down.compressor = compressor.filter(|_| !mute);
         down.mute = mute;
+        // A call is over with its status. Neither grpc-js as a server nor grpc-go as a client need say so with a reset.
+        down.ends_request = is_http2
+            && !upgraded
+            && !up.is_done()
+            && matches!(link.side.stream, Stream::Http2(_))
+            && is_grpc(&self.txn.response);
         down.copies = self.txn.copies(parsed.framing, sent);
         if upgraded {
             up.open(self.txn.record.server_status == 101);

@@ -46,6 +46,8 @@ pub(crate) struct Flow {
     tunnel: bool,
     /// It is a tunnel that `Upgrade` has opened, and ends with the other direction. One of `CONNECT` goes on, as TCP does.
     is_upgrade: bool,
+    /// It is an answer after whose end nobody needs the rest of the request.
+    pub ends_request: bool,
     /// The body is read, but not passed on.
     pub mute: bool,
     /// Bytes of data that the body had until now.
@@ -113,6 +115,7 @@ impl Flow {
             body: Body::new(framing),
             tunnel: false,
             is_upgrade: false,
+            ends_request: false,
             mute: false,
             data: 0,
             state: State::Reading,

@@ -4,7 +4,7 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use crate::subject::Subject;
+use crate::subject::{Subject, is_other};
 use crate::wire::{
     ACK, DATA, END_HEADERS, END_STREAM, Frame, HEADERS, PREFACE, Peer, RST_STREAM, SETTINGS, WHOLE,
     frame, headers, number,
@@ -159,6 +159,21 @@ fn grpc_a_status_before_the_end_of_the_questions() {
     call.server.say(number(RST_STREAM, call.id(), 0));
     let reset = call.client.until(deadline(), |frame| frame.kind == RST_STREAM).expect("a reset");
     assert!(matches!(reset.number(0), 0 | 8), "{reset:?}");
+}
+
+#[test]
+fn grpc_a_status_ends_the_call_without_a_reset() {
+    // HAProxy 2.6 keeps the stream, and its place, until a time-out.
+    if is_other() {
+        return;
+    }
+    let mut call = Call::begin("early-unsaid");
+    call.accept();
+    call.asks(b"the rest never comes", 0);
+    call.ends("7");
+    let reset = call.client.until(deadline(), |frame| frame.kind == RST_STREAM).expect("a reset");
+    assert_eq!(reset.number(0), 0);
+    call.server.until(deadline(), |frame| frame.kind == RST_STREAM).expect("a reset");
 }
 
 #[test]

@@ -205,7 +205,10 @@ impl Exchange<'_> {
                     Fault::Sink => Halt::Client,
                 })?;
             // Who has answered may not want the rest of the request.
-            if back.is_ready() && up.is_pending() && self.server.is_broken(context) {
+            if back.is_ready()
+                && up.is_pending()
+                && (down.ends_request || self.server.is_broken(context))
+            {
                 self.up.abandon();
                 return Poll::Ready(Ok(()));
             }
