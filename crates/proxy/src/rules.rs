@@ -256,17 +256,25 @@ pub(crate) fn would_ban(new: &[Rule], old: &[Rule], txn: &Transaction) -> bool {
 }
 
 /// The conditions of all rules that would end this connection, up to the first `accept` that holds.
+/// One that has an effect is not evaluated again: it has let the connection in.
 fn rejecting<'a>(
     rules: &'a [Rule],
     txn: &'a Transaction,
 ) -> impl Iterator<Item = Option<&'a Condition>> {
-    let decides = move |rule: &&Rule| {
-        matches!(rule.action, Action::Allow | Action::Reject | Action::SilentDrop { .. })
-            && holds(rule.condition.as_ref(), txn, Received::default())
+    let applies = move |rule: &Rule| holds(rule.condition.as_ref(), txn, Received::default());
+    let decides = move |rule: &&Rule| match rule.action {
+        Action::Allow => condition_has_effect(rule) || applies(rule),
+        Action::Reject | Action::SilentDrop { .. } => !condition_has_effect(rule) && applies(rule),
+        _ => false,
     };
     let rules = rules.iter().filter(decides);
     let rules = rules.take_while(|rule| !matches!(rule.action, Action::Allow));
     rules.map(|rule| rule.condition.as_ref())
+}
+
+/// Whether its condition changes a counter or a variable, or runs Lua.
+fn condition_has_effect(rule: &Rule) -> bool {
+    rule.condition.as_ref().is_some_and(|it| it.needs().contains(Needs::EFFECT))
 }
 
 /// Whether these rules would want the header of another proxy from this client: an `accept` before them may exempt it.
@@ -313,7 +321,7 @@ pub(crate) fn sets_early(front: &Proxy) -> bool {
     let mut rules = front.connection_rules.iter().chain(&front.session_rules);
     rules.any(|rule| {
         matches!(rule.action, Action::SetVariable(..) | Action::Edit(_) | Action::Script { .. })
-            || rule.condition.as_ref().is_some_and(|it| it.needs().contains(Needs::EFFECT))
+            || condition_has_effect(rule)
     })
 }
 

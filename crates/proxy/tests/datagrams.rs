@@ -247,6 +247,13 @@ fn a_destination_that_a_later_rule_has_changed_bans_nobody() {
     reload_bans_one(rules, rules);
 }
 
+#[test]
+fn a_reload_does_not_count_a_session_again() {
+    let rules = "tcp-request connection reject if { src -f /banned }\n \
+                 tcp-request connection reject if { src_inc_gpc0 gt 2 }";
+    reload_bans_one(rules, rules);
+}
+
 /// Two clients have filled their limits, and a reload from one rule to the other bans 127.0.0.9.
 fn reload_bans_one(old: &str, new: &str) {
     let free = UdpSocket::bind("127.0.0.1:0").expect("a port");
@@ -256,7 +263,7 @@ fn reload_bans_one(old: &str, new: &str) {
     let load = |ban: &str, list: &str| {
         let text = format!(
             "listen game\n mode udp\n bind 0.0.0.0:{port}\n timeout connect 1s\n timeout client 1h\n \
-             timeout server 1h\n stick-table type ip size 9 store conn_cnt\n \
+             timeout server 1h\n stick-table type ip size 9 store conn_cnt,gpc0\n \
              tcp-request connection reject if {{ src_conn_cnt ge 1 }}\n {ban}\n \
              tcp-request connection track-sc0 src\n server a 127.0.0.1:{at}\n"
         );
