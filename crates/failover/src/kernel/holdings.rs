@@ -114,6 +114,9 @@ impl KernelState {
         let mut additions = Vec::new();
         if let Some(slot) = self.slots.get_mut(&owner) {
             slot.held = true;
+            // An address of the machine becomes a virtual one if the router is its owner no more.
+            let of_the_machine = slot.holding.of_the_machine;
+            let is_settled = |it: &Piece| !it.is_missing() && (of_the_machine || !it.stood_before);
             let mut places = HashMap::new();
             for (index, piece) in old.pieces.iter().enumerate() {
                 if let Some(form) = &piece.form {
@@ -126,7 +129,7 @@ impl KernelState {
                 let known = known.and_then(|known| known.form.clone().map(|form| (known, form)));
                 match known {
                     // Objects in both lists stay untouched.
-                    Some((known, old)) if old == *form && !known.is_missing() => {
+                    Some((known, old)) if old == *form && is_settled(known) => {
                         known.form = None;
                         piece.set = known.set;
                         piece.ours = known.ours;

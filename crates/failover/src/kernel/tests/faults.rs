@@ -230,6 +230,25 @@ fn a_virtual_address_of_somebody_else_goes_with_the_state() {
     }
 }
 
+/// As after a start with the new priority, only the first address of the interface stays.
+#[test]
+fn a_router_that_is_the_owner_no_more_gives_its_address_up() {
+    let mut bench = Bench::new();
+    bench.other_hand(add(foreign(1, [198, 51, 100, 1])));
+    bench.other_hand(add(foreign(1, [198, 51, 100, 7])));
+    bench.settle(at(1));
+    let lines = " virtual_ipaddress {\n 198.51.100.1/24\n 198.51.100.7/24\n }";
+    bench.state.define(A, holding(&format!(" priority 255\n{lines}")));
+    bench.state.hold(A);
+    bench.settle(at(1));
+    bench.state.define(A, holding(lines));
+    bench.settle(at(2));
+    assert_eq!(bench.addresses().len(), 2);
+    bench.state.withdraw(A);
+    bench.pursue(at(3));
+    assert_eq!(bench.addresses().len(), 1);
+}
+
 /// IPv6 is switched off and on, or somebody is careless: the machine's own address comes back as
 /// the machine's own.
 #[test]
