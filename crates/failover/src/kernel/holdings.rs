@@ -38,6 +38,8 @@ pub(super) struct Piece {
     pub(super) lost_source: bool,
     /// For a route that leaves interfaces to the kernel: the one that each hop has got. Empty if that is not known.
     pub(super) chosen: Vec<Option<u32>>,
+    /// For an IPv6 route: the interface that it had got, and that leads to its gateway no more. It may still be there.
+    pub(super) former_way: Option<u32>,
     /// The request that adds it is queued.
     pub(super) asked: bool,
     pub(super) repaired: u32,
@@ -58,6 +60,14 @@ impl Piece {
     /// would survive if it were put back. `ifup` gives up if it finds the address.
     pub(super) fn hinders_ifup(&self) -> bool {
         self.stood_before && matches!(&self.form, Some(Form::Address(it)) if it.ip.is_ipv4())
+    }
+
+    /// The interface that the kernel has chosen, if it is an IPv6 route of ours with one hop.
+    pub(super) fn ipv6_way(&self) -> Option<u32> {
+        match (&self.form, self.chosen.as_slice()) {
+            (Some(Form::Route(route)), [way]) if self.ours && route.family() == Family::V6 => *way,
+            _ => None,
+        }
     }
 
     /// Whether it is an IPv6 route of ours for which the kernel has chosen a VMAC. Unlike one of IPv4 it stays there when
@@ -143,6 +153,7 @@ impl KernelState {
                         piece.lost_source = known.as_ref().is_some_and(|(it, _)| it.lost_source);
                         let old = known.filter(|(known, old)| known.ours && old.same(form));
                         piece.ours = old.is_some();
+                        piece.former_way = old.as_ref().and_then(|(it, _)| it.former_way);
                         let lost = old.and_then(|(_, old)| form.interrupts(&old));
                         self.lost.extend(lost.map(|ip| (owner, ip)));
                         additions.push((index, form.clone()));
@@ -230,7 +241,7 @@ impl KernelState {
         let mut gone = Vec::new();
         // Rules and routes first, because they depend on the addresses.
         for piece in slot.pieces.iter_mut().rev() {
-            piece.set = false;
+            (piece.set, piece.former_way) = (false, None);
             piece.chosen.clear();
             if std::mem::take(&mut piece.ours)
                 && let Some(form) = &piece.form
@@ -456,6 +467,7 @@ fn pieces(holding: &Holding) -> Vec<Piece> {
         given_up: false,
         lost_source: false,
         chosen: Vec::new(),
+        former_way: None,
         asked: false,
         repaired: 0,
         removed: None,

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use netlink::{KernelError, NextHop, Request};
+use netlink::{KernelError, LinkFlags, NextHop, Request};
 use vrrp::Time;
 
 use super::form::{Form, Key};
@@ -226,10 +226,19 @@ impl KernelState {
                 let text = text.clone();
                 // The kernel checks the source before it finds the route: the address is back.
                 let is_stale = std::mem::take(&mut piece.lost_source) && exists && piece.ours;
+                let former_way = piece.former_way.take();
+                if exists && former_way.is_some() {
+                    piece.chosen = vec![former_way];
+                }
+                // The kernel has joined the new way to the former one, which would get half of the traffic.
+                let is_double = former_way.is_some() && !exists;
                 if piece.complaint.take().is_some() {
                     self.told.push(KernelNotice::Set { owner, text: text.clone() });
                 }
-                if is_stale {
+                if is_double {
+                    self.remove(owner, text.clone(), form.clone());
+                }
+                if is_stale || is_double {
                     // It is added again when it is gone.
                     self.remove(owner, text, form);
                 }
@@ -252,6 +261,9 @@ impl KernelState {
         let piece = self.slots.get_mut(&owner).and_then(|slot| slot.pieces.get_mut(index));
         let Some(piece) = piece.filter(|piece| !piece.chosen.is_empty()) else { return false };
         let stranded = piece.may_stay_on_vmac(&self.links).then(|| piece.text.clone());
+        let links = &self.links;
+        let is_up = |way: &u32| links.get(way).is_some_and(|it| it.flags.contains(LinkFlags::UP));
+        piece.former_way = piece.ipv6_way().filter(|way| stranded.is_none() && is_up(way));
         piece.chosen.clear();
         piece.asked = false;
         if let Some(text) = stranded {

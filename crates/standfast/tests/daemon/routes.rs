@@ -12,6 +12,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("one_with_another_metric_stays", metrics),
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
+    ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
     ("a_static_one_leaves_the_vmac_of_a_backup", stranded),
     ("one_of_a_script_comes_back_while_the_direct_cable_is_dead", dead_cable),
     ("one_of_a_script_comes_back_although_the_role_dies", dead_role),
@@ -152,6 +153,22 @@ fn chosen_way(stage: &mut Stage) {
     wait_routes(stage, |routes| !routes.contains("wan1"));
     shell(stage, "ip link set wan2 down");
     wait_routes(stage, |routes| routes.matches("wan1").count() == 2);
+}
+
+/// The kernel keeps the route on the interface that has lost the address.
+fn moved_subnet(stage: &mut Stage) {
+    let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done";
+    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    let config = with(
+        "virtual_ipaddress_excluded {\n 2001:db8:4::100/64 dev wan1\n}\n\
+         virtual_routes {\n 2001:db8:5::/64 via 2001:db8:4::9\n}",
+    );
+    stage.start(&config);
+    wait_routes(stage, |routes| routes.contains("wan1"));
+    for (from, to) in [("wan1", "wan2"), ("wan2", "wan1")] {
+        stage.reload(&config.replace("wan1", to));
+        wait_routes(stage, |routes| routes.contains(to) && !routes.contains(from));
+    }
 }
 
 /// The VMAC is the best way to the gateway while it has its address.
