@@ -102,6 +102,8 @@ pub(crate) struct KernelState {
     first: HashMap<Subnet, IpAddr>,
     /// Addresses that we are about to remove, and that are the first of their subnets.
     first_leaving: HashMap<Subnet, IpAddr>,
+    /// Subnets that have lost their first address while a VMAC of the interface kept one.
+    left_to_vmacs: HashSet<Subnet>,
     /// A change that may allow failed requests to succeed.
     retry_now: bool,
     /// Our own removals whose netlink notification is still expected: number and time.
@@ -149,6 +151,7 @@ impl KernelState {
             overtaken: BTreeSet::new(),
             first: HashMap::new(),
             first_leaving: HashMap::new(),
+            left_to_vmacs: HashSet::new(),
             retry_now: false,
             own_removals: HashMap::new(),
             told: Vec::new(),
@@ -273,6 +276,7 @@ impl KernelState {
         self.disrupted.insert(Disrupted::link(index, &self.addresses));
         self.addresses.remove_link(index);
         self.first.retain(|(ifindex, ..), _| *ifindex != index);
+        self.left_to_vmacs.retain(|(ifindex, ..)| *ifindex != index);
         self.own_removals.retain(|key, _| !matches!(key, Key::Address(i, ..) if *i == index));
         for slot in self.slots.values_mut() {
             slot.interface_gone(index);
@@ -292,6 +296,7 @@ impl KernelState {
         self.mark_seen(&address);
         self.addresses.insert(address.clone());
         self.note_order(&address);
+        self.let_the_parent_first(&address);
     }
 
     /// A route was added: failed requests may succeed now.

@@ -11,8 +11,8 @@ use netlink::{AddMode, Kernel as _, Link, LinkFlags, LinkKind, Netlink, Request}
 use vrrp::RouterId;
 use wire::Family;
 
-pub(crate) use self::wanted::wanted;
-use self::wanted::{Device, Kind, is_on};
+use self::wanted::{Device, Kind};
+pub(crate) use self::wanted::{is_on, wanted};
 use crate::kernel::{KernelState, Owner};
 
 /// `disable_local_igmp`

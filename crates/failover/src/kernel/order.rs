@@ -4,8 +4,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use netlink::{AddressFlags, Link, LinkKind};
+
 use super::form::{Form, Key};
 use super::{KernelState, Owner};
+use crate::vmac::is_on;
 
 /// Maximum number of subnets whose first address is remembered.
 const MOST_FIRST: usize = 4096;
@@ -30,6 +33,43 @@ impl KernelState {
         } else if self.ours_before(address).next().is_some() {
             self.overtaken.insert(address.ifindex);
         }
+    }
+
+    /// Somebody has removed an address. Notes it if a VMAC has the only route to its subnet now.
+    pub(super) fn note_left_to_vmacs(&mut self, address: &netlink::Address) {
+        if !self.on_vmacs_above(address).is_empty() && self.before(address).next().is_none() {
+            self.left_to_vmacs.extend(subnet(address));
+        }
+    }
+
+    /// An address has arrived. If that brings the route of its subnet back, those of VMACs have to go behind it:
+    /// `arp_filter` lets the interface answer for the machine's address only while its route is the first.
+    pub(super) fn let_the_parent_first(&mut self, address: &netlink::Address) {
+        if subnet(address).is_some_and(|it| self.left_to_vmacs.remove(&it)) {
+            let above = self.on_vmacs_above(address);
+            self.lost.extend(above.iter().map(|&((owner, _), ip)| (owner, ip)));
+            self.add_anew(above.into_iter().map(|(place, _)| place).collect());
+        }
+    }
+
+    /// Our addresses on the VMACs of its interface that bring the same route as this one, and their lines.
+    fn on_vmacs_above(&self, address: &netlink::Address) -> Vec<((Owner, usize), IpAddr)> {
+        let route = |it: &netlink::Address| {
+            let (_, network, length) = subnet(it)?;
+            (!it.flags.contains(AddressFlags::NOPREFIXROUTE))
+                .then_some((network, length, it.metric))
+        };
+        let (Some(wanted), Some(parent)) = (route(address), self.link_at(address.ifindex)) else {
+            return Vec::new();
+        };
+        // To `is_on` the VMACs of one interface are on each other.
+        if self.is_virtual(address.ip) {
+            return Vec::new();
+        }
+        let is_above = |link: &&Link| link.kind == LinkKind::Macvlan && is_on(link, parent);
+        let above = self.links().filter(is_above).flat_map(|link| self.addresses.of(link.index));
+        let near = above.filter(|it| it.ifindex != address.ifindex && route(it) == Some(wanted));
+        near.filter_map(|it| Some((self.place_of_ours(it)?, it.ip))).collect()
     }
 
     /// Something of ours is to be removed. Notes it if it is the first address of a subnet.

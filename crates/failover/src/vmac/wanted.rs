@@ -87,7 +87,7 @@ fn own<'m>(instance: &'m Instance, prefix: &'m str) -> Option<Device<'m>> {
 }
 
 /// Whether an interface is where one that is made on `parent` would be.
-pub(super) fn is_on(link: &Link, parent: &Link) -> bool {
+pub(crate) fn is_on(link: &Link, parent: &Link) -> bool {
     // The kernel puts a macvlan on a macvlan, as containers have, beside it: on the interface below both.
     let below = if parent.kind == link.kind { parent.parent } else { Some(parent.index) };
     link.parent == below

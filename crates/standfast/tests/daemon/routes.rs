@@ -13,6 +13,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
     ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
+    ("that_of_the_machines_subnet_comes_back_before_that_of_a_vmac", parent_first),
     ("a_static_one_leaves_the_vmac_of_a_backup", stranded),
     ("one_of_a_script_comes_back_while_the_direct_cable_is_dead", dead_cable),
     ("one_of_a_script_comes_back_although_the_role_dies", dead_role),
@@ -169,6 +170,25 @@ fn moved_subnet(stage: &mut Stage) {
         stage.reload(&config.replace("wan1", to));
         wait_routes(stage, |routes| routes.contains(to) && !routes.contains(from));
     }
+}
+
+/// Behind that of the VMAC, `arp_filter` would keep the interface from answering for the machine's address.
+fn parent_first(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
+    };
+    let wait_order = |stage: &Stage| {
+        let ways = || shell(stage, "ip route show 203.0.113.0/24 | cut -d' ' -f3");
+        let is_right = || ways().lines().eq(["eth0", "vrrp.51"]).then_some(());
+        assert!(wait_until(LIMIT, is_right).is_some(), "{}", ways());
+    };
+    let add = "ip address add 203.0.113.1/24 dev eth0";
+    shell(stage, add);
+    stage.launch(&with("use_vmac").replace("198.51.100.100/24", "203.0.113.100/24"), &[]);
+    wait_order(stage);
+    shell(stage, "ip address del 203.0.113.1/24 dev eth0");
+    shell(stage, add);
+    wait_order(stage);
 }
 
 /// The VMAC is the best way to the gateway while it has its address.
