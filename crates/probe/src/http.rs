@@ -35,6 +35,10 @@ use response::{End, Progress, Response};
 /// each step of the TLS handshake and to each pause within the answer. Keepalived has no such
 /// limit.
 pub const MAX_TIMEOUTS: u32 = 10;
+/// How long a server may go on sending when its answer has been read as far as needed.
+const LINGER: Duration = Duration::from_millis(500);
+/// How much it may send then.
+const LINGER_BYTES: u64 = 1024 * 1024;
 
 /// Pages of a web server; each probe requests one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -162,13 +166,15 @@ impl Exchange<'_> {
         response: &mut Response,
     ) -> Result<Answer, Cause> {
         let mut judge = Judge::new(self.page);
-        let end = self.read(&mut stream, response, &mut judge).await?;
-        if self.is_orderly() {
+        let end = self.read(&mut stream, response, &mut judge).await;
+        if end.is_ok() && self.is_orderly() {
             self.read_to_the_end(&mut stream, response).await?;
         }
-        // Sends close_notify and FIN; errors do not matter.
-        let _ = timeout(self.step.min(Duration::from_secs(1)), stream.shutdown()).await;
+        if end.is_ok() || response.status().is_some_and(|it| judge.status(it).is_err()) {
+            let _ = timeout(self.step.min(LINGER), close(&mut stream)).await;
+        }
         drop(stream);
+        let end = end?;
 
         let status = response.status().unwrap_or_default();
         if let Some(Search { answer, head }) = judge.body(end)?
@@ -243,6 +249,13 @@ impl Exchange<'_> {
             None => Err(HttpFailure::Stalled { within: self.step, bytes: response.taken() }.into()),
         }
     }
+}
+
+/// Sends close_notify and FIN, and discards what still comes. A closed socket would answer that with a reset,
+/// and simple servers die of the broken pipe.
+async fn close(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<u64> {
+    stream.shutdown().await?;
+    tokio::io::copy(&mut AsyncReadExt::take(stream, LINGER_BYTES), &mut tokio::io::sink()).await
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {

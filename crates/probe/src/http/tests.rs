@@ -385,6 +385,20 @@ fn an_unwanted_status_is_told_at_once() {
     assert_eq!((&*text, seconds), ("HTTP 503, wanted 200-299", 0));
 }
 
+#[test]
+fn a_server_may_finish_what_it_sends() {
+    for start in ["HTTP/1.0 503 Busy\r\n", "HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n"] {
+        let (tell, told) = std::sync::mpsc::channel();
+        let _ = conversation(move |mut stream| async move {
+            stream.write_all(start.as_bytes()).await.expect("sent");
+            sleep(Duration::from_millis(100)).await;
+            let sent = stream.write_all(b"\r\n").await;
+            tell.send(sent.is_ok()).expect("told");
+        });
+        assert_eq!(told.try_recv(), Ok(true), "{start}");
+    }
+}
+
 /// Responses that are nearly right.
 fn response() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
