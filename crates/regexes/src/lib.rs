@@ -271,7 +271,8 @@ impl Expression {
     }
 
     /// Where the first match begins in an answer: in the body, or else anywhere. `head` bytes of
-    /// the answer are headers.
+    /// the answer are headers. Without a body they are not searched, as in Keepalived: `OK` must not
+    /// be found in the status line of an empty page.
     ///
     /// # Errors
     /// It would take too long.
@@ -282,8 +283,8 @@ impl Expression {
     ) -> Result<Option<usize>, TooManySteps> {
         let engine = self.engine(answer);
         match self.find_by(&engine, answer.get(head..).unwrap_or_default())? {
-            Some(at) => Ok(Some(at)),
-            None => self.find_by(&engine, answer),
+            None if head < answer.len() => self.find_by(&engine, answer),
+            found => Ok(found),
         }
     }
 

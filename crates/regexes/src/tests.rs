@@ -204,6 +204,12 @@ fn the_body_comes_first_then_everything() {
 }
 
 #[test]
+fn headers_without_a_body_are_not_searched() {
+    let expression = Expression::new(&regex("OK", "")).expect("an expression");
+    assert_eq!(expression.find_in_answer(b"HTTP/1.0 200 OK\r\n\r\n", 19), Ok(None));
+}
+
+#[test]
 fn the_longest_text_may_have_no_match() {
     let text = vec![b'x'; SEARCHED];
     for pattern in ["end$", "(?<=a)b", "x(?!x)y"] {

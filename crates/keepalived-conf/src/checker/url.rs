@@ -132,6 +132,18 @@ impl Context<'_> {
                 .at(span, "ignored")
                 .report_to(self);
         }
+        let is_caseless = regex.options.iter().any(|it| it == "caseless");
+        if text
+            .as_deref()
+            .is_some_and(|it| it == "OK" || (is_caseless && it.eq_ignore_ascii_case("OK")))
+        {
+            Language::Conflict
+                .warning("the `regex` also matches the status line `200 OK`")
+                .at(block.keyword.span, "it is found whatever this page says")
+                .help("write more of the page, or check its `digest`")
+                .unnoticed()
+                .report_to(self);
+        }
         page.negate &= text.is_some();
         page.regex = text.map(|text| Box::new(Pattern { text, ..regex }));
         // `/` in its place might take out what has always served.

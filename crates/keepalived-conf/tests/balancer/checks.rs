@@ -227,6 +227,20 @@ fn a_check_of_the_unspecified_address_is_one_of_this_machine() {
 }
 
 #[test]
+fn an_expression_that_matches_the_status_line_is_named() {
+    for (regex, findings) in [("OK", 1), ("ok\n regex_options caseless", 1), ("ok", 0), ("^OK", 0)]
+    {
+        let text = format!(
+            "virtual_server 192.0.2.1 80 {{\n protocol TCP\n real_server 198.51.100.9 80 {{\n \
+             HTTP_GET {{\n url {{\n path /\n regex {regex}\n }}\n }}\n }}\n }}\n"
+        );
+        let said = read(&text).diagnostics;
+        let named = said.iter().filter(|it| matches!(it.code, Code::Language(Language::Conflict)));
+        assert_eq!(named.count(), findings, "{regex}");
+    }
+}
+
+#[test]
 fn expressions_are_quoted_as_commands_are() {
     let regex = |written: &str| {
         let url = format!("HTTP_GET {{\n url {{\n path /\n regex {written}\n }}\n }}");
