@@ -2,7 +2,7 @@
 //!
 //! The lock (an open file description lock, as in Keepalived since 2.3) decides; the file of a
 //! crashed daemon is taken over. Keepalived up to 2.2 does not lock, so a running process of that
-//! name with the pid in the file counts too.
+//! name with the pid in the file counts too. A read lock does not count: every user can take one.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Read as _};
@@ -74,7 +74,8 @@ impl PidFile {
                 return Err(PidFileError::NotAFile);
             }
             let written = read_pid(&mut file);
-            if !lock(&file)? {
+            let has_lock = lock(&file)?;
+            if !has_lock && is_locked_from(&file, 0) {
                 return Err(PidFileError::Running(written));
             }
             if !is_same(&path, &file) {
@@ -82,6 +83,10 @@ impl PidFile {
             }
             if let Some(other) = written.filter(|other| *other != pid && is_keepalived(*other)) {
                 return Err(PidFileError::Running(Some(other)));
+            }
+            // A reader's lock stays with the old file. If that cannot be removed, the pid in it has to do.
+            if !has_lock && std::fs::remove_file(&path).is_ok() {
+                continue;
             }
             file.set_permissions(Permissions::from_mode(MODE))?;
             let mut locked = Self { path, file, missing: None };
@@ -146,7 +151,7 @@ pub fn running(path: &Path) -> Option<u32> {
 pub fn is_held(path: &Path) -> bool {
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits();
     let file = OpenOptions::new().write(true).custom_flags(flags).open(path);
-    matches!(file.and_then(|file| lock(&file)), Ok(false))
+    file.is_ok_and(|file| matches!(lock(&file), Ok(false)) && is_locked_from(&file, 0))
 }
 
 /// Whether a [`PidFile`] of this path exists, and has announced its end.
@@ -175,7 +180,8 @@ fn open(path: &Path) -> Result<File, PidFileError> {
     // Do not block on a FIFO.
     let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
     let mut options = OpenOptions::new();
-    options.read(true).write(true).create(true).mode(MODE).custom_flags(flags);
+    // Others may open a new file only when it is locked.
+    options.read(true).write(true).create(true).mode(0o600).custom_flags(flags);
     options.open(path).map_err(|error| match error.raw_os_error() {
         Some(libc::ELOOP | libc::EISDIR | libc::ENXIO) => PidFileError::NotAFile,
         _ => PidFileError::Io(error),
@@ -192,9 +198,9 @@ fn range(kind: libc::c_int, start: u8) -> libc::flock {
     range
 }
 
-/// Whether somebody else has locked a byte from `start` on, or may have.
+/// Whether somebody else has a write lock on a byte from `start` on, or may have.
 fn is_locked_from(file: &File, start: u8) -> bool {
-    let mut found = range(libc::F_WRLCK, start);
+    let mut found = range(libc::F_RDLCK, start);
     let _ = fcntl(file, FcntlArg::F_OFD_GETLK(&mut found));
     libc::c_int::from(found.l_type) != libc::F_UNLCK
 }
@@ -283,6 +289,22 @@ mod tests {
             std::fs::write(&path, left).unwrap();
             let file = PidFile::create(&path, 5).unwrap();
             assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "5\n");
+        }
+    }
+
+    #[test]
+    fn the_lock_of_a_reader_does_not_prevent_a_start() {
+        let (_directory, path) = directory();
+        for length in [0, 1] {
+            std::fs::write(&path, "99999999\n").unwrap();
+            let reader = File::open(&path).unwrap();
+            let mut bytes = range(libc::F_RDLCK, 0);
+            bytes.l_len = length;
+            fcntl(&reader, FcntlArg::F_OFD_SETLK(&bytes)).unwrap();
+            assert!(!is_held(&path) && !is_ending(&path));
+            let _file = PidFile::create(&path, 5).unwrap();
+            assert!(is_held(&path));
+            assert!(matches!(PidFile::create(&path, 6), Err(PidFileError::Running(Some(5)))));
         }
     }
 
