@@ -282,10 +282,10 @@ fn genhash(args: &[String]) -> u8 {
     probe::genhash::genhash(args, &mut std::io::stdout().lock(), &mut std::io::stderr().lock())
 }
 
-/// Prints to standard output; a closed pipe (`| head`) is no error.
+/// Prints to standard output, without control characters; a closed pipe (`| head`) is no error.
 fn print(text: &str) -> u8 {
     let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(terminal::harmless(text).as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             eprintln!("standard output: {error}");
             1

@@ -35,9 +35,45 @@ pub(crate) fn painted(text: &str, colour: u8, on: bool) -> String {
     if on { format!("\x1b[1;3{colour}m{text}\x1b[0m") } else { text.to_owned() }
 }
 
+/// The text without control characters, which may come from a server, another node or a file. Line ends, tabs and
+/// the colours that we use stay. The others are written as in JSON, so that a document keeps its meaning.
+pub(crate) fn harmless(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        let stays = match character {
+            '\n' | '\t' => true,
+            '\r' => text[at..].starts_with("\r\n"),
+            '\x1b' => begins_with_colour(&text.as_bytes()[at..]),
+            _ => !character.is_control(),
+        };
+        match stays {
+            true => out.push(character),
+            false => out.push_str(&format!("\\u{:04x}", u32::from(character))),
+        }
+    }
+    out
+}
+
+/// Whether a text begins with a sequence of [`painted`] or of a finding. None of them hides text.
+fn begins_with_colour(text: &[u8]) -> bool {
+    let Some(rest) = text.strip_prefix(b"\x1b[") else { return false };
+    let rest = rest.strip_prefix(b"1;").unwrap_or(rest);
+    matches!(rest, [b'0' | b'1', b'm', ..] | [b'3' | b'9', b'1'..=b'6', b'm', ..])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_colours_and_line_ends_reach_the_terminal() {
+        let own = painted("ä", 6, true) + "\t\x1b[1m\x1b[91merror\x1b[0m\r\n";
+        assert_eq!(harmless(&own), own);
+        assert_eq!(
+            harmless("\x1b]0;a\x07\u{9b}2J\r\x1b[8m\x1b"),
+            r"\u001b]0;a\u0007\u009b2J\u000d\u001b[8m\u001b"
+        );
+    }
 
     #[test]
     fn lines_keep_their_margin_and_their_width() {

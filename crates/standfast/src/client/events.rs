@@ -6,6 +6,7 @@ use status::daemon::{Event, History};
 
 use super::http::encoded;
 use super::{Api, Error, local_time};
+use crate::terminal::harmless;
 
 /// Prints the stored events, and with `follow` new ones until interrupted. With a name, only the
 /// events of that instance, sync group, virtual server or real server.
@@ -44,12 +45,12 @@ fn print_all(
 fn print(event: &Event, json: bool, out: &mut dyn io::Write) -> Result<(), Error> {
     let record = &event.record;
     if json {
-        writeln!(out, "{}", serde_json::to_string(event)?)?;
+        writeln!(out, "{}", harmless(&serde_json::to_string(event)?))?;
     } else {
-        writeln!(out, "{}  {}", local_time(record.time), record.message)?;
+        writeln!(out, "{}  {}", local_time(record.time), harmless(&record.message))?;
         for (label, text) in [("because", &record.cause), ("hint", &record.hint)] {
             if let Some(text) = text {
-                writeln!(out, "    {label}: {text}")?;
+                writeln!(out, "    {label}: {}", harmless(text))?;
             }
         }
     }

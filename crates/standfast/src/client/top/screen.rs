@@ -9,6 +9,7 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
 use super::picture::Line;
+use crate::terminal::harmless;
 
 const KEYS: Token = Token(1);
 const SIGNALS: Token = Token(2);
@@ -85,7 +86,7 @@ impl Screen {
         let mut text = String::from("\x1b[H");
         for (row, line) in lines.iter().take(usize::from(size.1)).enumerate() {
             text.push_str(if row == 0 { "" } else { "\r\n" });
-            text.push_str(&line.painted(colour));
+            text.push_str(&harmless(&line.painted(colour)));
             text.push_str("\x1b[K");
         }
         text.push_str("\x1b[J");
