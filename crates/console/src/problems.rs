@@ -460,8 +460,10 @@ fn withdrawn(backend: &Backend) -> Option<Problem> {
 /// Asks a server what its check asked.
 fn by_hand(backend: &Backend, server: &Server) -> String {
     match server.address.rsplit_once(':') {
-        // What a program asks is not known: the port may well be open.
-        _ if server.check.starts_with("External") => format!("standfast explain {}", backend.name),
+        // What a program or an agent asks is not known: the port may well be open.
+        _ if ["External", "Agent"].iter().any(|it| server.check.starts_with(it)) => {
+            format!("standfast explain {}", backend.name)
+        }
         Some(_) if server.check.starts_with("Layer7") && !server.by_hand.is_empty() => {
             server.by_hand.clone()
         }
@@ -602,6 +604,7 @@ mod tests {
             by_hand(&Backend { name: "db".into(), ..Backend::default() }, &server)
         };
         assert_eq!(command("Layer4 timeout"), "nc -zv 192.0.2.7 80");
+        assert_eq!(command("Agent said: down"), "standfast explain db");
         assert_eq!(command("External check error"), "standfast explain db");
     }
 

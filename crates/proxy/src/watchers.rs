@@ -385,8 +385,13 @@ fn configuration(world: &World) -> ProxyConfiguration {
     ProxyConfiguration { pid: std::process::id(), files }
 }
 
-/// What the last check of a server said.
+/// What the last check of a server said, or its agent if that has taken it out.
 fn last_check(health: &HealthView) -> Option<String> {
+    if let Some(agent) = health.agent.as_ref().filter(|_| health.status == "DOWN (agent)") {
+        // A later answer, or none, leaves the server down and has no reason.
+        let said = agent.text.strip_prefix("via agent : ").unwrap_or("down");
+        return Some(format!("Agent said: {}", said.replace(char::is_control, " ")));
+    }
     let check = health.check.as_ref()?;
     let about = if check.description.is_empty() { &check.status } else { check.description };
     // The reason phrase alone misleads: `OK` where another status is expected.
@@ -490,6 +495,16 @@ mod tests {
         let mut health = HealthView::of(server, crate::transaction::time());
         health.check.as_mut().unwrap().text = "a\x1b[2J\x07b\u{9b}c\nä".to_owned();
         assert_eq!(last_check(&health).unwrap(), "Layer4 check passed: a [2J b c ä");
+    }
+
+    #[test]
+    fn a_passed_check_is_not_the_reason_where_the_agent_said_down() {
+        let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
+        let mut health = HealthView::of(&world.proxies[0].servers[0], crate::transaction::time());
+        health.agent.clone_from(&health.check);
+        health.agent.as_mut().unwrap().text = "via agent : down (disk full)".to_owned();
+        health.status = "DOWN (agent)".to_owned();
+        assert_eq!(last_check(&health).unwrap(), "Agent said: down (disk full)");
     }
 
     #[test]
