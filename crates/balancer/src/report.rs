@@ -344,7 +344,7 @@ fn settings(checker: &Checker, target: &str) -> Vec<(String, String)> {
     match &checker.kind {
         CheckerKind::Http(http) => {
             for url in &http.pages {
-                put("Checked url", url.path.clone());
+                put("Checked url", keepalived_conf::arguments::masked(&url.path));
                 if let Some(digest) = &url.digest {
                     let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
                     put("  digest", hex);

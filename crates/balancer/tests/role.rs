@@ -637,6 +637,18 @@ fn fifo_lines_tell_servers_and_quorum_in_order() {
 }
 
 #[test]
+fn the_dump_hides_the_token_of_a_check() {
+    let (_socket, at) = listener();
+    let check = "HTTP_GET {\n url {\n path /health?token=xyz\n }\n }";
+    let stage = Scene::new(&virtual_server("", &[&real_server(at, check)])).start();
+    stage.order(&ToRole::Dump { what: Dump::Data }, None);
+    let path = stage.path("keepalived_check.data");
+    eventually("the masked path", || {
+        std::fs::read_to_string(&path).ok().filter(|text| text.contains("/health?token=***"))
+    });
+}
+
+#[test]
 fn the_dump_has_keepalived_s_labels() {
     let stage = Scene::new(&plain()).start();
     stage.order(&ToRole::Dump { what: Dump::Data }, None);
