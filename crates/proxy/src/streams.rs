@@ -9,7 +9,6 @@ use std::task::Poll;
 
 use http::h1::Parsed;
 use http::h2::{Reason, Role};
-use sample::variables::Variables;
 
 use crate::client_list::Listed;
 use crate::clock::{self, Millis};
@@ -20,7 +19,7 @@ use crate::stream::Stream;
 use crate::timer::Timer;
 use crate::transaction::TrackedEntries;
 use crate::worker::here;
-use worker::Streams;
+use worker::{Left, Streams};
 
 /// How long a client that was told to go may take to do so, when nothing is asked of us any more.
 const PARTING: Millis = 1000;
@@ -187,9 +186,12 @@ impl Session {
         Some((session, parsed))
     }
 
-    fn take_back(&mut self, left: Variables) {
+    fn take_back(&mut self, left: Left) {
         // The time that a stream took is no time in which the connection was idle.
         self.ready = clock::now();
-        self.txn.variables.get_mut().take_session(&left);
+        // The connection may have gone over to other rules meanwhile.
+        if left.loaded == self.txn.world.loaded {
+            self.txn.variables.get_mut().take_session(&left.variables);
+        }
     }
 }

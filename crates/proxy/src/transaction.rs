@@ -448,7 +448,10 @@ impl Transaction {
         (self.client.source, self.client.destination) = self.client.ends();
         let for_sender = differ(&front.connection_rules, &before.connection_rules, self);
         (self.client.source, self.client.destination) = named;
-        for_sender || differ(&front.session_rules, &before.session_rules, self)
+        for_sender
+            || differ(&front.session_rules, &before.session_rules, self)
+            // The old rules have made them: a login, or the name of a backend.
+            || self.variables.get_mut().iter().any(|(name, _)| name.scope == Scope::Session)
     }
 
     /// What an expression can look at now. `payload`: bytes under inspection, `body`: those of the

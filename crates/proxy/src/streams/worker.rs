@@ -30,9 +30,16 @@ pub(super) struct Streams(Rc<Running>);
 struct Running {
     workers: RefCell<Vec<Rc<Worker>>>,
     /// What streams leave for the next ones, in the order in which they ended: what was set last counts.
-    left: RefCell<VecDeque<Variables>>,
+    left: RefCell<VecDeque<Left>>,
     /// Who wants to know when one is over.
     waker: Cell<Option<Waker>>,
+}
+
+/// What a stream leaves to its connection.
+pub(super) struct Left {
+    pub(super) variables: Variables,
+    /// The generation of the files whose rules have set them.
+    pub(super) loaded: u64,
 }
 
 impl Streams {
@@ -64,7 +71,7 @@ impl Streams {
     }
 
     /// Until one is over. `None`: none is served.
-    pub(super) fn poll_left(&self, context: &Context<'_>) -> Poll<Option<Variables>> {
+    pub(super) fn poll_left(&self, context: &Context<'_>) -> Poll<Option<Left>> {
         if let Some(left) = self.0.left.borrow_mut().pop_front() {
             return Poll::Ready(Some(left));
         }
@@ -171,9 +178,10 @@ async fn work(member: Member) {
         guarded(session.only(parsed)).await;
         timer = std::mem::take(&mut session.timer);
         timer.served = None;
-        let variables = session.txn.variables.take();
+        let left =
+            Left { variables: session.txn.variables.take(), loaded: session.txn.world.loaded };
         session.txn.give_back();
         drop(session);
-        place.running.left.borrow_mut().push_back(variables);
+        place.running.left.borrow_mut().push_back(left);
     }
 }
