@@ -56,7 +56,8 @@ impl World {
         let generation = self.generation + 1;
         let next =
             Self::build(Arc::new(config), process, Some(self), generation, is_reload, maxconn);
-        if cause == Cause::Order { Self { loaded: self.loaded, ..next } } else { next }
+        let variables = Arc::clone(&self.variables);
+        if cause == Cause::Order { Self { loaded: self.loaded, variables, ..next } } else { next }
     }
 
     fn build(
@@ -134,6 +135,7 @@ impl World {
         Self {
             generation,
             loaded: generation,
+            variables: Arc::default(),
             followers: followers(&proxies, before),
             caches: caches.collect(),
             frontends: places(|proxy| proxy.kind.is_frontend(), before.map(|it| &it.frontends)),

@@ -557,7 +557,7 @@ pub(crate) fn set_variable(
     name: &sample::variables::Name,
     value: Option<Value<'static>>,
 ) {
-    let process = &txn.world.process.variables;
+    let process = &txn.world.variables;
     let mut shared;
     let variables = if name.scope == sample::variables::Scope::Process {
         shared = process.lock().unwrap_or_else(std::sync::PoisonError::into_inner);

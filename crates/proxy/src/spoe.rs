@@ -348,9 +348,8 @@ impl Session {
             }
             let name = Name { scope, name: format!("{}.{name}", engine.prefix).into() };
             let is_known = || {
-                let World { config, process, .. } = &*self.txn.world;
-                config.named_variables.contains(&name)
-                    || lock(&process.variables).get(&name).is_some()
+                let World { config, variables, .. } = &*self.txn.world;
+                config.named_variables.contains(&name) || lock(variables).get(&name).is_some()
             };
             if scope != Scope::Process || engine.trusted || is_known() {
                 set_variable(&mut self.txn, &name, value);

@@ -54,6 +54,8 @@ pub struct World {
     pub caches: HashMap<Arc<str>, Arc<Cache>>,
     /// Servers that track others: the places of their proxies, and their own.
     pub(crate) followers: Vec<(usize, usize)>,
+    /// Variables of scope `proc`. Orders keep them; after a reload only requests from before have the old ones.
+    pub(crate) variables: Arc<Mutex<sample::variables::Variables>>,
     /// Of the whole process.
     pub process: Arc<Process>,
 }
@@ -172,8 +174,6 @@ pub struct Process {
     pub stopping: AtomicBool,
     /// Since when.
     pub(crate) stopped: OnceLock<Millis>,
-    /// Variables of scope `proc`.
-    pub variables: Mutex<sample::variables::Variables>,
     /// Versions of maps and ACLs that are being prepared.
     pub drafts: crate::api::Drafts,
     /// What was said at the start (`show startup-logs`).

@@ -145,7 +145,7 @@ impl Trial {
     pub fn follow(&self, question: &Question) -> Result<Course, Error> {
         clock::tick();
         let world = World::new(Arc::clone(&self.0), Arc::new(Process::new()), None, 1);
-        world.set_variables(&self.0.global.variables, true);
+        world.set_variables(&self.0.global.variables);
         // A name may mean nothing here, as in CI, or be looked up only when the proxy runs.
         for proxy in &world.proxies {
             for (place, server) in proxy.config.servers.iter().enumerate() {

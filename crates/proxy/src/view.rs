@@ -55,14 +55,8 @@ impl World {
         })
     }
 
-    /// `set-var` and `set-var-fmt` of `global`. Returns those that got a value. `afresh`: for conditions the values
-    /// from before do not count, as at a start.
-    pub fn set_variables<'a>(
-        &self,
-        variables: &'a [(Name, Set, Conditions)],
-        afresh: bool,
-    ) -> Vec<&'a Name> {
-        let mut done = Vec::new();
+    /// `set-var` and `set-var-fmt` of `global`.
+    pub fn set_variables(&self, variables: &[(Name, Set, Conditions)]) {
         for (name, set, when) in variables {
             let value = self.without_connection(&RefCell::default(), |inputs| match set {
                 Set::Expression(expression) => {
@@ -74,14 +68,12 @@ impl World {
                     Some(Value::Text(text.into()))
                 }
             });
-            let mut all = lock(&self.process.variables);
-            let old = all.get(name).filter(|_| !afresh || done.contains(&name));
+            let mut all = lock(&self.variables);
+            let old = all.get(name);
             if let Some(value) = value.filter(|new| when.hold(name, old, new)) {
                 all.set(name, value);
-                done.push(name);
             }
         }
-        done
     }
 
     /// By what expressions ask the system about a connection; `None`: none of them does.
@@ -89,16 +81,6 @@ impl World {
         let is_wanted = self.config.needs.contains(Needs::SOCKET);
         let cookie = is_wanted.then(|| sys::accept::cookie(socket))?.ok()?;
         Some(Box::new(SocketId { descriptor: socket.as_raw_fd(), cookie }))
-    }
-
-    /// Only the variables of the file are left. No request misses one of these meanwhile.
-    fn renew_variables(&self) {
-        let own = self.set_variables(&self.config.global.variables, true);
-        let mut all = lock(&self.process.variables);
-        let others = all.iter().map(|(name, _)| name).filter(|name| !own.contains(name));
-        for name in others.cloned().collect::<Vec<_>>() {
-            all.unset(&name);
-        }
     }
 
     /// The process stops, and this client is to go at the next opportunity: all of them, or with
@@ -124,7 +106,7 @@ impl World {
         crate::tls::sessions::configure(global);
         crate::script::configure(&self.config);
         crate::profile::measure(global.profile_tasks);
-        self.renew_variables();
+        self.set_variables(&global.variables);
         // The line of a chunk must not take the place of data that rules wait for.
         crate::buffer::make_room(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
         http::h1::allow_trailers(global.tune.buffer);
@@ -213,7 +195,7 @@ impl inputs::World for World {
     }
 
     fn process_variables(&self) -> &Mutex<Variables> {
-        &self.process.variables
+        &self.variables
     }
 
     fn room(&self) -> Room {

@@ -15,7 +15,7 @@ pub(super) fn get(call: &mut Call<'_>) -> Answer {
     if full.is_empty() {
         return Err("Missing process-wide variable identifier.\n".to_owned());
     }
-    let variables = lock(&call.world.process.variables);
+    let variables = lock(&call.world.variables);
     let name =
         full.strip_prefix("proc.").map(|name| Name { scope: Scope::Process, name: name.into() });
     let Some(value) = name.and_then(|name| variables.get(&name).cloned()) else {
@@ -70,7 +70,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     let errors: String = errors.map(|finding| format!("{}\n", finding.message)).collect();
     match loaded.config {
         Some(config) if errors.is_empty() => {
-            call.world.set_variables(&config.global.variables, false);
+            call.world.set_variables(&config.global.variables);
             Ok(String::new())
         }
         _ => Err(errors),

@@ -121,8 +121,7 @@ impl Host for Stage<'_> {
             }
             "process variable" => {
                 let name = Name::parse(&args.text(0)?).filter(|it| it.scope == Scope::Process);
-                let value =
-                    name.and_then(|it| lock(&self.world.process.variables).get(&it).cloned());
+                let value = name.and_then(|it| lock(&self.world.variables).get(&it).cloned());
                 Ok(vec![value.map_or(Datum::Nil, |value| as_configured(self.world, value))])
             }
             // Files are read while the configuration is: here there may be none.
@@ -389,7 +388,7 @@ fn look(
         "variable" => {
             let Some(name) = Name::parse(&args.text(0)?) else { return Ok(vec![Datum::Nil]) };
             let value = match name.scope {
-                Scope::Process => lock(&world.process.variables).get(&name).cloned(),
+                Scope::Process => lock(&world.variables).get(&name).cloned(),
                 _ => inputs.variables.borrow().get(&name).cloned(),
             };
             found(value, false)
@@ -403,7 +402,7 @@ fn look(
             let mut process;
             let mut own;
             let variables = if name.scope == Scope::Process {
-                process = lock(&world.process.variables);
+                process = lock(&world.variables);
                 let known =
                     process.get(&name).is_some() || world.config.named_variables.contains(&name);
                 if args.flag(2) && !known {
