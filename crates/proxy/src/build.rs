@@ -289,7 +289,9 @@ fn state(
                     (member(server, now), Arc::clone(server), place.map(|(place, _)| place))
                 })
                 .collect();
-            if is_another || pool.would_strand(members.iter().map(|(member, ..)| member)) {
+            // The old rules may still send requests here, as when their bodies have come.
+            let is_awaited = is_reload || pool.queued_anywhere() > 0;
+            if is_another || is_awaited && pool.would_strand(members.iter().map(|it| &it.0)) {
                 // Those who wait keep the old pool, and its servers answer them.
                 own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
             } else {

@@ -180,9 +180,9 @@ impl<T> Pool<T> {
         self.hash_again();
     }
 
-    /// Whether requests wait that the present servers would serve, and none of these.
+    /// Whether the present servers would serve requests, and none of these.
     pub fn would_strand<'a>(&self, mut members: impl Iterator<Item = &'a Member>) -> bool {
-        !self.queues.is_empty() && !self.group.is_empty() && !members.any(Member::is_usable)
+        !self.group.is_empty() && !members.any(Member::is_usable)
     }
 
     /// What the server at a place is known by.
