@@ -30,6 +30,10 @@ pub fn tell(
 
 /// `observe`: a request went well, or ended with this error, such as `L4 unsuccessful connection`.
 pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: Option<&str>) {
+    // A reload may have corrected the rule or the time-out by which it has failed.
+    if world.process.newer(world).is_some_and(|now| now.loaded != world.loaded) {
+        return;
+    }
     let verdict = error.map(|error| {
         let count = server.config.error_limit;
         Verdict::new(Status::Traffic)
