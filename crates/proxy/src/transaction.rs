@@ -402,6 +402,9 @@ impl Transaction {
         });
         let Some(front) = front else { return false };
         self.client.listener = self.socket_in(&front).unwrap_or(self.client.listener);
+        if let Some(socket) = front.listening.iter().find(|it| it.id == self.client.listener) {
+            self.client.listener_name.clone_from(&socket.name);
+        }
         self.captured_request = vec![None; front.config.captured_request.len()];
         self.captured_response = vec![None; front.config.captured_response.len()];
         if let Some(served) = &self.served {
