@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use balance::stick::Table;
-use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::{Config, Proxy};
 use http::Head;
+use sample::Needs;
 use sample::inputs::{Bytes, Connection, Inputs, Overrides, Tracked};
 use sample::record::{Record, UniqueId};
 use sample::variables::{Scope, Variables};
@@ -27,6 +28,13 @@ use crate::service::Reporting;
 use crate::spoe::EngineRun;
 use crate::state::{Counters, ProxyState, ServerState, World, count};
 use crate::trace::Trace;
+
+/// Whether a connection that began `before` has what it would get `now`: its limit for heads of HTTP/2, and what is noted
+/// only where an expression asks for it.
+fn sets_up_alike(before: &Config, now: &Config) -> bool {
+    before.global.tune.buffer == now.global.tune.buffer
+        && before.needs.contains(now.needs & (Needs::SOCKET | Needs::KEYS))
+}
 
 /// A request with its response, or a session of TCP, and the connection that it belongs to.
 #[derive(Debug)]
@@ -396,6 +404,7 @@ impl Transaction {
         let front = front.filter(|front| {
             front.config.mode == self.front.config.mode
                 && self.leads_to(front)
+                && sets_up_alike(&self.world.config, &world.config)
                 && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
                 && counted_in(front, &world).eq(counted_in(&self.front, &self.world))
                 && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
