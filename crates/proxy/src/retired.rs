@@ -74,3 +74,15 @@ impl Retired {
         self.worlds.extract_if(.., |world| Arc::strong_count(world) == 1).collect()
     }
 }
+
+/// Drops these configurations; whether there was one.
+pub(crate) fn forget(unused: Vec<Arc<World>>) -> bool {
+    let found = !unused.is_empty();
+    let scripts: Vec<_> =
+        unused.into_iter().filter_map(|it| it.config.global.scripts.clone()).collect();
+    if !scripts.is_empty() {
+        // An interpreter ends only when its commands of `io.popen` have. Without a thread it ends here.
+        let _ = std::thread::Builder::new().name("lua".to_owned()).spawn(move || drop(scripts));
+    }
+    found
+}

@@ -19,7 +19,7 @@ pub use crate::build::Cause;
 use crate::events::Keep;
 use crate::listen::{Listener, Listeners, address};
 use crate::log::forward;
-use crate::retired::Retired;
+use crate::retired::{self, Retired};
 use crate::session::BindState;
 use crate::state::{Access, Process, World, lock};
 use crate::worker::{self, BoundSocket, Order, Worker, runtime};
@@ -207,7 +207,7 @@ impl Proxy {
         lock(&self.0.retired).remind(&self.world());
         lock(&self.0.retired).cut_overdue(&self.world());
         let unused = lock(&self.0.retired).take_unused();
-        !unused.is_empty()
+        retired::forget(unused)
     }
 
     /// Remembers what was said at the start, for `show startup-logs`.
