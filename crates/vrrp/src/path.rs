@@ -367,6 +367,14 @@ impl Engine {
             }
             return false;
         }
+        // A worse backup has taken over while another member still asks. With `nopreempt` or `preempt_delay` we would
+        // follow it, and hold our group back.
+        if router.lost_master().is_some()
+            && (theirs..router.priority_as_master()).contains(&advert.priority)
+            && self.unit(id).iter().any(|&member| self.routers[member].watch.is_asking())
+        {
+            return true;
+        }
         let is_watched = router.watch.detection.is_some() && !router.wants_master;
         let is_question = (1..theirs).contains(&advert.priority);
         if alarm.is_none() && !(is_watched && (resigned || is_question)) {

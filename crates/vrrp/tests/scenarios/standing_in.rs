@@ -139,6 +139,23 @@ fn of_two_such_backups_the_better_one_replaces_a_dead_master() {
     }
 }
 
+/// Only its first member lets the one with the higher address go first.
+#[test]
+fn of_two_such_groups_the_better_one_replaces_a_dead_master() {
+    for priorities in [[100, 150, 120], [100, 110, 100]] {
+        for delay in [None, Some(300)] {
+            let mut lan = cluster(&priorities, 2, delay);
+            lan.kill(0);
+            for wait in [500, 10_000] {
+                lan.run(ms(wait));
+                for name in NAMES {
+                    assert_eq!(lan.holders(name), [1], "{priorities:?} {delay:?}");
+                }
+            }
+        }
+    }
+}
+
 /// It may wait for a master whose check has failed.
 #[test]
 fn a_preempt_delay_goes_on_meanwhile() {
