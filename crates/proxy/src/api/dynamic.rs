@@ -200,7 +200,9 @@ pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
     }
     let pool = lock(&it.proxy.pool);
     let place = pool.find(it.place, |other| other.is(&it.server));
-    Ok(place.is_some_and(|place| pool.served(place) > 0 || pool.queued_at(place) > 0))
+    // Sessions from before a reload may have their slots in another pool.
+    Ok(it.server.counters.sessions.load(Ordering::Relaxed) > 0
+        || place.is_some_and(|place| pool.served(place) > 0 || pool.queued_at(place) > 0))
 }
 
 /// `del server`
