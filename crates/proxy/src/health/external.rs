@@ -15,15 +15,29 @@ use haproxy_cfg::model::server::Host;
 pub(super) use probe::command::ChildReaper;
 use sys::process::in_path;
 use sys::script::{Outcome, ScriptCommand};
+use tokio::sync::OwnedMutexGuard;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::subject::{Subject, put_off};
+use crate::state::lock;
 
 /// Where programs are searched for that have no path, unless `external-check path` says so.
 const PATH: &str = "/bin:/usr/bin";
 /// How long a command waits for the one from before a reload. That one may hang, and the reload have corrected it.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Waits for the server's last command. One that takes too long does not delay later ones too.
+async fn turn(subject: &Subject) -> OwnedMutexGuard<()> {
+    let command = &subject.server.checks.command;
+    loop {
+        let last = Arc::clone(&*lock(command));
+        if let Ok(turn) = timeout(PATIENCE, last.lock_owned()).await {
+            return turn;
+        }
+        *lock(command) = Arc::default();
+    }
+}
 
 /// Runs the command; its exit status is the verdict.
 pub(super) async fn run(
@@ -36,10 +50,10 @@ pub(super) async fn run(
     let program = in_path(command, OsStr::new(path.unwrap_or(PATH)));
     let command = prepared(ScriptCommand::new(program), subject, path);
     let owner = Arc::as_ptr(&subject.server).addr() as u64;
-    let (checks, reaper) = (Arc::clone(&subject.server.checks), Rc::clone(reaper));
+    let (turn, reaper) = (turn(subject).await, Rc::clone(reaper));
     // A task of its own, which no reload breaks off: a script that leaves its lock behind fails from then on.
     let running = spawn_local(async move {
-        let _turn = timeout(PATIENCE, checks.command.lock()).await;
+        let _turn = turn;
         probe::command::outcome(&command, within, owner, &reaper).await
     });
     let outcome = match running.await {

@@ -43,8 +43,8 @@ pub struct Record {
     pub(super) soon: Notify,
     /// Checks that were begun since the last one came to its end.
     pub(super) attempts: AtomicU32,
-    /// Held while its `external-check` runs.
-    pub(super) command: tokio::sync::Mutex<()>,
+    /// The inner lock is held while its `external-check` runs.
+    pub(super) command: Mutex<std::sync::Arc<tokio::sync::Mutex<()>>>,
     /// When the next check is due, so that a reload changes nothing of it.
     pub(super) next_check: Mutex<Option<Instant>>,
     /// Likewise, the next question to the agent.
