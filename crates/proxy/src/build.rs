@@ -52,12 +52,15 @@ impl World {
     /// The next state. `maxconn`: that of the process from then on, if it changes.
     pub(crate) fn next(&self, config: Config, cause: Cause, maxconn: Option<u32>) -> Self {
         let is_reload = cause == Cause::Reload;
-        let process = Arc::clone(&self.process);
+        let (config, process) = (Arc::new(config), Arc::clone(&self.process));
         let generation = self.generation + 1;
-        let next =
-            Self::build(Arc::new(config), process, Some(self), generation, is_reload, maxconn);
-        let variables = Arc::clone(&self.variables);
-        if cause == Cause::Order { Self { loaded: self.loaded, variables, ..next } } else { next }
+        let next = Self::build(config, process, Some(self), generation, is_reload, maxconn);
+        if cause != Cause::Order {
+            let _ = self.replaced.set(generation);
+            return next;
+        }
+        let (replaced, variables) = (Arc::clone(&self.replaced), Arc::clone(&self.variables));
+        Self { loaded: self.loaded, replaced, variables, ..next }
     }
 
     fn build(
@@ -135,6 +138,7 @@ impl World {
         Self {
             generation,
             loaded: generation,
+            replaced: Arc::default(),
             variables: Arc::default(),
             followers: followers(&proxies, before),
             caches: caches.collect(),

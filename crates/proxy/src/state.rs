@@ -54,6 +54,8 @@ pub struct World {
     pub caches: HashMap<Arc<str>, Arc<Cache>>,
     /// Servers that track others: the places of their proxies, and their own.
     pub(crate) followers: Vec<(usize, usize)>,
+    /// The first generation of the next files, once they are loaded.
+    pub(crate) replaced: Arc<OnceLock<u64>>,
     /// Variables of scope `proc`. Orders keep them; after a reload only requests from before have the old ones.
     pub(crate) variables: Arc<Mutex<sample::variables::Variables>>,
     /// Of the whole process.

@@ -24,11 +24,10 @@ fn named(call: &Call<'_>) -> Option<Arc<Served>> {
 /// haproxy-ingress keeps one for that reason, and ends all sessions that it finds there.
 fn listed(call: &Call<'_>) -> Vec<Arc<Served>> {
     let mut all = call.world.process.clients.all();
-    if let Some(generation) = call.session.generation
+    if let Some(&generation) = call.session.replaced.get()
         && call.session.interactive
-        && generation < call.world.loaded
     {
-        all.retain(|served| served.is_older(generation + 1));
+        all.retain(|served| served.is_older(generation));
     }
     all
 }

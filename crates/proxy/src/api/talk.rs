@@ -2,7 +2,7 @@
 //! separated by `;`; payloads after `<<`; an empty line after each answer.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Level};
@@ -50,8 +50,8 @@ pub(super) struct Session {
     pub(super) experimental: bool,
     /// No empty line follows this answer, as in HAProxy.
     pub(super) bare: bool,
-    /// The number of the configuration that was in force when it connected.
-    pub(super) generation: Option<u64>,
+    /// The generation of the first reload since it connected.
+    pub(super) replaced: Arc<OnceLock<u64>>,
 }
 
 impl Session {
@@ -67,7 +67,7 @@ impl Session {
             severity: Severity::None,
             experimental: false,
             bare: false,
-            generation: None,
+            replaced: Arc::default(),
         }
     }
 }
@@ -121,8 +121,8 @@ pub(super) async fn talk(
     let timeout = proxy.world().config.global.api_timeout.unwrap_or(Duration::from_secs(10));
     let word = bind.severity.as_deref().unwrap_or_default();
     let severity = Severity::from_word(word).unwrap_or_default();
-    let generation = Some(proxy.world().generation);
-    let session = Session { severity, generation, ..Session::new(bind.level, timeout) };
+    let replaced = Arc::clone(&proxy.world().replaced);
+    let session = Session { severity, replaced, ..Session::new(bind.level, timeout) };
     match client {
         Client::Unix(mut stream) => {
             let mut input = Input::default();
