@@ -1,6 +1,7 @@
 //! Hosts of SRV records for which the name servers were silent. They are asked for outside the rounds until they have an
-//! address, so that they do not delay changes of the other records.
+//! address or are denied, so that they do not delay changes of the other records.
 
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,12 +12,12 @@ use tokio::time::{Instant, sleep_until};
 use super::lookup::Source;
 use super::{Order, Record, TARGETS_AT_ONCE, Trouble, addresses};
 
-/// For each host a task for each name server, which ends when that has given an address.
+/// For each host a task for each name server, which ends when that has given an address, or all have denied the host.
 #[derive(Default)]
 pub(super) struct Silent(HashMap<String, JoinSet<()>>);
 
 impl Silent {
-    /// Those that still have no address.
+    /// Those that still have no answer.
     pub(super) fn hosts(&mut self) -> HashSet<String> {
         self.0.retain(|_, questions| questions.try_join_next().is_none());
         self.0.keys().cloned().collect()
@@ -39,11 +40,19 @@ impl Silent {
                 continue;
             }
             let questions = self.0.entry(host.clone()).or_default();
-            for source in sources {
+            let undecided = Rc::new(RefCell::new((0..sources.len()).collect::<HashSet<usize>>()));
+            for (place, source) in sources.iter().enumerate() {
+                let undecided = Rc::clone(&undecided);
                 let (resolver, host) = (Rc::clone(&source.resolver), host.clone());
                 questions.spawn_local(async move {
                     let mut began = Instant::now();
-                    while addresses(&resolver, order, &host).await.is_err() {
+                    while let Err(why) = addresses(&resolver, order, &host).await {
+                        if why.is_denial() {
+                            undecided.borrow_mut().remove(&place);
+                        }
+                        if undecided.borrow().is_empty() {
+                            break;
+                        }
                         sleep_until(began + pause).await;
                         began = Instant::now();
                     }
