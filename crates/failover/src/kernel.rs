@@ -293,6 +293,9 @@ impl KernelState {
             return;
         }
         self.hops_changed = true;
+        if address.ip.is_ipv6() && !self.held.is_empty() && self.addresses.get(&address).is_none() {
+            self.disrupted.insert(Disrupted::Subnets);
+        }
         self.mark_seen(&address);
         self.addresses.insert(address.clone());
         self.note_order(&address);

@@ -3,9 +3,10 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
-use netlink::{Family, Link, LinkKind};
+use netlink::{Family, Link, LinkKind, Network};
 use vrrp::Time;
 
+use super::addresses::Addresses;
 use super::form::{Form, Key};
 use super::goals::Goal;
 use super::hops::Hops;
@@ -68,6 +69,31 @@ impl Piece {
             (Some(Form::Route(route)), [way]) if self.ours && route.family() == Family::V6 => *way,
             _ => None,
         }
+    }
+
+    /// Whether it is an IPv6 route that has to be requested again, because the subnet of its gateway is on another
+    /// interface now. While the subnet is nowhere the route stays: the kernel would choose a tunnel with a default route.
+    pub(super) fn follow_subnet(
+        &mut self,
+        links: &HashMap<u32, Link>,
+        addresses: &Addresses,
+    ) -> bool {
+        let Some(way) = self.ipv6_way().filter(|_| self.set) else { return false };
+        let Some(Form::Route(route)) = &self.form else { return false };
+        let Some(gateway) = route.hops.first().and_then(|hop| hop.gateway) else { return false };
+        let is_near = |it: &netlink::Address| {
+            Network::new(it.peer.unwrap_or(it.ip), it.prefix_len).contains(&gateway)
+        };
+        if addresses.of(way).any(is_near) {
+            return false;
+        }
+        let Some(near) = addresses.all().find(|&it| is_near(it)) else { return false };
+        // Such a tunnel never stops working. A VMAC is no reason to leave a way that works.
+        if links.get(&near.ifindex).is_some_and(|it| it.kind != LinkKind::Macvlan) {
+            self.former_way = Some(way);
+            self.chosen.clear();
+        }
+        true
     }
 
     /// Whether it is an IPv6 route of ours for which the kernel has chosen a VMAC. Unlike one of IPv4 it stays there when

@@ -52,8 +52,8 @@ pub(super) enum Disrupted {
     /// another one, and such routes are left alone: the kernel answers no request while it removes interfaces, and no
     /// advert would leave meanwhile.
     Bare(u32),
-    /// An interface has lost an IPv6 address. Its routes stay, also if their gateways are elsewhere now.
-    Subnet(u32),
+    /// An IPv6 address has come or gone. Routes stay on their interfaces, also if their gateways are elsewhere now.
+    Subnets,
     /// The last copy of this address was removed.
     Source(IpAddr),
     /// Events were lost: rules may be missing too.
@@ -237,7 +237,7 @@ impl KernelState {
         if ip.is_ipv4() {
             self.disrupted.insert(Disrupted::Interface(ifindex));
         } else if !is_link_local(&ip) {
-            self.disrupted.insert(Disrupted::Subnet(ifindex));
+            self.disrupted.insert(Disrupted::Subnets);
         }
     }
 
@@ -314,9 +314,8 @@ impl KernelState {
                     piece.lost_source |= lost_source(route).is_some_and(|ip| ip.is_ipv6());
                 }
                 let may_be_stranded = lost_ipv6 && piece.may_stay_on_vmac(&self.links)
-                    || piece
-                        .ipv6_way()
-                        .is_some_and(|it| disrupted.contains(&Disrupted::Subnet(it)));
+                    || disrupted.contains(&Disrupted::Subnets)
+                        && piece.follow_subnet(&self.links, &self.addresses);
                 if piece.set && (may_be_stranded || piece.form.as_ref().is_some_and(may_be_gone)) {
                     doubtful.push((owner, index));
                 }

@@ -13,6 +13,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
     ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
+    ("an_ipv6_route_does_not_stay_in_a_tunnel", tunnel),
     ("that_of_the_machines_subnet_comes_back_before_that_of_a_vmac", parent_first),
     ("a_static_one_leaves_the_vmac_of_a_backup", stranded),
     ("one_of_a_script_comes_back_while_the_direct_cable_is_dead", dead_cable),
@@ -169,6 +170,20 @@ fn moved_subnet(stage: &mut Stage) {
     for (from, to) in [("wan1", "wan2"), ("wan2", "wan1")] {
         stage.reload(&config.replace("wan1", to));
         wait_routes(stage, |routes| routes.contains(to) && !routes.contains(from));
+    }
+}
+
+/// A default route without a gateway leads to every gateway.
+fn tunnel(stage: &mut Stage) {
+    let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done; \
+                ip -6 route add default dev wan2";
+    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.start(&with("virtual_routes {\n 2001:db8:5::/64 via 2001:db8:4::9\n}"));
+    wait_routes(stage, |routes| routes.contains("wan2"));
+    for verb in ["add", "del", "add"] {
+        let line = format!("ip address {verb} 2001:db8:4::1/64 dev wan1 nodad && sleep 0.2");
+        stage.lab.node(1).feed(&["sh", "-c", &line], "").expect("a shell");
+        wait_routes(stage, |routes| routes.contains("wan1") && !routes.contains("wan2"));
     }
 }
 
