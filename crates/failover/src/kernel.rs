@@ -299,7 +299,7 @@ impl KernelState {
         self.mark_seen(&address);
         self.addresses.insert(address.clone());
         self.note_order(&address);
-        self.let_the_parent_first(&address);
+        self.let_the_parent_first(&address, now);
     }
 
     /// A route was added: failed requests may succeed now.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use netlink::{AddressFlags, Link, LinkKind};
+use vrrp::Time;
 
 use super::form::{Form, Key};
 use super::{KernelState, Owner};
@@ -44,10 +45,11 @@ impl KernelState {
 
     /// An address has arrived. If that brings the route of its subnet back, those of VMACs have to go behind it:
     /// `arp_filter` lets the interface answer for the machine's address only while its route is the first.
-    pub(super) fn let_the_parent_first(&mut self, address: &netlink::Address) {
+    pub(super) fn let_the_parent_first(&mut self, address: &netlink::Address, now: Time) {
         if subnet(address).is_some_and(|it| self.left_to_vmacs.remove(&it)) {
             let above = self.on_vmacs_above(address);
             self.lost.extend(above.iter().map(|&((owner, _), ip)| (owner, ip)));
+            self.keep_untracked_routes(|source| above.iter().any(|&(_, ip)| ip == source), now);
             self.add_anew(above.into_iter().map(|(place, _)| place).collect());
         }
     }

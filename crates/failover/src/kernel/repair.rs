@@ -324,6 +324,20 @@ impl KernelState {
         self.request_again(doubtful, now);
     }
 
+    /// We are about to set addresses anew. The kernel removes the routes that have them as source, and may notify that:
+    /// those with `no_track` must not be given up for it.
+    pub(super) fn keep_untracked_routes(&mut self, is_leaving: impl Fn(IpAddr) -> bool, now: Time) {
+        for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
+            for (index, piece) in slot.pieces.iter_mut().enumerate() {
+                let Some(Form::Route(route)) = &piece.form else { continue };
+                if piece.set && !piece.tracked && route.prefsrc.is_some_and(&is_leaving) {
+                    piece.set = false;
+                    self.goals.put_off(Goal::Present(owner, index), now, BREATH);
+                }
+            }
+        }
+    }
+
     /// Requests the routes with `no_track` again that others have removed, as a reload of Keepalived does.
     pub(crate) fn restore_untracked_routes(&mut self, now: Time) {
         let mut removed = Vec::new();

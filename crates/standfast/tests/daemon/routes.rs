@@ -199,11 +199,13 @@ fn parent_first(stage: &mut Stage) {
     };
     let add = "ip address add 203.0.113.1/24 dev eth0";
     shell(stage, add);
-    stage.launch(&with("use_vmac").replace("198.51.100.100/24", "203.0.113.100/24"), &[]);
+    let lines = "use_vmac\nvirtual_routes {\n 203.0.113.200 dev lo src 203.0.113.100 no_track\n}";
+    stage.launch(&with(lines).replace("198.51.100.100/24", "203.0.113.100/24"), &[]);
     wait_order(stage);
     shell(stage, "ip address del 203.0.113.1/24 dev eth0");
     shell(stage, add);
     wait_order(stage);
+    wait_routes(stage, |routes| routes.contains("203.0.113.200"));
 }
 
 /// The VMAC is the best way to the gateway while it has its address.
