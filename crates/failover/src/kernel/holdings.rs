@@ -292,7 +292,7 @@ impl KernelState {
                     self.addresses.get(a).is_some() && self.must_go(form, &slot.holding)
                 }
                 // Deleting a missing route or rule only costs a refused request.
-                Form::Route(..) | Form::Rule(_) => self.is_ours(form),
+                Form::Route(..) | Form::Rule(_) => self.must_go(form, &slot.holding),
             };
             if left && self.places_of(form).next().is_none() {
                 found.push((piece.text.clone(), form.clone()));

@@ -59,9 +59,11 @@ impl KernelState {
 
     /// Whether an existing object is to go when its owner does not hold it: what we have added, and a virtual
     /// address, whoever has added it (a daemon that was killed, an administrator in need). With it a BACKUP
-    /// would answer for the MASTER.
+    /// would answer for the MASTER. Also a virtual route with a private protocol number.
     pub(super) fn must_go(&self, form: &Form, holding: &Holding) -> bool {
-        let Form::Address(address) = form else { return self.is_ours(form) };
+        let Form::Address(address) = form else {
+            return self.is_ours(form) || (!holding.of_the_machine && has_private_protocol(form));
+        };
         let is_there = self.addresses.get(address).is_some();
         self.is_ours(form)
             || (is_there && !holding.of_the_machine && !self.is_by_mistake(address, holding))
@@ -112,6 +114,12 @@ impl KernelState {
             self.unmarked_changed = true;
         }
     }
+}
+
+/// Whether it is a route with a number that network managers and routing daemons (Babel, FRR) do not use. One with
+/// `static` or `boot` may be the machine's.
+fn has_private_protocol(form: &Form) -> bool {
+    matches!(form, Form::Route(route) if !matches!(route.protocol, 0..=18 | 42 | 186..=198))
 }
 
 pub(super) fn has_our_protocol(form: &Form) -> bool {

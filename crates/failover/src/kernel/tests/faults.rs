@@ -230,6 +230,23 @@ fn a_virtual_address_of_somebody_else_goes_with_the_state() {
     }
 }
 
+/// The state store has gone with a daemon that was killed.
+#[test]
+fn a_leftover_route_is_known_by_a_private_protocol() {
+    for (protocol, left) in [(77, 0), (4, 1)] {
+        let lines = format!("virtual_routes {{\n 203.0.113.0/24 dev eth0 protocol {protocol}\n}}");
+        let mut killed = Bench::new();
+        killed.state.define(A, holding(&lines));
+        killed.state.hold(A);
+        killed.settle(at(1));
+        let mut bench = Bench::with(killed.look());
+        bench.state.define(A, holding(&lines));
+        bench.state.sweep(A);
+        bench.pursue(at(2));
+        assert_eq!(bench.look().routes().unwrap().len(), left);
+    }
+}
+
 /// As after a start with the new priority, only the first address of the interface stays.
 #[test]
 fn a_router_that_is_the_owner_no_more_gives_its_address_up() {
