@@ -137,7 +137,7 @@ impl Context<'_> {
             .as_deref()
             .is_some_and(|it| it == "OK" || (is_caseless && it.eq_ignore_ascii_case("OK")))
         {
-            Language::Conflict
+            Language::MatchesStatusLine
                 .warning("the `regex` also matches the status line `200 OK`")
                 .at(block.keyword.span, "it is found whatever this page says")
                 .help("write more of the page, or check its `digest`")

@@ -61,5 +61,7 @@ findings::family! {
             "The line does not have the shape that lines of this block have. It is ignored.";
         AssignedPriority = "SF0329" "rule-without-priority":
             "A rule without priority gets one, counting down from 16384. Write the priority: the order of rules decides what they do.";
+        MatchesStatusLine = "SF0330" "regex-matches-status-line":
+            "A regex that is not found in the page is also looked for in the status line and the headers. This one is found in 200 OK, so the check does not depend on what the page says.";
     }
 }

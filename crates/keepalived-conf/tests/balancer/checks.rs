@@ -235,7 +235,8 @@ fn an_expression_that_matches_the_status_line_is_named() {
              HTTP_GET {{\n url {{\n path /\n regex {regex}\n }}\n }}\n }}\n }}\n"
         );
         let said = read(&text).diagnostics;
-        let named = said.iter().filter(|it| matches!(it.code, Code::Language(Language::Conflict)));
+        let named =
+            said.iter().filter(|it| matches!(it.code, Code::Language(Language::MatchesStatusLine)));
         assert_eq!(named.count(), findings, "{regex}");
     }
 }
