@@ -11,7 +11,7 @@ use haproxy_cfg::model::bind::{Endpoint, Level};
 use haproxy_cfg::model::server::Host;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::command::{Answer, Call};
+use super::command::{Answer, Call, DENIED};
 use super::talk::write;
 use crate::build::{first_port, is_service};
 use crate::listen::address;
@@ -149,6 +149,11 @@ pub(super) fn environment(call: &mut Call<'_>) -> Answer {
     }
 }
 
+/// Whether a word of `show events` has this flag: they may stand together, as in `-nw`.
+pub(super) fn has_flag(word: &str, flag: char) -> bool {
+    word.starts_with('-') && word.contains(flag)
+}
+
 /// `show events`: rings that logs go to.
 pub(super) fn events(call: &mut Call<'_>) -> Answer {
     match call.word(0) {
@@ -159,9 +164,11 @@ pub(super) fn events(call: &mut Call<'_>) -> Answer {
                 .iter()
                 .fold(head, |out, name| out + &format!("    {name:<10} : type=buffer\n")))
         }
+        // Lines have addresses of clients, queries and captured fields.
+        _ if call.session.level < Level::Operator => Err(DENIED.to_owned()),
         name => match call.world.logger().ring(name, 0) {
             // `-n`: what is there already is not wanted.
-            Some(_) if call.words.iter().any(|word| word == "-n") => Ok(String::new()),
+            Some(_) if call.words.iter().any(|word| has_flag(word, 'n')) => Ok(String::new()),
             Some((lines, _)) => Ok(String::from_utf8_lossy(&lines).into_owned()),
             None => Err("No such event sink\n".to_owned()),
         },
@@ -176,7 +183,7 @@ pub(super) async fn follow<S: AsyncRead + AsyncWrite + Unpin>(
     timeout: Duration,
 ) -> io::Result<()> {
     let Some(name) = words.get(2) else { return Ok(()) };
-    let old = words.iter().any(|word| word == "-n");
+    let old = words.iter().any(|word| has_flag(word, 'n'));
     let mut next = if old { logger.ring(name, usize::MAX).map_or(0, |(_, next)| next) } else { 0 };
     loop {
         let news = logger.ring_news().notified();

@@ -178,7 +178,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             // Who follows a ring or waits is not to keep a configuration alive that a reload replaces meanwhile.
             let mut answer = match words.as_slice() {
                 [] if session.interactive => String::new(),
-                words if follows(one) => {
+                words if follows(one) && session.level >= Level::Operator => {
                     awaited = None;
                     let process = Arc::clone(&proxy.world().process);
                     show::follow(stream, &process.logger, words, session.timeout).await?;
@@ -258,7 +258,7 @@ pub fn follows(command: &str) -> bool {
     let mut words = command.split_ascii_whitespace();
     words.next() == Some("show")
         && words.next() == Some("events")
-        && words.skip(1).any(|word| word == "-w")
+        && words.skip(1).any(|word| show::has_flag(word, 'w'))
 }
 
 /// Sends an answer to a client who may read slowly, but reads.
