@@ -1,5 +1,8 @@
 //! `log` lines.
 
+use sample::Mention;
+use sample::inputs::USUAL_RING;
+
 use crate::address::{self, Host, Port};
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
@@ -31,6 +34,19 @@ impl Choice for LineFormat {
         ("iso", Self::Iso),
         ("raw", Self::Raw),
     ];
+}
+
+/// Adds the ring that needs no section.
+pub(crate) fn add_usual_ring(rings: &mut Vec<Ring>) {
+    if rings.iter().all(|ring| ring.name != USUAL_RING) {
+        rings.push(Ring {
+            name: USUAL_RING.to_owned(),
+            size: 1 << 20,
+            format: Some(LineFormat::Timed),
+            length: usize::MAX,
+            servers: Vec::new(),
+        });
+    }
 }
 
 /// Gives targets what the `ring` that they name says.
@@ -68,7 +84,12 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
     let sink = match word.text.split_once('@') {
         _ if word.text == "stdout" => Sink::Descriptor(1),
         _ if word.text == "stderr" => Sink::Descriptor(2),
-        Some(("ring", name)) => Sink::Ring(name.to_owned()),
+        Some(("ring", name)) => {
+            if !context.is_disabled {
+                context.mentions.push((word.place, Mention::Ring(name.into())));
+            }
+            Sink::Ring(name.to_owned())
+        }
         Some(("tcp" | "tcp4" | "tcp6", address)) => Sink::Tcp(
             address::socket(address, Some(514), context.environment).map_err(wrong)?,
             false,

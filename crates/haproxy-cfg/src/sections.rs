@@ -108,6 +108,7 @@ pub(crate) fn configuration(
             drafts.push(Box::new(draft));
         }
     }
+    crate::log::add_usual_ring(&mut config.rings);
     crate::log::settle(&mut config.global.logs, &config.rings);
     for forward in &mut config.forwards {
         crate::log::settle(&mut forward.targets, &config.rings);

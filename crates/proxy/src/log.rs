@@ -14,11 +14,11 @@ mod stream;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::fmt::Write as _;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
-use haproxy_cfg::model::log::{Logging, Sink, Target};
+use haproxy_cfg::model::log::{LineFormat, Logging, Sink, Target};
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::ClientTls;
 use haproxy_cfg::model::{Config, Global, Proxy};
@@ -55,6 +55,8 @@ pub struct Logger(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
+    /// That of `standfast try` never is.
+    is_configured: AtomicBool,
     /// Lines that could not be sent.
     dropped: Arc<AtomicU64>,
     identity: RwLock<Identity>,
@@ -81,6 +83,7 @@ impl Logger {
     /// Takes over `log-tag`, `log-send-hostname` and the sizes of rings, and opens all targets, which
     /// may be out of reach after `chroot`. Call it at the start and after each reload.
     pub fn configure(&self, config: &Config) {
+        self.0.is_configured.store(true, Ordering::Relaxed);
         let Global { log_tag, log_host, .. } = &config.global;
         *self.0.identity.write().unwrap_or_else(PoisonError::into_inner) =
             Identity::new(log_tag.clone(), log_host.clone());
@@ -192,6 +195,25 @@ impl Logger {
     pub fn process_event(&self, global: &Global, level: u8, text: &str) {
         let logging = Logging { targets: global.logs.clone(), ..Logging::default() };
         self.event(&logging, level, text);
+    }
+
+    /// Writes a line of the converter `debug`. Its header names neither host nor process.
+    pub(crate) fn debug(&self, config: &Config, name: &str, text: &[u8]) {
+        if !self.0.is_configured.load(Ordering::Relaxed) {
+            return;
+        }
+        let sink = match name {
+            "stdout" => Sink::Descriptor(1),
+            "stderr" => Sink::Descriptor(2),
+            _ => Sink::Ring(name.to_owned()),
+        };
+        let ring = config.rings.iter().find(|ring| ring.name == name);
+        let format = ring.and_then(|ring| ring.format).unwrap_or(LineFormat::Raw);
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let mut line = message::Message::unparsed(text).write(format, 0, now);
+        line.truncate(ring.map_or(usize::MAX, |ring| ring.length));
+        line.push(b'\n');
+        self.send(&sink, &line);
     }
 
     /// Waits until everything is sent, but not for long: for the end of the process.

@@ -120,8 +120,8 @@ impl Proxy {
         let world = Arc::new(World::new(Arc::clone(&config), Arc::clone(&process), None, 1));
         restore::restore(&world, options.states.as_deref());
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
-        world.configure_process();
         process.logger.configure(&config);
+        world.configure_process();
         process.logger.use_backends(&world);
         afresh::replace_lost(&world, options.states.as_deref());
         if !options.quiet {

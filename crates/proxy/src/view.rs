@@ -297,6 +297,10 @@ impl inputs::World for World {
         crate::script::look(self, call, inputs)
     }
 
+    fn debug(&self, sink: &str, line: &[u8]) {
+        self.logger().debug(&self.config, sink, line);
+    }
+
     fn utc_offset(&self, at: SystemTime) -> i32 {
         let seconds = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         sys::logging::Local::of(seconds).offset * 60

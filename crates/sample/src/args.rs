@@ -36,6 +36,8 @@ pub(crate) enum Kind {
     Proxy,
     /// `backend/server`, or a server of the current proxy.
     Server,
+    /// `stdout`, `stderr` or a ring.
+    Sink,
     /// A `userlist`.
     Users,
     /// A regular expression. The flags stand in the third argument.
@@ -72,7 +74,7 @@ pub(crate) enum Arg {
     Keys(PublicKeys),
     Int(i64),
     Variable(Name),
-    /// The name of a proxy or a table.
+    /// The name of a proxy, a table or a sink.
     Name(Arc<str>),
     /// A server, with its backend before it.
     Server(Arc<str>, Arc<str>),

@@ -58,6 +58,8 @@ pub enum Mention {
     Backend(Arc<str>),
     /// A server, with its backend before it.
     Server(Arc<str>, Arc<str>),
+    /// A ring.
+    Ring(Arc<str>),
     /// A fetch that never finds anything here.
     Idle(Arc<str>),
     /// A criterion whose method HAProxy forgets, since a converter follows: `path_beg,lower`.

@@ -19,6 +19,9 @@ use crate::record::{Record, UniqueId};
 use crate::value::Value;
 use crate::variables::{Name, Room, Variables};
 
+/// The ring that is always there. The converter `debug` writes to it unless it names another place.
+pub const USUAL_RING: &str = "buf0";
+
 /// Everything that an expression can look at. Parts that are not there yet, or not any more, are
 /// `None`.
 #[derive(Clone, Copy)]
@@ -417,6 +420,8 @@ pub trait World {
     fn script(&self, _call: Call<'_>, _scene: &Inputs<'_>) -> Option<Value<'static>> {
         None
     }
+    /// Writes a line of the converter `debug` to `stdout`, `stderr` or a ring.
+    fn debug(&self, _sink: &str, _line: &[u8]) {}
     /// Document root and index of the application that a proxy uses.
     fn application(&self, _proxy: &str) -> Option<[Arc<str>; 2]> {
         None

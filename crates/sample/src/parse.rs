@@ -234,9 +234,12 @@ impl Compiler<'_> {
                 Some(Arg::Variable(name)) => {
                     self.variables.insert(name.clone());
                 }
+                Some(Arg::Name(name))
+                    if *kind == Kind::Sink && matches!(&**name, "stdout" | "stderr") => {}
                 // Rules of `defaults` mean the proxy that runs them.
                 Some(Arg::Name(name)) if !name.is_empty() => self.mentions.push(match kind {
                     Kind::Proxy => Mention::Proxy(Arc::clone(name)),
+                    Kind::Sink => Mention::Ring(Arc::clone(name)),
                     _ => Mention::Table(Arc::clone(name)),
                 }),
                 Some(Arg::Server(backend, server)) => {
@@ -287,7 +290,7 @@ impl Compiler<'_> {
                     Arg::Text(secret.into())
                 }
             },
-            Kind::Table | Kind::OtherTable | Kind::Proxy => Arg::Name(text.into()),
+            Kind::Table | Kind::OtherTable | Kind::Proxy | Kind::Sink => Arg::Name(text.into()),
             Kind::Server => {
                 let (backend, server): (_, Arc<str>) = match text.split_once('/') {
                     Some((backend, server)) => (backend.into(), server.into()),

@@ -58,6 +58,15 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 context.findings.push(finding.at(place, ""));
                 continue;
             }
+            Mention::Ring(name) => {
+                if config.rings.iter().all(|it| it.name.as_str() != &**name) {
+                    // HAProxy does not start, but its `-c` lets the file pass.
+                    let message = format!("unknown ring named '{name}': its lines stay in memory");
+                    let finding = Finding::warning(Consistency::Undefined, message);
+                    context.findings.push(finding.class(HaproxyLevel::Notice).at(place, ""));
+                }
+                continue;
+            }
             // Proxies that are made of its `defaults` have told it.
             Mention::UnknownGroup(_) => continue,
             Mention::Table(name) => (has(name), format!("table '{name}'")),

@@ -469,8 +469,35 @@ pub(super) static ROWS: &[Row] = &[
         is_occasion(args, inputs)?.then_some(value)
     })
     .args(1, &[Kind::Word(OCCASIONS), Kind::Acl]),
-    Row::new(&["debug"], None, None, |value, _, _| Some(value)).args(0, &[Kind::Text, Kind::Text]),
+    Row::new(&["debug"], None, None, |value, args, inputs| {
+        let sink = match args.name(1) {
+            "" => crate::inputs::USUAL_RING,
+            name => name,
+        };
+        inputs.world.debug(sink, &debug_line(args.text(0), &value));
+        Some(value)
+    })
+    .args(0, &[Kind::Text, Kind::Sink]),
 ];
+
+/// What `debug` writes. As in HAProxy a zero ends the value, and a dot stands for what cannot be printed.
+fn debug_line(prefix: &[u8], value: &Value<'_>) -> Vec<u8> {
+    let kind = match value {
+        Value::Bool(_) => "bool",
+        Value::Int(_) => "sint",
+        Value::Address(IpAddr::V4(_)) => "ipv4",
+        Value::Address(IpAddr::V6(_)) => "ipv6",
+        Value::Text(_) => "str",
+        Value::Binary(_) => "bin",
+        Value::Method(_) => "meth",
+    };
+    let parts: [&[u8]; 5] = [b"[debug] ", prefix, b": type=", kind.as_bytes(), b" <"];
+    let mut line = parts.concat();
+    let printable = |byte: u8| if matches!(byte, b' '..=b'~') { byte } else { b'.' };
+    line.extend(value.bytes().iter().copied().take_while(|byte| *byte != 0).map(printable));
+    line.push(b'>');
+    line
+}
 
 /// `backend/server`, or a server of the request's backend.
 fn server_named(name: &[u8], inputs: &Inputs<'_>) -> Option<ServerStatus> {
