@@ -416,11 +416,8 @@ fn act<'a>(
                     _ => return None,
                 },
             };
-            if *when != Conditions::default() {
-                let old = received.inputs(txn).variable(name);
-                if !when.hold(name, old.as_ref(), &value) {
-                    return None;
-                }
+            if *when != Conditions::default() && !received.inputs(txn).admits(when, name, &value) {
+                return None;
             }
             set_variable(txn, name, Some(value));
         }

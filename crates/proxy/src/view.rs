@@ -69,8 +69,7 @@ impl World {
                 }
             });
             let mut all = lock(&self.variables);
-            let old = all.get(name);
-            if let Some(value) = value.filter(|new| when.hold(name, old, new)) {
+            if let Some(value) = value.filter(|new| when.admit(&mut all, name, new)) {
                 all.set(name, value);
             }
         }

@@ -6,7 +6,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use balance::Time;
@@ -17,7 +17,7 @@ use http::Head;
 use crate::handshake::ClientHello;
 use crate::record::{Record, UniqueId};
 use crate::value::Value;
-use crate::variables::{Name, Room, Variables};
+use crate::variables::{Conditions, Name, Room, Scope, Variables};
 
 /// The ring that is always there. The converter `debug` writes to it unless it names another place.
 pub const USUAL_RING: &str = "buf0";
@@ -74,6 +74,16 @@ impl Inputs<'_> {
     /// The value of a variable.
     pub fn variable(&self, name: &Name) -> Option<Value<'static>> {
         crate::fetch::state::variable(self, name)
+    }
+
+    /// [`Conditions::admit`] for a variable of any scope.
+    pub fn admits(&self, when: &Conditions, name: &Name, new: &Value<'_>) -> bool {
+        if name.scope == Scope::Process {
+            let mut all =
+                self.world.process_variables().lock().unwrap_or_else(PoisonError::into_inner);
+            return when.admit(&mut all, name, new);
+        }
+        when.admit(&mut self.variables.borrow_mut(), name, new)
     }
 
     /// `unique-id`

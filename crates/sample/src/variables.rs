@@ -121,16 +121,18 @@ impl Conditions {
         Self(numbers.filter_map(|number| usize::try_from(number).ok()).collect())
     }
 
-    /// Whether a value may take the place of `old`.
-    pub fn hold(&self, name: &Name, old: Option<&Value<'_>>, new: &Value<'_>) -> bool {
+    /// Whether a variable may get this value. As in HAProxy it exists afterwards even if it may not, except with
+    /// `ifexists`.
+    pub fn admit(&self, all: &mut Variables, name: &Name, new: &Value<'_>) -> bool {
+        let old = all.get(name);
         let compared = match (old, new) {
             (Some(Value::Int(old)), Value::Int(new)) => Some(old.cmp(new)),
             _ => None,
         };
         let is_empty = matches!(new, Value::Text(it) | Value::Binary(it) if it.is_empty());
         // Variables of the process are there from the start.
-        let exists = old.is_some() || name.scope == Scope::Process;
-        self.0.iter().all(|condition| match condition {
+        let exists = name.scope == Scope::Process || all.list.iter().any(|(it, _)| it == name);
+        let holds = self.0.iter().all(|condition| match condition {
             0 => exists,
             1 => !exists,
             2 => is_empty,
@@ -139,14 +141,19 @@ impl Conditions {
             5 => old.is_none(),
             6 => compared.is_none_or(Ordering::is_gt),
             _ => compared.is_none_or(Ordering::is_lt),
-        })
+        });
+        if !holds && !exists && !self.0.contains(&0) {
+            all.list.push((name.clone(), None));
+        }
+        holds
     }
 }
 
 /// Variables with their values. There are few: a list is faster than a table.
 #[derive(Clone, Debug, Default)]
 pub struct Variables {
-    list: Vec<(Name, Value<'static>)>,
+    /// `None`: it exists, but is not set.
+    list: Vec<(Name, Option<Value<'static>>)>,
     /// Of a stream's copy: the variables of the session that were set or forgotten since it was made.
     changed: Option<Vec<Name>>,
 }
@@ -154,7 +161,7 @@ pub struct Variables {
 impl Variables {
     /// The value of a variable.
     pub fn get(&self, name: &Name) -> Option<&Value<'static>> {
-        self.list.iter().find(|(found, _)| found == name).map(|(_, value)| value)
+        self.list.iter().find(|(found, _)| found == name).and_then(|(_, value)| value.as_ref())
     }
 
     /// There is none.
@@ -164,15 +171,15 @@ impl Variables {
 
     /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = (&Name, &Value<'static>)> {
-        self.list.iter().map(|(name, value)| (name, value))
+        self.list.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)))
     }
 
     /// Sets a variable.
     pub fn set(&mut self, name: &Name, value: Value<'static>) {
         self.note(name);
         match self.list.iter_mut().find(|(found, _)| found == name) {
-            Some((_, old)) => *old = value,
-            None => self.list.push((name.clone(), value)),
+            Some((_, old)) => *old = Some(value),
+            None => self.list.push((name.clone(), Some(value))),
         }
     }
 
@@ -187,7 +194,7 @@ impl Variables {
             Scope::Transaction => 2,
             Scope::Request | Scope::Response => 3,
         };
-        let others = self.list.iter().filter(|(other, _)| other != name);
+        let others = self.iter().filter(|(other, _)| *other != name);
         let all = others.map(|(other, value)| (other.scope, size(value)));
         let all: Vec<_> = all.chain([(name.scope, size(value))]).collect();
         let used = |least: u8| {

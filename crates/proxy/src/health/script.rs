@@ -127,8 +127,7 @@ impl Run<'_> {
                     Set::Expression(expression) => self.eval(expression),
                 };
                 let holds = |new: &Value<'_>| {
-                    let old = self.txn.inputs(self.payload(), self.body()).variable(name);
-                    when.hold(name, old.as_ref(), new)
+                    self.txn.inputs(self.payload(), self.body()).admits(when, name, new)
                 };
                 if let Some(value) = value.filter(holds) {
                     set_variable(&mut self.txn, name, Some(value));

@@ -431,10 +431,8 @@ pub(super) static ROWS: &[Row] = &[
     // Variables, and the state of the process.
     Row::new(&["set-var"], None, None, |value, args, inputs| {
         let name = args.variable(0)?;
-        let old = variable(inputs, name);
         let numbers = (1..args.len()).filter_map(|at| args.int(at));
-        let allowed = Conditions::of(numbers).hold(name, old.as_ref(), &value);
-        if allowed {
+        if inputs.admits(&Conditions::of(numbers), name, &value) {
             set_variable(inputs, name, Some(value.clone().into_owned()));
         }
         Some(value)
