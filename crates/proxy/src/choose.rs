@@ -37,8 +37,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct Attempts {
     /// So often.
     pub left: u32,
-    /// When the first began.
-    began: Millis,
+    /// When the wait for a server began.
+    pub began: Millis,
     /// The server that failed last; `true`: another one is to be asked.
     last: Option<(Seat, bool)>,
     /// The next one is counted as a retry already.

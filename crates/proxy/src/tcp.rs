@@ -66,7 +66,13 @@ impl Session {
     async fn stream(&mut self, up: &mut Flow, down: &mut Flow) -> Result<bool, End> {
         let Some(back) = self.decide_stream().await? else { return Ok(true) };
         let _session = Counted::begin(&back.back);
-        let (mut link, _slot) = self.reach(&back, &mut self.attempts(&back), Framing::None).await?;
+        let (mut link, _slot) = {
+            let mut attempts = self.attempts(&back);
+            // A stream has no `%TR`: as in HAProxy, the time that its rules took is part of `%Tw`.
+            let ready = self.txn.accepted + self.txn.record.handshake.max(0) as Millis;
+            attempts.began = attempts.began.min(ready);
+            self.reach(&back, &mut attempts, Framing::None).await?
+        };
         self.remember(self.stick_keys(&back, None));
         self.txn.turn_to_response();
         if self.txn.front.config.options.log_early {
