@@ -34,6 +34,9 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
                 for part in split(&word.text) {
                     let store = store(&word.with_text(part), &mut args.warnings)
                         .map_err(|message| bad(word, format!("stick-table: {message}")))?;
+                    if matches!(store.data, Data::GlitchCount | Data::GlitchRate) {
+                        context.not_acted_on(&format!("store {part}"), word.place);
+                    }
                     if settings.store.iter().any(|known| known.data == store.data) {
                         let message =
                             format!("stick-table: store option '{part}' already enabled, ignored");

@@ -134,3 +134,19 @@ fn what_haproxy_knows_works_or_has_a_reason() {
     let missing: Vec<String> = missing.into_iter().collect();
     assert!(missing.is_empty(), "neither there nor explained: {}", missing.join(", "));
 }
+
+#[test]
+fn the_start_names_what_has_no_effect() {
+    for (line, told) in [
+        ("http-request deny if { fc_glitches gt 9 }", "'fc_glitches (it is always 0)'"),
+        ("stick-table type ip size 9 store glitch_rate(1m)", "'store glitch_rate(1m)'"),
+        ("http-request set-nice 9", "'set-nice'"),
+        ("log ring@gone local0", "unknown ring named 'gone'"),
+        ("http-request set-var(txn.a) src,debug(a,gone)", "unknown ring named 'gone'"),
+    ] {
+        let text = format!("frontend f\n mode http\n bind :80\n {line}\n");
+        let here = haproxy_cfg::Memory::new().with("/cfg", text);
+        let loaded = haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here);
+        assert!(loaded.config.is_some() && loaded.lines(1).contains(told), "{line}");
+    }
+}

@@ -62,6 +62,8 @@ pub enum Mention {
     Ring(Arc<str>),
     /// A fetch that never finds anything here.
     Idle(Arc<str>),
+    /// A fetch of something that is not counted here.
+    Uncounted(Arc<str>),
     /// A criterion whose method HAProxy forgets, since a converter follows: `path_beg,lower`.
     ForgottenMethod(Arc<str>),
     /// A criterion that needs patterns, with nothing behind it.

@@ -99,6 +99,9 @@ impl Compiler<'_> {
             }
             self.mentions.push(Mention::Idle(name.into()));
         }
+        if matches!(name, "fc_glitches" | "bc_glitches") {
+            self.mentions.push(Mention::Uncounted(name.into()));
+        }
         let (kinds, required) = source.wants();
         let what = format!("fetch method '{name}'");
         let (mut args, mut end) = self.args(text, name.len(), kinds, required, &what)?;

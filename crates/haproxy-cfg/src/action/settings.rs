@@ -63,8 +63,9 @@ pub(super) static ROWS: &[Row] = &[
         set(retries, |it, number| it.retries = number.try_into().ok())
     }),
     // There is no scheduler whose order it could change.
-    action!("set-nice", "<-1024..1024>", COUNTING & !(CONNECTION | SESSION), |_, args| {
+    action!("set-nice", "<-1024..1024>", COUNTING & !(CONNECTION | SESSION), |context, args| {
         args.number(i32::MIN..=i32::MAX)?;
+        context.not_acted_on("set-nice", args.place);
         edit(|_| Ok(()))
     }),
     action!("set-priority-class", EXPRESSION, REQUEST | CONTENT, |context, args| {

@@ -37,6 +37,10 @@ pub(super) fn check(context: &mut Context<'_>, config: &Config) {
                 context.not_acted_on(&format!("{name} (it finds nothing)"), place);
                 continue;
             }
+            Mention::Uncounted(name) => {
+                context.not_acted_on(&format!("{name} (it is always 0)"), place);
+                continue;
+            }
             Mention::ForgottenMethod(criterion) => {
                 let message = format!(
                     "'{criterion}' matches as its name says; behind a converter HAProxy compares \
