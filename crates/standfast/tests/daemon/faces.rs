@@ -21,6 +21,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("dump_files_of_an_instance", instance_dump),
     ("the_configuration_in_the_log", dump_conf),
     ("status_explain_events", questions),
+    ("the_name_of_another_socket_does_not_prevent_a_reload", odd_socket),
     ("handover_and_back", handover),
     ("a_handover_to_a_node_whose_check_fails_warns", doubtful_handover),
     ("a_handover_fails_if_a_member_of_the_group_has_no_successor", partial_handover),
@@ -371,6 +372,17 @@ fn doubtful_handover(stage: &mut Stage) {
         assert!(stage.lab.daemon(2).wait_exit(LIMIT).is_some());
         stage.wait_line_since("Entering MASTER STATE", since);
     }
+}
+
+fn odd_socket(stage: &mut Stage) {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::{SocketAddr, UnixListener};
+
+    stage.start(CONFIG);
+    let name = SocketAddr::from_abstract_name(b"\xff").expect("a name");
+    let _socket = stage.lab.node(1).run(move || UnixListener::bind_addr(&name)).expect("a socket");
+    let told = stage.run("standfast", &["reload", "--pid-file", "/run/keepalived.pid"]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
 }
 
 fn partial_handover(stage: &mut Stage) {
