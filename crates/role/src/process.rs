@@ -62,11 +62,14 @@ pub fn drop_capabilities(more: &[Capability], required: &[(Capability, &str)]) {
 
 /// The user and group `nobody` on every distribution.
 const NOBODY: u32 = 65534;
+/// A user id that Debian and systemd give to no account. With it as the real one, other processes of `nobody` cannot
+/// stop ours.
+const UNUSED: u32 = 65533;
 
 /// Becomes nobody, without capabilities. `who` is for messages.
 pub fn become_nobody(who: &str) {
     // A container may know root only: the capabilities are what counts then.
-    if let Err(error) = sys::users::become_ids(Some(NOBODY), Some(NOBODY)) {
+    if let Err(error) = sys::users::become_ids_apart(NOBODY, NOBODY, UNUSED) {
         log::debug!("{who} cannot run as nobody: {error}");
     }
     if let Err(error) = caps::keep_only(&[]) {

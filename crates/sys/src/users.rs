@@ -138,6 +138,22 @@ pub fn become_ids(uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
     Ok(())
 }
 
+/// As [`become_ids`], but root gets `real` as its real and saved user id. Access to files goes by `uid`; who may send
+/// signals to this process or change its limits goes by `real`.
+///
+/// # Errors
+/// Not permitted.
+pub fn become_ids_apart(uid: u32, gid: u32, real: u32) -> io::Result<()> {
+    become_ids(None, Some(gid))?;
+    let real = Uid::from_raw(real);
+    if Uid::effective().is_root() && nix::unistd::setresuid(real, Uid::from_raw(uid), real).is_ok()
+    {
+        return Ok(());
+    }
+    // A container may not have that id.
+    become_ids(Some(uid), None)
+}
+
 /// The host name, as printed by `uname -n`.
 pub fn host_name() -> String {
     nix::unistd::gethostname()

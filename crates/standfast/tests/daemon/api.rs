@@ -516,6 +516,7 @@ fn on_demand(stage: &mut Stage) {
     let first = console();
     let capabilities = std::fs::read_to_string(format!("/proc/{first}/status")).expect("it runs");
     assert!(capabilities.contains("CapPrm:\t0000000000000000"), "{capabilities}");
+    assert!(!capabilities.contains("Uid:\t65534"), "any process of nobody can stop it");
     // It dies, and the next client does not notice.
     send(first, Signal::SIGKILL);
     let second = console();
