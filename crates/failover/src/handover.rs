@@ -96,23 +96,33 @@ fn given_up(name: &str, when: &str) -> Reply {
 }
 
 /// What speaks against the successor. A BACKUP is silent, and an advert does not say why its priority is low. But
-/// where checks can move the addresses, a healthy node has more than this one would have with a failed check.
+/// where checks can move the addresses, a healthy node has more than this one would have with a failed check. And one
+/// that was heard before has not lost a weight since.
 fn doubt(router: &RouterSnapshot) -> Option<String> {
-    let theirs = i64::from(router.master.as_ref()?.priority?);
+    let master = router.master.as_ref()?;
+    let (theirs, highest) = (i64::from(master.priority?), i64::from(master.highest_priority));
     // A file's weight is a factor.
     let checks = router.terms.iter().filter(|term| term.kind != TrackKind::File);
     let weights = checks.filter_map(|it| it.weight.map(|by| if it.reverse { -by } else { by }));
     let gains: i64 = weights.clone().map(|weight| i64::from(weight.max(0))).sum();
+    let least = i64::from(weights.clone().map(i32::abs).min()?).max(1);
     let loss = i64::from(weights.map(i32::abs).max()?);
     let failed = (i64::from(router.base_priority) + gains - loss).clamp(1, 254);
-    (theirs < failed || theirs == 1).then(|| {
+    let reason = if theirs < failed || theirs == 1 {
         format!(
-            "\nwarning: its priority is {theirs}, and this node would have {failed} with a failed check: \
-             a check fails there, or the weights are too small to move the address\n\
-             run `standfast status` there; `standfast handover {} --undo` ends the handover",
-            router.name
+            "this node would have {failed} with a failed check: \
+             a check fails there, or the weights are too small to move the address"
         )
-    })
+    } else if highest - theirs >= least {
+        format!("was {highest} earlier: a check fails there, or its configuration has changed")
+    } else {
+        return None;
+    };
+    Some(format!(
+        "\nwarning: its priority is {theirs}, and {reason}\n\
+         run `standfast status` there; `standfast handover {} --undo` ends the handover",
+        router.name
+    ))
 }
 
 fn seconds(time: Duration) -> String {

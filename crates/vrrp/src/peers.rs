@@ -37,6 +37,9 @@ pub struct Peer {
     pub address: IpAddr,
     /// Priority of its last advert (0: resigned).
     pub priority: Option<u8>,
+    /// The highest priority of all its adverts; 0 if none was heard.
+    #[serde(default)]
+    pub highest_priority: u8,
     /// Interval of its last advert.
     pub interval: Option<Duration>,
     /// When its last advert was accepted or ignored because of its priority.
@@ -54,6 +57,7 @@ impl Peer {
         Self {
             address,
             priority: None,
+            highest_priority: 0,
             interval: None,
             last_heard: None,
             configured,
@@ -195,6 +199,7 @@ impl Peers {
         let Some(peer) = self.find_mut(address) else { return false };
         let first = peer.last_heard.is_none();
         peer.priority = Some(priority);
+        peer.highest_priority = peer.highest_priority.max(priority);
         peer.interval = Some(interval);
         peer.last_heard = Some(now);
         first

@@ -358,9 +358,16 @@ fn doubtful_handover(stage: &mut Stage) {
         format!("vrrp_script c {{\n script /bin/{check}\n user root\n weight -60\n}}\n")
             + &CONFIG.replace("priority 200", &tracks)
     };
-    stage.start(&config("200", "true"));
-    for (check, priority, warns) in [("false", 90, true), ("true", 150, false)] {
-        stage.start_second(&config("150", check));
+    let small = "vrrp_script d {\n script /bin/true\n user root\n weight -10\n}\n";
+    stage.start(&(small.to_owned() + &config("200", "true").replace("\n c\n", "\n c\n d\n")));
+    for (base, check, priority, warns) in [
+        ("150", "false", 90, true),
+        ("150", "true", 150, false),
+        ("190", "true", 190, false),
+        // High enough for a healthy node, but lower than before by more than the small weight.
+        ("170", "true", 170, true),
+    ] {
+        stage.start_second(&config(base, check));
         let result = stage.lab.daemon(2).wait_line("VRRP_Script(c)", Duration::ZERO, LIMIT);
         assert!(result.is_some());
         stage.wait_advert();
