@@ -84,8 +84,18 @@ impl Error {
 }
 
 /// What to do when the socket cannot be reached.
-fn unreachable(path: &std::path::Path, error: &io::Error) -> String {
-    let path = path.display();
+fn unreachable(socket: &std::path::Path, error: &io::Error) -> String {
+    let path = socket.display();
+    if error.kind() == io::ErrorKind::NotFound
+        && let Some(pid) = reload::owner_of(socket)
+    {
+        return format!(
+            "the daemon runs, but its socket {path} was deleted\n\
+             `kill -HUP {pid}` reloads the configuration and creates the socket again\n\
+             a proxy whose socket was deleted too needs a restart: without it, track_proxy fails \
+             after the daemon's next upgrade or restart"
+        );
+    }
     if error.kind() == io::ErrorKind::PermissionDenied {
         return format!(
             "only root and the members of api_group may ask the daemon ({path}): use sudo"

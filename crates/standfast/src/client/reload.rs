@@ -33,12 +33,9 @@ impl Target {
         let pid = match self {
             Self::Api(api) => return Ok(api),
             Self::Process(pid) => pid,
-            Self::PidFile(path) => std::fs::read_to_string(&path)
-                .ok()
-                .and_then(|text| text.trim().parse().ok())
-                .ok_or_else(|| {
-                    Error::Refused(format!("{}: no pid file of a daemon", path.display()))
-                })?,
+            Self::PidFile(path) => pid_in(&path).ok_or_else(|| {
+                Error::Refused(format!("{}: no pid file of a daemon", path.display()))
+            })?,
         };
         socket_of(pid).map(Api::at).ok_or_else(|| {
             Error::Refused(format!(
@@ -46,6 +43,16 @@ impl Target {
             ))
         })
     }
+}
+
+fn pid_in(file: &Path) -> Option<u32> {
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// The daemon of the usual pid file, if it has bound this path.
+pub(super) fn owner_of(socket: &Path) -> Option<u32> {
+    pid_in(Path::new("/run/keepalived.pid"))
+        .filter(|pid| socket_of(*pid).as_deref() == Some(socket))
 }
 
 /// The unix socket that a process listens on.

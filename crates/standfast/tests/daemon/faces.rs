@@ -22,6 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_configuration_in_the_log", dump_conf),
     ("status_explain_events", questions),
     ("the_name_of_another_socket_does_not_prevent_a_reload", odd_socket),
+    ("commands_name_the_remedy_for_a_deleted_socket", deleted_socket),
     ("handover_and_back", handover),
     ("a_handover_to_a_node_whose_check_fails_warns", doubtful_handover),
     ("a_handover_fails_if_a_member_of_the_group_has_no_successor", partial_handover),
@@ -390,6 +391,16 @@ fn odd_socket(stage: &mut Stage) {
     let _socket = stage.lab.node(1).run(move || UnixListener::bind_addr(&name)).expect("a socket");
     let told = stage.run("standfast", &["reload", "--pid-file", "/run/keepalived.pid"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
+}
+
+fn deleted_socket(stage: &mut Stage) {
+    stage.start(CONFIG);
+    stage.ask(&["status"]);
+    std::fs::remove_dir_all(stage.lab.node(1).outside("/run/standfast")).expect("it is there");
+    let told = text(&stage.run("standfast", &["status"]).stderr);
+    assert!(told.contains("was deleted") && told.contains("kill -HUP"), "{told}");
+    stage.reload(CONFIG);
+    assert!(wait_until(LIMIT, || stage.try_ask(&["status"])).is_some());
 }
 
 fn partial_handover(stage: &mut Stage) {
