@@ -36,6 +36,7 @@ impl Role {
                     self.plan.notices.clone(),
                     self.trackers.notices(),
                     self.kernel_notices(),
+                    self.sessions.notices(),
                 ]
                 .concat(),
                 held: &held,

@@ -82,6 +82,11 @@ impl Sessions {
         }
     }
 
+    /// What keeps sessions from working.
+    pub(crate) fn notices(&self) -> Vec<String> {
+        self.sockets.notices()
+    }
+
     /// When something is due.
     pub(crate) fn poll_timeout(&self) -> Option<vrrp::Time> {
         let timers =

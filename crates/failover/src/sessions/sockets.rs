@@ -1,7 +1,7 @@
 //! The ports of BFD: a receiving socket for each port and family that a session uses, and a sending
 //! one for each family.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -23,8 +23,8 @@ pub(super) struct Sockets {
     receivers: BTreeMap<u64, Receiver>,
     senders: [Option<Sender>; 2],
     batch: RecvBatch,
-    /// Ports that could not be opened, which was told.
-    refused: HashSet<u64>,
+    /// Ports that could not be opened, which was told, and why.
+    refused: BTreeMap<u64, io::ErrorKind>,
     retry_at: Option<Time>,
     /// Packets do not wake us.
     are_quiet: bool,
@@ -39,7 +39,7 @@ impl Default for Sockets {
             senders: [None, None],
             // What is behind a packet is padding.
             batch: RecvBatch::new(8, 64),
-            refused: HashSet::new(),
+            refused: BTreeMap::new(),
             retry_at: None,
             are_quiet: false,
             unsent: HashSet::new(),
@@ -51,6 +51,21 @@ impl Sockets {
     /// When a port is tried again.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.retry_at
+    }
+
+    /// For `status`: the ports that other programs have now.
+    pub(super) fn notices(&self) -> Vec<String> {
+        let taken = self.refused.iter().filter(|(_, why)| **why == io::ErrorKind::AddrInUse);
+        let notices = taken.filter_map(|(token, _)| hops_of(*token)).map(|hops| {
+            let port = hops.port();
+            let effect = match hops {
+                Hops::Private => "no fast takeover; `vrrp_fast_takeover off` does without",
+                Hops::Single | Hops::Multiple => "its BFD sessions stay down",
+            };
+            format!("another program has UDP port {port} (`ss -ulpn sport = {port}`): {effect}")
+        });
+        // Once for both families.
+        notices.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Opens what sessions with these neighbours need, and closes the rest. Returns new complaints.
@@ -67,6 +82,7 @@ impl Sockets {
         self.be_quiet(false, events);
         // A closed descriptor leaves the event loop by itself.
         self.receivers.retain(|token, _| needed.contains_key(token));
+        self.refused.retain(|token, _| needed.contains_key(token));
         self.retry_at = None;
         let mut complaints = Vec::new();
         for (token, (hops, family)) in needed {
@@ -80,7 +96,7 @@ impl Sockets {
                 }
                 Err(error) => {
                     self.retry_at = Some(now + RETRY);
-                    if self.refused.insert(token) {
+                    if self.refused.insert(token, error.kind()).is_none() {
                         complaints.push(format!(
                             "no BFD session works: UDP port {}: {error}",
                             hops.port()

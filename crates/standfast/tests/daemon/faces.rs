@@ -23,6 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("status_explain_events", questions),
     ("the_name_of_another_socket_does_not_prevent_a_reload", odd_socket),
     ("commands_name_the_remedy_for_a_deleted_socket", deleted_socket),
+    ("status_tells_that_the_port_of_bfd_is_taken", taken_port),
     ("handover_and_back", handover),
     ("a_handover_to_a_node_whose_check_fails_warns", doubtful_handover),
     ("a_handover_fails_if_a_member_of_the_group_has_no_successor", partial_handover),
@@ -401,6 +402,16 @@ fn deleted_socket(stage: &mut Stage) {
     assert!(told.contains("was deleted") && told.contains("kill -HUP"), "{told}");
     stage.reload(CONFIG);
     assert!(wait_until(LIMIT, || stage.try_ask(&["status"])).is_some());
+}
+
+fn taken_port(stage: &mut Stage) {
+    let other =
+        stage.lab.node(1).run(|| std::net::UdpSocket::bind("0.0.0.0:8784")).expect("a port");
+    stage.start(&CONFIG.replace("advert_int 0.1", "advert_int 1"));
+    let is_told = || text(&stage.run("standfast", &["status"]).stdout).contains("UDP port 8784");
+    assert!(is_told());
+    drop(other);
+    assert!(wait_until(LIMIT, || (!is_told()).then_some(())).is_some());
 }
 
 fn partial_handover(stage: &mut Stage) {
