@@ -88,6 +88,7 @@ impl Session {
         let (rules, delay) = &back.config.answer_rules;
         let mut coming = Coming { server: &mut link.side, up, framing: Framing::UntilClose };
         self.answer_rules(&back, rules, *delay, &mut coming).await?;
+        self.mark();
         self.remember_answer(&back, &coming);
         up.head.extend_from_slice(&std::mem::take(&mut self.txn.ahead));
         if back.config.mode != Mode::Udp {
@@ -136,6 +137,7 @@ impl Session {
     /// The connection ends without a server.
     pub(crate) async fn decide_stream(&mut self) -> Result<Option<Arc<ProxyState>>, End> {
         let decided = self.find_backend().await;
+        self.mark();
         self.txn.opening = Opening::Settled;
         if !matches!(decided, Ok(Some(_))) {
             // Who serves it as HTTP reads the request again.

@@ -62,6 +62,9 @@ pub(crate) async fn begin(
         }
     }
 
+    // Before the handshake: its packets may be routed by the mark.
+    stream.mark(std::mem::take(&mut txn.marks));
+
     // All others were counted when they were accepted.
     if !is_session_at_once(&front, bind_state) {
         process.count_session(bind_state.tls.is_some());
@@ -109,6 +112,7 @@ pub(crate) async fn begin(
     client.listens = config.options.independent_streams;
     let mut session = boxed(|| Session::new(txn, client, timer, (Some(counted), None)));
     session.speaks = speaks;
+    session.mark();
     Some(session)
 }
 
