@@ -375,11 +375,30 @@ impl Session {
         &mut self,
         link: &mut Held,
         back: &ProxyState,
+        form: Form,
+    ) -> Result<Text, End> {
+        let (Some(name), Some(server)) = (&back.config.name_header, &self.txn.server) else {
+            return self.begin_request(link, back, form);
+        };
+        let name = name.as_bytes();
+        let before: Vec<Vec<u8>> = self.txn.request.all(name).map(<[u8]>::to_vec).collect();
+        self.txn.request.set(name, server.config.name.as_bytes());
+        let head = self.begin_request(link, back, form);
+        // Only this server sees its name: the next try takes its `sni` from the request again.
+        self.txn.request.remove(name);
+        for value in &before {
+            self.txn.request.add(name, value);
+        }
+        head
+    }
+
+    /// The same without `http-send-name-header`.
+    fn begin_request(
+        &mut self,
+        link: &mut Held,
+        back: &ProxyState,
         Form { keep_server, upgrade, framing, length }: Form,
     ) -> Result<Text, End> {
-        if let (Some(name), Some(server)) = (&back.config.name_header, &self.txn.server) {
-            self.txn.request.set(name.as_bytes(), server.config.name.as_bytes());
-        }
         link.side.read_for(&self.client);
         let keep_alive = keep_server || back.config.options.pretend_keep_alive && !upgrade;
         let parameters = match (link.spec.protocol, &back.config.application) {
