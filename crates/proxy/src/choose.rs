@@ -59,6 +59,9 @@ impl Session {
         slot: Option<&Slot>,
         attempts: &mut Attempts,
     ) {
+        // Log and statistics tell of the last try, which may not get as far.
+        (self.txn.record.connect, self.txn.record.response) = (-1, -1);
+        self.txn.outgoing = None;
         if self.again(back, slot, attempts) {
             count_try(back, slot.map(|slot| &**slot.server()), |counters| &counters.retries);
             attempts.is_counted = true;
