@@ -19,7 +19,7 @@ use crate::stream::Stream;
 use crate::timer::Timer;
 use crate::transaction::TrackedEntries;
 use crate::worker::here;
-use worker::{Left, Streams};
+use worker::Streams;
 
 /// How long a client that was told to go may take to do so, when nothing is asked of us any more.
 const PARTING: Millis = 1000;
@@ -40,9 +40,10 @@ impl Session {
         let mut respite = 0;
         loop {
             let news = poll_fn(|context| {
-                while let Poll::Ready(Some(left)) = streams.poll_left(context) {
+                while streams.poll_ended(context) == Poll::Ready(true) {
                     quiet = clock::now();
-                    self.take_back(left);
+                    // The time that a stream took is no time in which the connection was idle.
+                    self.ready = quiet;
                 }
                 let stopping = !self.txn.renew() || self.is_stopping();
                 if stopping {
@@ -97,7 +98,7 @@ impl Session {
         }
         self.client = Side::new(Stream::nowhere());
         // They know that the client has gone, and conclude.
-        while poll_fn(|context| streams.poll_left(context)).await.is_some() {}
+        while poll_fn(|context| streams.poll_ended(context)).await {}
     }
 
     /// The system still sends the rest of an answer. If we closed, it would answer the client's next frame with a
@@ -139,6 +140,7 @@ impl Session {
     /// A stream or the connection was ended because what came is no request: log and counters know it as any other one.
     /// Stick tables hear only of a stream: a monitor that speaks HTTP/1 here must not be banned for it.
     fn tell_malformed(&self, is_stream: bool) {
+        self.txn.variables.borrow_mut().refresh();
         let mut txn = self.txn.of_stream(self.ready);
         if !is_stream {
             txn.tracked = TrackedEntries::default();
@@ -177,6 +179,7 @@ impl Session {
         let counted = (None, Some(Listed::new(process, served)));
         let mut session = Self::of_request(state, self.ready, client, timer, counted);
         session.txn.inherit(&self.txn);
+        session.txn.variables.get_mut().share_with(self.txn.variables.get_mut());
         session.txn.request = request;
         h2::websocket::remove_placeholder(&mut session.txn.request);
         session.speaks = self.speaks;
@@ -184,14 +187,5 @@ impl Session {
         self.ready = clock::now();
         self.txn.first = false;
         Some((session, parsed))
-    }
-
-    fn take_back(&mut self, left: Left) {
-        // The time that a stream took is no time in which the connection was idle.
-        self.ready = clock::now();
-        // The connection may have gone over to other rules meanwhile.
-        if left.loaded == self.txn.world.loaded {
-            self.txn.variables.get_mut().take_session(&left.variables);
-        }
     }
 }

@@ -381,7 +381,7 @@ impl Transaction {
     /// Takes over what a stream shares with its connection.
     pub(crate) fn inherit(&mut self, connection: &Self) {
         self.carrier = Some(connection.connection());
-        self.variables = RefCell::new(connection.variables.borrow().for_stream());
+        self.variables = RefCell::new(connection.variables.borrow().detached());
         self.tracked = connection.tracked.share();
         self.record.tls = connection.record.tls;
         self.record.handshake = if connection.first { connection.record.handshake } else { 0 };
@@ -398,6 +398,7 @@ impl Transaction {
     /// this client in, would count it in other tables, or asks more or less in a handshake than it did of this one.
     pub fn renew(&mut self) -> bool {
         let Some(world) = self.world.process.newer(&self.world) else { return true };
+        self.variables.get_mut().refresh();
         let place = world.frontends.get(&self.front.config.name);
         let front = place.map(|place| Arc::clone(&world.proxies[*place]));
         let plain = self.client.tls.is_none();
@@ -418,6 +419,10 @@ impl Transaction {
         self.captured_response = vec![None; front.config.captured_response.len()];
         if let Some(served) = &self.served {
             served.goes_by(world.generation);
+        }
+        if world.loaded != self.world.loaded {
+            // What streams under way set by the old rules is not for the new ones.
+            self.variables.replace_with(|it| it.detached());
         }
         self.front = front;
         self.world = world;

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::value::Value;
 
@@ -154,8 +154,8 @@ impl Conditions {
 pub struct Variables {
     /// `None`: it exists, but is not set.
     list: Vec<(Name, Option<Value<'static>>)>,
-    /// Of a stream's copy: the variables of the session that were set or forgotten since it was made.
-    changed: Option<Vec<Name>>,
+    /// Of a connection and its streams: the variables of the session, as any of them has set them last.
+    shared: Option<Arc<Mutex<Self>>>,
 }
 
 impl Variables {
@@ -176,7 +176,9 @@ impl Variables {
 
     /// Sets a variable.
     pub fn set(&mut self, name: &Name, value: Value<'static>) {
-        self.note(name);
+        if let Some(mut shared) = self.shared(name.scope) {
+            shared.set(name, value.clone());
+        }
         match self.list.iter_mut().find(|(found, _)| found == name) {
             Some((_, old)) => *old = Some(value),
             None => self.list.push((name.clone(), Some(value))),
@@ -215,17 +217,15 @@ impl Variables {
 
     /// Forgets a variable.
     pub fn unset(&mut self, name: &Name) {
-        self.note(name);
+        if let Some(mut shared) = self.shared(name.scope) {
+            shared.unset(name);
+        }
         self.list.retain(|(found, _)| found != name);
     }
 
-    fn note(&mut self, name: &Name) {
-        if let Some(changed) = &mut self.changed
-            && name.scope == Scope::Session
-            && !changed.contains(name)
-        {
-            changed.push(name.clone());
-        }
+    fn shared(&self, scope: Scope) -> Option<MutexGuard<'_, Self>> {
+        let shared = self.shared.as_ref().filter(|_| scope == Scope::Session)?;
+        Some(shared.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Forgets all variables of a scope whose names begin so.
@@ -233,20 +233,26 @@ impl Variables {
         self.list.retain(|(it, _)| it.scope != scope || !it.name.starts_with(begin));
     }
 
-    /// A copy for a stream of the connection, which [`Self::take_session`] gets back.
+    /// A copy whose changes nobody else sees.
     #[must_use]
-    pub fn for_stream(&self) -> Self {
-        Self { list: self.list.clone(), changed: Some(Vec::new()) }
+    pub fn detached(&self) -> Self {
+        Self { list: self.list.clone(), shared: None }
     }
 
-    /// Takes over what a stream has changed for the whole session. The rest of its copy may be out of date.
-    pub fn take_session(&mut self, stream: &Self) {
-        for name in stream.changed.iter().flatten() {
-            match stream.get(name) {
-                Some(value) => self.set(name, value.clone()),
-                None => self.unset(name),
-            }
+    /// What this stream sets for the session reaches the connection and its other streams when they
+    /// [refresh](Self::refresh).
+    pub fn share_with(&mut self, connection: &mut Self) {
+        if connection.shared.is_none() {
+            connection.shared = Some(Arc::new(Mutex::new(connection.detached())));
         }
+        self.shared.clone_from(&connection.shared);
+    }
+
+    /// Takes over what streams have set for the session until now.
+    pub fn refresh(&mut self) {
+        let Some(list) = self.shared(Scope::Session).map(|it| it.list.clone()) else { return };
+        self.end(Scope::Session);
+        self.list.extend(list.into_iter().filter(|(name, _)| name.scope == Scope::Session));
     }
 
     /// Takes over what was set or forgotten in a copy since it was like `before`.

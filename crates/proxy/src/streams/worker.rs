@@ -2,13 +2,11 @@
 //! so a thread keeps some that have nothing to do, with their timers.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use http::h1::Parsed;
-use sample::variables::Variables;
 use tokio::task::AbortHandle;
 
 use crate::guarded::guarded;
@@ -29,17 +27,10 @@ pub(super) struct Streams(Rc<Running>);
 #[derive(Default)]
 struct Running {
     workers: RefCell<Vec<Rc<Worker>>>,
-    /// What streams leave for the next ones, in the order in which they ended: what was set last counts.
-    left: RefCell<VecDeque<Left>>,
+    /// One has ended, and the connection has not heard of it yet.
+    has_ended: Cell<bool>,
     /// Who wants to know when one is over.
     waker: Cell<Option<Waker>>,
-}
-
-/// What a stream leaves to its connection.
-pub(super) struct Left {
-    pub(super) variables: Variables,
-    /// The generation of the files whose rules have set them.
-    pub(super) loaded: u64,
 }
 
 impl Streams {
@@ -70,13 +61,11 @@ impl Streams {
         self.0.workers.borrow().iter().any(|worker| worker.generation.get() < than)
     }
 
-    /// Until one is over. `None`: none is served.
-    pub(super) fn poll_left(&self, context: &Context<'_>) -> Poll<Option<Left>> {
-        if let Some(left) = self.0.left.borrow_mut().pop_front() {
-            return Poll::Ready(Some(left));
-        }
-        if self.is_empty() {
-            return Poll::Ready(None);
+    /// Until one is over. `false`: none is served.
+    pub(super) fn poll_ended(&self, context: &Context<'_>) -> Poll<bool> {
+        let has_ended = self.0.has_ended.take();
+        if has_ended || self.is_empty() {
+            return Poll::Ready(has_ended);
         }
         let waker = self.0.waker.take();
         self.0.waker.set(waker.or_else(|| Some(context.waker().clone())));
@@ -175,13 +164,13 @@ async fn work(member: Member) {
         let Job { mut session, parsed, place } = job;
         timer.served = session.timer.served.take();
         session.timer = timer;
+        // Only now: streams that came in the same packet have run their rules.
+        session.txn.variables.get_mut().refresh();
         guarded(session.only(parsed)).await;
         timer = std::mem::take(&mut session.timer);
         timer.served = None;
-        let left =
-            Left { variables: session.txn.variables.take(), loaded: session.txn.world.loaded };
         session.txn.give_back();
         drop(session);
-        place.running.left.borrow_mut().push_back(left);
+        place.running.has_ended.set(true);
     }
 }
