@@ -43,6 +43,8 @@ pub(crate) struct Brake {
 #[derive(Debug)]
 struct Limit {
     filter: Arc<BandwidthLimit>,
+    /// Which file it goes by: see [`crate::state::World::loaded`].
+    loaded: u64,
     /// So many bytes in each period, and no fewer at once unless there is no more.
     bytes: u64,
     least: u64,
@@ -57,6 +59,8 @@ struct Line {
     /// When all bookings are over, by [`clock::now`]. `None`: there was none yet.
     free: Option<Duration>,
     users: u64,
+    /// The latest file that a user has gone by, and its bytes in each period.
+    newest: (u64, u64),
 }
 
 impl Brake {
@@ -86,7 +90,7 @@ impl Brake {
         };
         // A datagram stays in one piece.
         let least = if txn.front.config.mode == Mode::Udp { u16::MAX.into() } else { filter.least };
-        let limit = Limit::new(Arc::clone(filter), rate, least, shared);
+        let limit = Limit::new(Arc::clone(filter), txn.world.loaded, rate, least, shared);
         let limits = &mut txn.brakes[usize::from(!filter.upload)].get_or_insert_default().limits;
         limits.retain(|other| other.filter.place != filter.place);
         limits.push(limit);
@@ -98,6 +102,7 @@ impl Brake {
             if let Some(booked) = self.booked {
                 break booked;
             }
+            self.limits.iter_mut().for_each(Limit::follow_reload);
             let now = clock::now();
             if let Some(limit) = self.limits.iter().find(|limit| limit.is_used_up()) {
                 ready!(self.timer.poll(context, now + limit.round().as_millis() as Millis));
@@ -130,12 +135,15 @@ impl Drop for Brake {
 impl Limit {
     fn new(
         filter: Arc<BandwidthLimit>,
+        loaded: u64,
         (bytes, period): (u64, Duration),
         least: u64,
         shared: Option<(Arc<Table>, Key, Data)>,
     ) -> Self {
         let join = |line: &Arc<Mutex<Line>>| {
-            lock(line).users += 1;
+            let mut joined = lock(line);
+            joined.users += 1;
+            joined.newest = joined.newest.max((loaded, bytes));
             Arc::clone(line)
         };
         let line = match &shared {
@@ -143,7 +151,15 @@ impl Limit {
             None => join(&Arc::default()),
         };
         let period = period.max(Duration::from_millis(1));
-        Self { filter, bytes, least: least.max(1), period, line, shared }
+        Self { filter, loaded, bytes, least: least.max(1), period, line, shared }
+    }
+
+    /// Takes over the limit of users from after a reload. Of two limits on one line the lower one would always be used up.
+    fn follow_reload(&mut self) {
+        let (loaded, bytes) = lock(&self.line).newest;
+        if loaded > self.loaded {
+            self.bytes = bytes;
+        }
     }
 
     fn round(&self) -> Duration {
