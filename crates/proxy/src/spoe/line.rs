@@ -139,10 +139,10 @@ impl Line {
         answer.map_err(Code::from)
     }
 
-    /// Gives up its slot if no other is free: another thread may have no connection at all. After the last answer its
-    /// connection waits for whoever gets the slot.
-    pub(super) fn make_way(&self, world: &World) {
-        if world.process.threads > 1 && self.slot.is_last() {
+    /// Gives up its slot if no other is free: another thread or engine may have no connection at all, such as that of the
+    /// other side of a reload. After the last answer its connection waits for whoever gets the slot.
+    pub(super) fn make_way(&self) {
+        if self.slot.is_last() {
             self.state.borrow_mut().makes_way = true;
             self.end();
         }
