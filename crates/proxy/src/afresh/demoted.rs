@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use balance::select::Algorithm;
+use haproxy_cfg::model::proxy::ServerChoice;
 use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::{Config, Proxy};
 
@@ -20,7 +21,9 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
     let mut demoted = Demoted::new();
     for proxy in config.proxies.iter().filter(|proxy| !proxy.stick_rules.is_empty()) {
         let Some(old) = before.backend(&proxy.name) else { continue };
-        let (were, are) = (preferred(&old.config), preferred(proxy));
+        let (mut were, are) = (preferred(&old.config), preferred(proxy));
+        // A canary in reserve has got its clients by a rule.
+        were.extend(ruled(&old.config).difference(&ruled(proxy)).map(|(name, _)| *name));
         let named: HashMap<_, _> = proxy.servers.iter().map(|it| (&*it.name, it)).collect();
         let numbered: HashMap<_, _> = proxy.servers.iter().map(|it| (it.id, it)).collect();
         let placed: HashMap<_, _> =
@@ -73,6 +76,16 @@ fn is_same_machine(old: &ServerState, line: &Server) -> bool {
 /// has enabled these.
 fn preferred(proxy: &Proxy) -> HashSet<&str> {
     [false, true].into_iter().flat_map(|with_disabled| foremost(proxy, with_disabled)).collect()
+}
+
+/// The servers that `use-server` lines name, each with the text of its condition.
+fn ruled(proxy: &Proxy) -> HashSet<(&str, Option<&str>)> {
+    let lines = proxy.use_server.iter().filter_map(|(choice, when)| {
+        let ServerChoice::Known(place) = choice else { return None };
+        let condition = when.condition.as_ref().map(sample::Condition::text);
+        Some((&*proxy.servers.get(*place)?.name, condition))
+    });
+    lines.collect()
 }
 
 fn foremost(proxy: &Proxy, with_disabled: bool) -> Vec<&str> {
