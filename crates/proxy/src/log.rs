@@ -20,6 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use haproxy_cfg::model::log::{LineFormat, Logging, Sink, Target};
 use haproxy_cfg::model::proxy::Mode;
+use haproxy_cfg::model::section::RingServer;
 use haproxy_cfg::model::server::ClientTls;
 use haproxy_cfg::model::{Config, Global, Proxy};
 use sample::inputs::Inputs;
@@ -64,6 +65,8 @@ struct Inner {
     rings: Arc<Rings>,
     /// Who else gets what goes into a ring.
     followers: RwLock<HashMap<String, Vec<Arc<Outlet>>>>,
+    /// The servers that each ring had last. Sessions from before a reload may write to one that has left the file.
+    ring_servers: Mutex<HashMap<String, Vec<RingServer>>>,
     /// Backends of `mode log`, by name.
     backends: RwLock<HashMap<String, backend::Backend>>,
     /// How many lines each target with `sample` has seen, by the target's place in memory: a reload
@@ -89,6 +92,8 @@ impl Logger {
             Identity::new(log_tag.clone(), log_host.clone());
         for ring in &config.rings {
             self.0.rings.resize(&ring.name, ring.size);
+            crate::state::lock(&self.0.ring_servers)
+                .insert(ring.name.clone(), ring.servers.clone());
         }
         self.renew_followers(config);
         let followers = config.rings.iter().map(|ring| {
@@ -295,7 +300,15 @@ impl Logger {
         push(&self.outlet(sink, None));
         if let Sink::Ring(name) = sink {
             let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
-            followers.get(name).into_iter().flatten().for_each(|outlet| push(outlet));
+            if let Some(outlets) = followers.get(name) {
+                for outlet in outlets {
+                    push(outlet);
+                }
+            } else if let Some(servers) = crate::state::lock(&self.0.ring_servers).get(name) {
+                for server in servers {
+                    push(&self.outlet(&server.sink, server.tls.as_deref()));
+                }
+            }
         }
     }
 
