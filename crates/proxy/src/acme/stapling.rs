@@ -144,12 +144,17 @@ pub(super) async fn tend(running: Arc<dyn Running>) {
     let all = &process.stapling;
     let mut questions = JoinSet::new();
     let (mut has_news, mut gathered) = (false, Instant::now());
+    let mut loaded = running.world().loaded;
     loop {
         let due = all.ask(&running.world().config, &mut questions);
         let wake = due.into_iter().chain(has_news.then_some(gathered)).min();
         tokio::select! {
             () = all.changed.notified() => {
-                all.arrange(&running.world().config);
+                let world = running.world();
+                all.arrange(&world.config);
+                if std::mem::replace(&mut loaded, world.loaded) != world.loaded {
+                    all.forget_failures();
+                }
                 has_news = true;
             }
             Some(Ok((pem, answer))) = questions.join_next() => {
@@ -230,6 +235,13 @@ impl Stapling {
             });
         }
         known.extend(before.into_iter().filter(|(_, it)| it.as_ref().is_ok_and(|it| !it.repeats)));
+    }
+
+    /// Ends the pauses after failures: who reloads may have mended their cause.
+    fn forget_failures(&self) {
+        for it in lock(&self.known).values_mut().flatten().filter(|it| it.misses > 0) {
+            (it.due, it.misses) = (it.due.map(|_| Instant::now()), 0);
+        }
     }
 
     /// A certificate that is due at once.
