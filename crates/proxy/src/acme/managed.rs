@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use acme::{Challenge, ChallengeKind, Order, Schedule, Subject};
+use acme::key::External;
+use acme::{Challenge, ChallengeKind, KeyKind, Order, Schedule, Subject};
 use haproxy_cfg::model::acme::{Authority, Managed};
 use haproxy_cfg::model::{Config, Name};
 use sample::x509;
@@ -39,6 +40,10 @@ struct Wish {
     section: Name,
     directory: String,
     challenge: ChallengeKind,
+    contact: Option<String>,
+    external: Option<External>,
+    profile: Option<String>,
+    key: KeyKind,
 }
 
 #[derive(Debug)]
@@ -89,6 +94,10 @@ impl Wish {
             section: managed.authority.clone(),
             directory: authority.directory.clone(),
             challenge: authority.challenge,
+            contact: authority.contact.clone(),
+            external: authority.external.clone(),
+            profile: authority.profile.clone(),
+            key: authority.key,
         }
     }
 }
