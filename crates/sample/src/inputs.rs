@@ -71,11 +71,6 @@ pub struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
-    /// The value of a variable.
-    pub fn variable(&self, name: &Name) -> Option<Value<'static>> {
-        crate::fetch::state::variable(self, name)
-    }
-
     /// [`Conditions::admit`] for a variable of any scope.
     pub fn admits(&self, when: &Conditions, name: &Name, new: &Value<'_>) -> bool {
         if name.scope == Scope::Process {
