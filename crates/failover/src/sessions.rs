@@ -155,10 +155,18 @@ impl Role {
         self.carry_out_sessions();
     }
 
-    /// At a reload: what is known of a session holds under its new name too.
+    /// At a reload: what is known of a session holds under its new name too. Of one that is now for checkers
+    /// alone, routers hear no more: its last state must not count for ever.
     pub(crate) fn follow_renamed_sessions(&mut self) {
         for instance in self.plan.sessions.clone() {
             let is_new = self.trackers.get(TrackKind::Bfd, &instance.name).is_none();
+            if !instance.to_vrrp {
+                if !is_new {
+                    let detail = "it is for checkers alone".to_owned();
+                    self.tracker_is(TrackKind::Bfd, &instance.name, TrackerState::Unknown, detail);
+                }
+                continue;
+            }
             let session = self.sessions.bfd.iter().find(|it| *it.key() == key(&instance));
             let old_name = session.and_then(|it| self.sessions.names.get(&it.id()));
             let known = old_name.and_then(|name| self.trackers.get(TrackKind::Bfd, name));

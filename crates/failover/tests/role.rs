@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 54] = [
+    let tests: [(&str, fn()); 55] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -56,6 +56,7 @@ fn main() -> ExitCode {
         ("what_is_renamed_keeps_its_state", what_is_renamed_keeps_its_state),
         ("a_reload_applies_noprefixroute", a_reload_applies_noprefixroute),
         ("a_new_script_is_not_taken_for_another", reload::a_new_script_is_not_taken_for_another),
+        ("a_session_for_checkers_is_no_fault", reload::a_session_for_checkers_is_no_fault),
         ("a_script_follows_its_predecessor", reload::a_script_follows_its_predecessor),
         ("a_renamed_script_may_get_more_time", reload::a_renamed_script_may_get_more_time),
         ("an_address_that_is_set_anew_is_told", reload::an_address_that_is_set_anew_is_told),

@@ -48,6 +48,20 @@ fn reload(node: &Node, text: &str) {
     node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
 }
 
+/// It was down when a reload gave it `checker`.
+pub(crate) fn a_session_for_checkers_is_no_fault() {
+    let fifo = Fifo::new();
+    let router = instance("A", 51, "198.51.100.100/24\n }\n track_bfd {\n path");
+    let text = |whose: &str| {
+        let session = format!("bfd_instance path {{\n neighbor_ip 198.51.100.8\n {whose}\n}}\n");
+        format!("{}{session}{router}", fifo.setting)
+    };
+    let node = Node::start(&text("vrrp"));
+    fifo.told_until(&["\"A\" FAULT"]);
+    reload(&node, &text("checker"));
+    fifo.told_until(&["\"A\" MASTER"]);
+}
+
 /// That a command has not ended in a short time says nothing of a check that gives it longer.
 pub(crate) fn a_new_script_is_not_taken_for_another() {
     let fifo = Fifo::new();
