@@ -323,6 +323,25 @@ fn a_check_behind_a_wrapper_may_clean_up_when_it_is_ended() {
     assert_eq!(harness.stop(PATIENCE), CLEAN);
 }
 
+#[test]
+fn a_changed_check_does_not_meet_the_lock_of_its_last_run() {
+    let text = r#"[ -e "$1" ] && exit 1
+                  [ -e "$1.ran" ] && exit 0
+                  trap 'sleep 0.3; mv "$1" "$1.ran"; exit' TERM
+                  : > "$1"; while :; do sleep 0.1; done"#;
+    for name in ["s", "renamed"] {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = dir.path().join("lock");
+        let mut config = ScriptTrackerConfig::new("s", shell(text, [lock.to_str().unwrap()]));
+        config.timeout = Duration::from_secs(1000);
+        let harness = Harness::start(with_scripts(vec![config.clone()]));
+        await_true("it runs", || lock.exists());
+        (config.name, config.rise) = (name.to_owned(), 2);
+        harness.worker.reload(with_scripts(vec![config]));
+        assert_eq!(harness.tracker().state, TrackerState::Up, "{name}");
+    }
+}
+
 /// Check scripts are of no use any more when a stop begins: a stubborn one does not delay it.
 #[test]
 fn a_stop_does_not_wait_for_check_scripts() {

@@ -256,6 +256,9 @@ struct Slot {
     judged: bool,
     /// The role was told that it cannot be run.
     unrunnable: bool,
+    /// Serial numbers of former definitions whose runs are ending. The first run waits for them, as they may hold
+    /// its lock.
+    awaited: Vec<u64>,
 }
 
 impl Slot {
@@ -280,6 +283,7 @@ impl ScriptTrackers {
         now: Instant,
     ) {
         let configs = &worker.scripts;
+        let last_old = self.next_serial;
         let mut old = std::mem::take(&mut self.slots);
         for (index, config) in configs.iter().enumerate() {
             let known = old.iter().position(|slot| slot.tracker.config.name == config.name);
@@ -304,13 +308,28 @@ impl ScriptTrackers {
                     let unrunnable = known.as_ref().is_some_and(|old| old.unrunnable);
                     old.extend(known);
                     self.next_serial += 1;
-                    Slot { serial: self.next_serial, tracker, job: None, judged: false, unrunnable }
+                    Slot {
+                        serial: self.next_serial,
+                        tracker,
+                        job: None,
+                        judged: false,
+                        unrunnable,
+                        awaited: Vec::new(),
+                    }
                 }
             };
             self.slots.push(slot);
         }
-        for job in old.into_iter().filter_map(|slot| slot.job) {
+        for gone in old {
+            let Some(job) = gone.job else { continue };
             jobs.terminate(job, now);
+            for slot in self.slots.iter_mut().filter(|slot| slot.serial > last_old) {
+                let (was, is) = (&gone.tracker.config, &slot.tracker.config);
+                if was.name == is.name || was.command.program == is.command.program {
+                    slot.awaited.push(gone.serial);
+                    slot.tracker.next_start = now + KILL_AFTER;
+                }
+            }
         }
     }
 
@@ -325,6 +344,7 @@ impl ScriptTrackers {
     ) {
         let due = |slot: &&mut Slot| slot.tracker.next_start().is_some_and(|at| at <= now);
         for slot in self.slots.iter_mut().filter(due).take(MAX_PER_TURN) {
+            slot.awaited.clear();
             if slot.tracker.config.liveness.is_some()
                 && let Some(run) = trackers.answer(&slot.tracker.config.name, outbox, now)
             {
@@ -397,6 +417,12 @@ impl ScriptTrackers {
             slot.job = None;
             if timed_out { slot.tracker.timed_out(now) } else { slot.tracker.ended(now) }
         }
+        for slot in self.slots.iter_mut().filter(|slot| slot.awaited.contains(&serial)) {
+            slot.awaited.retain(|it| *it != serial);
+            if slot.awaited.is_empty() {
+                slot.tracker.next_start = now;
+            }
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
@@ -408,6 +434,7 @@ impl ScriptTrackers {
     pub(crate) fn interrupt(&mut self, jobs: &mut Jobs<Purpose>, now: Instant) {
         for slot in &mut self.slots {
             slot.tracker.next_start = slot.tracker.next_start.max(now + INTERRUPTION);
+            slot.awaited.clear();
             if let Some(job) = slot.job {
                 slot.judged = true;
                 jobs.terminate(job, now);
