@@ -73,6 +73,8 @@ pub(crate) struct ConnectSpec {
     pub marks: (Option<u8>, Option<u32>),
     /// `send-proxy…`: what is said before anything else.
     pub header: Vec<u8>,
+    /// What an agent of SPOE is told first, within TLS if there is any.
+    pub hello: Option<Vec<u8>>,
     /// What is spoken then.
     pub protocol: Protocol,
     /// Who hears what scripts write for the log.
@@ -151,6 +153,7 @@ impl PartialEq for ConnectSpec {
             pool_name,
             marks,
             header,
+            hello,
             protocol,
             watched,
             // A server of FastCGI is another `owner` after each reload.
@@ -178,6 +181,7 @@ impl PartialEq for ConnectSpec {
             && *pool_name == other.pool_name
             && *marks == other.marks
             && (no_header || *header == other.header)
+            && *hello == other.hello
             && *protocol == other.protocol
             && *watched == other.watched
     }
@@ -223,6 +227,7 @@ impl ConnectSpec {
             pool_name: None,
             marks: txn.overrides.server_marks,
             header: Vec::new(),
+            hello: None,
             protocol: Protocol::Plain,
             listener: None,
             watched: txn.world.config.needs.contains(Needs::KEYS),

@@ -218,9 +218,10 @@ impl Idle {
         while !list.is_empty() && self.count() + requests > self.most(low) {
             // It gives way if the server has closed it, which nobody has noticed yet. Or if it was made for another
             // client (PROXY header) or engine of SPOE, which may have gone, or before a reload that may have made it useless.
-            let ConnectSpec { header, generation, .. } = &link.spec;
-            let is_as_good =
-                |it: &ConnectSpec| it.header == *header && it.generation >= *generation;
+            let ConnectSpec { header, hello, generation, .. } = &link.spec;
+            let is_as_good = |it: &ConnectSpec| {
+                it.header == *header && it.hello == *hello && it.generation >= *generation
+            };
             if list.front_mut().is_some_and(|it| is_as_good(&it.spec) && it.is_alive()) {
                 return;
             }

@@ -14,7 +14,7 @@ use super::frame::{self, Agreed, Frame, Status};
 use super::line::Line;
 use super::{Code, EngineState, next};
 use crate::clock::{self, Millis};
-use crate::connect_spec::{ConnectSpec, header_without_client};
+use crate::connect_spec::{ConnectSpec, Protocol, header_without_client};
 use crate::link::{self, Held};
 use crate::slot::Slot;
 use crate::state::{ProxyState, World, lock};
@@ -136,12 +136,14 @@ impl Search<'_> {
         let mut spec = ConnectSpec::new(txn, back, Some(slot.server())).ok()?;
         // Rules set it for the server of the request.
         spec.timeout = None;
+        // The request is one of HTTP, but the question is not, whatever `alpn` says.
+        spec.protocol = Protocol::Plain;
         if let Some(protocol) = &slot.server().config.send_proxy {
             spec.header = header_without_client(protocol);
         }
         let largest = largest_frame(&txn.world, &engine.config);
         // Said at the beginning of each connection: so nobody gets one that belongs to another engine.
-        spec.header.extend(frame::hello(largest, &engine.id, engine.config.pipelines));
+        spec.hello = Some(frame::hello(largest, &engine.id, engine.config.pipelines));
         let (world, back, engine) = (Arc::clone(&txn.world), Arc::clone(back), Arc::clone(engine));
         Some(Call { world, back, engine, slot, spec })
     }
@@ -221,6 +223,8 @@ impl Call {
             link::connect(spec, &self.world, &self.back, Some(self.slot.server()), None, timer)
                 .await
                 .map_err(|_| Code::TIME)?;
+        let hello = self.spec.hello.as_deref().unwrap_or_default();
+        link.side.stream.send(hello).await.map_err(|_| Code::TIME)?;
         link.agreed.largest = largest;
         let agreed = match timer.within(deadline, next(&mut link)).await {
             Err(_) => Err(Status::TIMEOUT),
