@@ -185,7 +185,9 @@ impl<'a> ConnectSpec<'a> {
             .address
             .or(subject.server.own_address().map(|it| it.ip()))
             .ok_or_else(no_address)?;
-        Ok(Self::plain(subject, To::Ip((ip, agent.port).into())))
+        let server = &*subject.server.config;
+        let via = server.socks4.filter(|_| server.check.via_socks4);
+        Ok(Self { via, ..Self::plain(subject, To::Ip((ip, agent.port).into())) })
     }
 
     /// From where the server's connections come, without TLS and headers.
