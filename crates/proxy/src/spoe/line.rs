@@ -13,6 +13,7 @@ use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
 use super::frame::{self, Action, Agreed, Frame, Status};
+use super::way::has_rival;
 use super::{Code, EngineState};
 use crate::clock::{self, Millis};
 use crate::flow::Side;
@@ -141,8 +142,14 @@ impl Line {
 
     /// Gives up its slot if no other is free: another thread or engine may have no connection at all, such as that of the
     /// other side of a reload. After the last answer its connection waits for whoever gets the slot.
-    pub(super) fn make_way(&self) {
-        if self.slot.is_last() {
+    ///
+    /// New questions have to wait for that answer. So the only thread goes on with a busy connection until another engine
+    /// needs one.
+    pub(super) fn make_way(&self, world: &World) {
+        let is_idle = || self.state.borrow().waiting.values().all(oneshot::Sender::is_closed);
+        if self.slot.is_last()
+            && (world.process.threads > 1 || is_idle() || has_rival(&self.engine))
+        {
             self.state.borrow_mut().makes_way = true;
             self.end();
         }

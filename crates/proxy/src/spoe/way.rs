@@ -1,8 +1,9 @@
 //! Which connection a question gets. Where none is free a new one is made, but the question takes any other that becomes
 //! free before: an agent may hang, or say no hello while each of its few workers has a connection.
 
+use std::cell::RefCell;
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,36 @@ const PAUSES: [Millis; 2] = [2, 128];
 pub(super) const SPARES: usize = 16;
 /// Each is given up after this time, also without `timeout hello`.
 const SPARE_PATIENCE: Duration = Duration::from_secs(5);
+
+thread_local! {
+    /// The engines whose questions look for a connection in this thread. Each such question holds the `Rc`.
+    static SEEKERS: RefCell<Vec<Weak<Seeker>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// An engine, as long as one of its questions has no connection.
+struct Seeker(Arc<EngineState>);
+
+impl Seeker {
+    fn of(engine: &Arc<EngineState>) -> Rc<Self> {
+        SEEKERS.with_borrow_mut(|all| {
+            all.retain(|it| it.strong_count() > 0);
+            let known = all.iter().filter_map(Weak::upgrade).find(|it| Arc::ptr_eq(&it.0, engine));
+            known.unwrap_or_else(|| {
+                let new = Rc::new(Self(Arc::clone(engine)));
+                all.push(Rc::downgrade(&new));
+                new
+            })
+        })
+    }
+}
+
+/// Whether another engine looks for a connection to the same agents in this thread.
+pub(super) fn has_rival(engine: &Arc<EngineState>) -> bool {
+    SEEKERS.with_borrow(|all| {
+        let mut all = all.iter().filter_map(Weak::upgrade);
+        all.any(|it| !Arc::ptr_eq(&it.0, engine) && it.0.config.backend == engine.config.backend)
+    })
+}
 
 /// A connection to an agent that has said hello.
 pub(super) enum Way {
@@ -58,6 +89,7 @@ impl Search<'_> {
             let another = if self.engine.needs_more() { self.another().await } else { None };
             return Ok(another.unwrap_or(Way::Shared(line)));
         }
+        let _seeker = Seeker::of(self.engine);
         tokio::select! {
             biased;
             way = self.chosen() => way,
