@@ -109,6 +109,12 @@ impl Logger {
         let all = config.global.logs.iter().chain(targets).chain(others).chain(scripts);
         for target in all.filter(|target| !matches!(target.sink, Sink::Backend(_))) {
             wanted.push(self.outlet(&target.sink, None));
+            if let Sink::Ring(name) = &target.sink
+                && config.rings.iter().all(|ring| ring.name != *name)
+            {
+                // New sessions write to it too, and their lines are not for servers that have left the file.
+                crate::state::lock(&self.0.ring_servers).remove(name);
+            }
         }
         {
             let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
