@@ -73,10 +73,13 @@ impl Piece {
 
     /// Whether it is an IPv6 route that has to be requested again, because the subnet of its gateway is on another
     /// interface now. While the subnet is nowhere the route stays: the kernel would choose a tunnel with a default route.
+    ///
+    /// `moves` keeps that other interface by present way and gateway: many routes share a few gateways.
     pub(super) fn follow_subnet(
         &mut self,
         links: &HashMap<u32, Link>,
         addresses: &Addresses,
+        moves: &mut HashMap<(u32, IpAddr), Option<u32>>,
     ) -> bool {
         let Some(way) = self.ipv6_way().filter(|_| self.set) else { return false };
         let Some(Form::Route(route)) = &self.form else { return false };
@@ -84,12 +87,15 @@ impl Piece {
         let is_near = |it: &netlink::Address| {
             Network::new(it.peer.unwrap_or(it.ip), it.prefix_len).contains(&gateway)
         };
-        if addresses.of(way).any(is_near) {
-            return false;
-        }
-        let Some(near) = addresses.all().find(|&it| is_near(it)) else { return false };
+        let near = *moves.entry((way, gateway)).or_insert_with(|| {
+            if addresses.of(way).any(is_near) {
+                return None;
+            }
+            addresses.all().find(|&it| is_near(it)).map(|it| it.ifindex)
+        });
+        let Some(near) = near else { return false };
         // Such a tunnel never stops working. A VMAC is no reason to leave a way that works.
-        if links.get(&near.ifindex).is_some_and(|it| it.kind != LinkKind::Macvlan) {
+        if links.get(&near).is_some_and(|it| it.kind != LinkKind::Macvlan) {
             self.former_way = Some(way);
             self.chosen.clear();
         }

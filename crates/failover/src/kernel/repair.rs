@@ -1,7 +1,7 @@
 //! Restores what other programs remove: at once, or once a second if this happens repeatedly. Also
 //! re-adds routes that the kernel may have removed without notification.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -306,7 +306,7 @@ impl KernelState {
             }
         };
         let lost_ipv6 = disrupted.iter().any(|it| matches!(it, Disrupted::Source(IpAddr::V6(_))));
-        let mut doubtful = Vec::new();
+        let (mut doubtful, mut moves) = (Vec::new(), HashMap::new());
         for (&owner, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.held) {
             let addresses = slot.holding.addresses.len();
             for (index, piece) in slot.pieces.iter_mut().enumerate().skip(addresses) {
@@ -315,7 +315,7 @@ impl KernelState {
                 }
                 let may_be_stranded = lost_ipv6 && piece.may_stay_on_vmac(&self.links)
                     || disrupted.contains(&Disrupted::Subnets)
-                        && piece.follow_subnet(&self.links, &self.addresses);
+                        && piece.follow_subnet(&self.links, &self.addresses, &mut moves);
                 if piece.set && (may_be_stranded || piece.form.as_ref().is_some_and(may_be_gone)) {
                     doubtful.push((owner, index));
                 }
