@@ -536,9 +536,6 @@ impl Transaction {
         crate::profile::next_request();
         self.end_request();
         self.give_back();
-        if let Some(ends) = self.session_ends {
-            (self.client.source, self.client.destination) = ends;
-        }
         let (variables, tracked, marks) = (self.variables.get_mut(), &mut self.tracked, self.marks);
         let nothing = variables.is_empty() && tracked.is_empty() && marks == (None, None);
         (!nothing).then(|| {
@@ -568,6 +565,9 @@ impl Transaction {
             self.variables.get_mut().end(scope);
         }
         self.tracked.end_request();
+        if let Some(ends) = self.session_ends.take() {
+            (self.client.source, self.client.destination) = ends;
+        }
     }
 
     /// Counts in all tables that this session follows.
