@@ -468,7 +468,7 @@ impl Stream {
     /// The whole connection gets these marks.
     pub(crate) fn mark(&self, marks: (Option<u8>, Option<u32>)) {
         let mut shared = lock(&self.shared);
-        shared.marks = marks;
+        shared.marks = (marks.0.or(shared.marks.0), marks.1.or(shared.marks.1));
         shared.wake_carrier();
     }
 
