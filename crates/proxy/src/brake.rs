@@ -91,9 +91,20 @@ impl Brake {
         // A datagram stays in one piece.
         let least = if txn.front.config.mode == Mode::Udp { u16::MAX.into() } else { filter.least };
         let limit = Limit::new(Arc::clone(filter), txn.world.loaded, rate, least, shared);
-        let limits = &mut txn.brakes[usize::from(!filter.upload)].get_or_insert_default().limits;
-        limits.retain(|other| other.filter.place != filter.place);
-        limits.push(limit);
+        txn.brakes[usize::from(!filter.upload)].get_or_insert_default().add(limit);
+    }
+
+    /// Takes over what later rules have set.
+    pub(crate) fn append(&mut self, later: &mut Self) {
+        for limit in std::mem::take(&mut later.limits) {
+            self.add(limit);
+        }
+    }
+
+    /// It takes the place of an earlier one of its filter.
+    fn add(&mut self, limit: Limit) {
+        self.limits.retain(|other| other.filter.place != limit.filter.place);
+        self.limits.push(limit);
     }
 
     /// How many of the bytes that wait go now. Without any, the task waits.

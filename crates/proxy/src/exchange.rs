@@ -207,6 +207,10 @@ impl Session {
         // Who leaves with the head that it has asked for gives nothing up: the script goes on to its end.
         limits.may_leave &= !(mute && self.txn.request.method() == b"HEAD");
         up.meter = Meter::new(&self.txn, false);
+        // Rules of the answer may limit what the client still sends, as over a WebSocket.
+        if let Some(mut later) = self.txn.brakes[0].take() {
+            up.brake.get_or_insert_default().append(&mut later);
+        }
         down.meter = Meter::new(&self.txn, true);
         down.brake = self.txn.brakes[1].take();
         if !upgraded && slot.as_ref().is_some_and(|slot| slot.server().config.maxconn > 0) {
