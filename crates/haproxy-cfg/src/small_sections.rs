@@ -269,6 +269,7 @@ fn plain_server(
         ("disabled", server.disabled),
         ("resolvers", server.resolvers.is_some()),
         ("send-proxy", server.send_proxy.is_some()),
+        ("socks4", server.socks4.is_some()),
     ];
     for (what, _) in others.iter().filter(|(_, is_asked)| *is_asked) {
         context.not_acted_on(&format!("{what} of {whose}"), args.place);

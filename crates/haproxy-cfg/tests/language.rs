@@ -550,6 +550,17 @@ fn a_log_format_may_ask_for_what_is_not_known_here() {
 }
 
 #[test]
+fn options_that_servers_for_logs_and_names_do_not_take_are_named() {
+    for start in ["ring a\n server", "backend a\n mode log\n server", "resolvers a\n nameserver"] {
+        for (name, value) in [("send-proxy", ""), ("socks4", "127.0.0.1:1080")] {
+            let loaded = read(&format!("{start} s tcp@127.0.0.1:514 {name} {value}"));
+            let is_named = loaded.not_acted_on.iter().any(|it| it.word.starts_with(name));
+            assert!(is_named, "{start} {name}");
+        }
+    }
+}
+
+#[test]
 fn an_or_needs_no_acl_before_it() {
     listen("http-request deny if or FALSE || || FALSE or");
     assert_eq!(read("backend a\n http-request deny if or or").verdict(), Verdict::Wrong);
