@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use haproxy_cfg::model::action::Rule;
+use haproxy_cfg::model::action::{Action, Rule};
 use haproxy_cfg::model::bind::Bind;
 use haproxy_cfg::model::proxy::{BackendChoice, Mode, Switch};
 use http::h1::Framing;
@@ -183,6 +183,11 @@ async fn arrive(arrival: Box<Arrival>) -> Option<Box<Session>> {
     begin(stream, &bind_state, txn, counted).await
 }
 
+/// A rule runs a script, as its action or as a fetch.
+fn has_script(rule: &Rule) -> bool {
+    matches!(rule.action, Action::Script { .. }) || rule.needs.intersects(Needs::SCRIPT)
+}
+
 /// A rule asks for a request.
 fn looks_at_head(rule: &Rule) -> bool {
     rule.needs.intersects(Needs::HEAD)
@@ -316,6 +321,12 @@ impl Session {
         let mut is_silent = false;
         while at < rules.len() {
             complete |= self.client.input.has_enough(room);
+            if may_repeat
+                && self.txn.opening == Opening::Unread
+                && rules[at..].iter().any(has_script)
+            {
+                self.show_opening();
+            }
             let payload = Bytes { data: self.client.input.bytes(), complete };
             let received = Received { payload: Some(payload), ..Received::default() };
             let mut verdict = rules::run(rules, &mut at, &mut self.txn, received);
@@ -330,6 +341,9 @@ impl Session {
                 verdict = Box::pin(running).await;
                 if let Some(edited) = said.edited {
                     self.client.input.replace(&edited);
+                    if self.txn.opening == Opening::Unread {
+                        self.show_opening();
+                    }
                 }
                 let [ahead, answer] = said.sent;
                 self.txn.ahead.extend(ahead);

@@ -163,6 +163,13 @@ impl Session {
         request.clear();
     }
 
+    /// Shows scripts the request, if its head has come. Nobody knows whether they ask for it, so it is not waited for,
+    /// and a rule that does ask has it read again.
+    pub(crate) fn show_opening(&mut self) {
+        self.look_ahead(true);
+        self.txn.opening = Opening::Unread;
+    }
+
     /// The inspection is over: who looks for a request from now on finds it in what has come, or not at all.
     fn end_inspection(&mut self) {
         self.txn.opening = Opening::Settled;
