@@ -315,7 +315,12 @@ impl Session {
         self.txn.opening = if complete { Opening::Headed } else { Opening::Unread };
         // Rules that are run again for more bytes are not to be run twice for those that are there already.
         let may_repeat = !complete && rules::first_reader(rules, rules.len()) < rules.len();
-        if may_repeat && self.client.input.is_empty() && self.client.has_said_more().await {
+        // On a new connection `has_said_more` only peeks; `is_silent` reads.
+        if may_repeat
+            && self.client.input.is_empty()
+            && self.client.has_said_more().await
+            && !self.is_silent().await
+        {
             complete = proxy.config.mode == Mode::Udp;
         }
         let mut is_silent = false;
