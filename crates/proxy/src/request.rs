@@ -678,8 +678,7 @@ impl Session {
     }
 
     pub(crate) fn limits(&self) -> Limits {
-        let tune = &self.txn.world.config.global.tune;
-        Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
+        self.txn.limits()
     }
 
     /// Clients are told to ask elsewhere: the process stops, or this one's turn to go has come.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::spoe::Event;
-use http::h1::{self, Framing};
+use http::h1::{self, Framing, Limits};
 use http::h2::PREFACE;
 use http::{Head, Version};
 use sample::Needs;
@@ -20,10 +20,34 @@ use crate::script::filter::Sieve;
 use crate::session::{End, Session};
 use crate::spoe::Arrived;
 use crate::state::{Counted, ProxyState};
-use crate::transaction::Opening;
+use crate::transaction::{Opening, Transaction};
 
 /// How long the first bytes may take that a client sends as soon as it is connected.
 const OPENING: Millis = 10;
+
+impl Transaction {
+    /// How large a head may be.
+    pub(crate) fn limits(&self) -> Limits {
+        let tune = &self.world.config.global.tune;
+        Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
+    }
+
+    /// Takes the request that these bytes begin with, if any. `true`: more bytes may make one of them.
+    pub(crate) fn read_opening(&mut self, bytes: &[u8]) -> bool {
+        if bytes.starts_with(&PREFACE[..18]) {
+            self.request.begin_request(b"PRI", b"*", Version::Http2);
+            return false;
+        }
+        let limits = self.limits();
+        let is_partial = match h1::parse_request(bytes, &mut self.request, &limits, false) {
+            Ok(Some(_)) => return false,
+            Ok(None) => true,
+            Err(_) => false,
+        };
+        self.request.clear();
+        is_partial
+    }
+}
 
 impl Session {
     /// Serves the connection. Returns it if it is HTTP.
@@ -149,18 +173,9 @@ impl Session {
     /// Looks for a request at the beginning of the stream, and leaves it there. `complete`: more bytes are not
     /// waited for.
     pub(crate) fn look_ahead(&mut self, complete: bool) {
-        let limits = self.limits();
-        let (input, request) = (&self.client.input, &mut self.txn.request);
-        self.txn.opening = Opening::Settled;
-        if input.bytes().starts_with(&PREFACE[..18]) {
-            return request.begin_request(b"PRI", b"*", Version::Http2);
-        }
-        match h1::parse_request(input.bytes(), request, &limits, false) {
-            Ok(Some(_)) => return,
-            Ok(None) if !complete && !input.is_full() => self.txn.opening = Opening::Partial,
-            _ => {}
-        }
-        request.clear();
+        let input = &self.client.input;
+        let may_follow = self.txn.read_opening(input.bytes()) && !complete && !input.is_full();
+        self.txn.opening = if may_follow { Opening::Partial } else { Opening::Settled };
     }
 
     /// Shows scripts the request, if its head has come. Nobody knows whether they ask for it, so it is not waited for,

@@ -16,7 +16,7 @@ use crate::clock;
 use crate::rules::{Received, Verdict};
 use crate::stream::Stream;
 use crate::timer::Timer;
-use crate::transaction::Transaction;
+use crate::transaction::{Opening, Transaction};
 use crate::worker::here;
 
 /// How long a rule waits that wants to be run again, unless it says how long.
@@ -207,6 +207,12 @@ async fn go(
     let mut waits = Waits::default();
     let mut answers = given(name, arguments, txn);
     loop {
+        // The head of a request may have come while the script waited.
+        if txn.opening == Opening::Unread
+            && let Some(bytes) = &said.edited
+        {
+            txn.read_opening(bytes);
+        }
         let world = std::sync::Arc::clone(&txn.world);
         let mut own = kept(&txn.plain());
         let about = About::Rule(txn, received);
