@@ -73,6 +73,11 @@ vrrp_instance WEB {{
     )
 }
 
+fn visitor(cluster: &Cluster) -> Visitor {
+    let (lab, mut browser) = (cluster.lab(), Browser::new((VIP, 80).into()));
+    Visitor::start(lab, lab.client(), Duration::from_millis(2), move || browser.page())
+}
+
 struct Play {
     cluster: Cluster,
     client: Visitor,
@@ -97,10 +102,7 @@ impl Play {
             cluster.start(number, &haproxy, &proxy(number)).expect("a proxy");
             cluster.start(number, &ours, &config).expect("a daemon");
         }
-        let mut browser = Browser::new((VIP, 80).into());
-        let lab = cluster.lab();
-        let pause = Duration::from_millis(2);
-        let client = Visitor::start(lab, lab.client(), pause, move || browser.page());
+        let client = visitor(&cluster);
         let play = Self { cluster, client };
         play.settled(1, Duration::ZERO);
         play
@@ -129,14 +131,9 @@ impl Play {
 
     /// Whether a node has got the address since then.
     fn has_moved(&self, since: Duration) -> bool {
-        self.first_move(since).is_some()
-    }
-
-    /// When that happened first.
-    fn first_move(&self, since: Duration) -> Option<Duration> {
         let moved =
-            |it: &&lab::watch::AddressChange| it.added && it.at >= since && it.address == VIP;
-        self.cluster.lab().changes().look(|all| all.iter().find(moved).map(|it| it.at))
+            |it: &lab::watch::AddressChange| it.added && it.at >= since && it.address == VIP;
+        self.cluster.lab().changes().look(|all| all.iter().any(moved))
     }
 
     /// What the API of n1 says.
@@ -339,11 +336,15 @@ pub(crate) fn the_address_follows_the_proxy() {
     // The whole proxy dies.
     let since = play.now();
     play.cluster.program(1, "haproxy").expect("it runs").kill_tree();
+    // The address may be gone before the kernel has closed the listening socket of the dying proxy. A request that
+    // waits there gets no reset then, so a client that comes after the move is timed.
+    wait_until(LIMIT, || play.has_moved(since).then_some(())).expect("n2 has the address");
+    let next = visitor(&play.cluster);
+    assert!(next.wait(since, LIMIT, |_| true).is_some(), "{:?}", next.complaint());
+    let noticed = next.noticed(since);
+    assert!(noticed.longest < Duration::from_secs(2), "{noticed:?}");
+    drop(next);
     play.settled(2, since);
-    // The client is no measure here. The address may be gone before the kernel has closed the listening socket of the
-    // dying proxy: a request that waits there gets no reset then, and takes all of the client's patience.
-    let moved = wait_until(LIMIT, || play.first_move(since)).expect("n2 has the address");
-    assert!(moved < since + Duration::from_secs(2), "killed at {since:?}, moved at {moved:?}");
     play.start_proxy();
 
     // The part that serves hangs: its connections stay, and nobody is answered.
