@@ -193,8 +193,6 @@ pub struct Process {
     pub logger: crate::log::Logger,
     /// How scripts give orders.
     pub orders: crate::script::Orders,
-    /// A script has looked at the servers: those of the file stay.
-    pub servers_are_known: AtomicBool,
     /// Rings when a script has registered a task.
     pub new_tasks: tokio::sync::Notify,
     /// Scripts for which nobody waits for that any more.

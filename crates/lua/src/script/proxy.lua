@@ -77,13 +77,16 @@ function Server:get_stats() return call("statistics", self.proxy, 2, self.name) 
 function Proxy:get_srv_act() return (self:get_stats() or {}).act or 0 end
 function Proxy:get_srv_bck() return (self:get_stats() or {}).bck or 0 end
 
+-- A script may keep a server beyond `del server`.
+local function figures(self) return self:get_stats() or {} end
+
 function Server:get_name() return self.name end
 function Server:get_puid() return self.puid end
 function Server:get_proxy() return proxies().backends[self.proxy] end
 function Server:is_backup() return self.backup end
 function Server:is_dynamic() return self.added end
-function Server:get_cur_sess() return self:get_stats().scur or 0 end
-function Server:get_pend_conn() return self:get_stats().qcur or 0 end
+function Server:get_cur_sess() return figures(self).scur or 0 end
+function Server:get_pend_conn() return figures(self).qcur or 0 end
 
 function Server:tracking()
     local backend = proxies().backends[self.tracked_proxy]
@@ -118,19 +121,19 @@ function Proxy:resume() return order("enable", "frontend", self.name) end
 function Proxy:stop() return order("shutdown", "frontend", self.name) end
 function Proxy:shut_bcksess()
     for _, one in pairs(self.servers) do
-        if one:get_stats().bck == 1 then one:shut_sess() end
+        if figures(one).bck == 1 then one:shut_sess() end
     end
 end
 
 local function id(self) return self.proxy .. "/" .. self.name end
 
-function Server:get_weight() return self:get_stats().uweight end
-function Server:get_maxconn() return self:get_stats().slim or 0 end
+function Server:get_weight() return figures(self).uweight end
+function Server:get_maxconn() return figures(self).slim or 0 end
 -- Always a text, and IPv6 without brackets: scripts make URLs of it, and take those apart.
-function Server:get_addr() return ((self:get_stats().addr or "<unknown>"):gsub("[%[%]]", "")) end
+function Server:get_addr() return ((figures(self).addr or "<unknown>"):gsub("[%[%]]", "")) end
 -- HAProxy 2.6 says it by a number, and for Lua 0 is true.
 function Server:is_draining()
-    local stats = self:get_stats()
+    local stats = figures(self)
     local drains = stats.uweight == 0 or (stats.status or ""):find("DRAIN", 1, true) ~= nil
     if call("written for", "2.8") then return drains end
     return drains and 1 or 0

@@ -186,8 +186,10 @@ pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
         .use_server
         .iter()
         .any(|(choice, _)| matches!(choice, ServerChoice::Known(place) if *place == it.place));
-    // As in HAProxy: what a script has seen it may see again.
-    let is_known = call.world.process.servers_are_known.load(Ordering::Relaxed);
+    // Scripts for HAProxy before 2.8 count on finding a server of the file again.
+    let is_known = !call.world.config.global.written_for.is_at_least("2.8")
+        && !it.server.config.added
+        && it.server.checks.read_by_scripts.load(Ordering::Relaxed) > call.world.loaded;
     if is_tracked || is_named || is_chosen || is_known {
         let text = "This server cannot be removed at runtime due to other configuration elements pointing to it.\n";
         return Err(text.to_owned());

@@ -37,6 +37,8 @@ pub struct Record {
     pub outages: Outages,
     /// The number of the configuration of the last reload, until a check has passed since; else 0.
     pub(crate) untried: AtomicU64,
+    /// `World::loaded` of the latest scripts that have read the server's state, plus one; else 0.
+    pub(crate) read_by_scripts: AtomicU64,
     /// The last check could not be made, and that has been told.
     pub(super) put_off: AtomicBool,
     /// The next check is to come early: there were errors in traffic.

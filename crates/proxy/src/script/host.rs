@@ -251,7 +251,6 @@ impl Stage<'_> {
         if known == Some(generation) {
             return vec![Datum::Nil];
         }
-        self.world.process.servers_are_known.store(true, Ordering::Relaxed);
         let listeners = |place: usize| {
             let sockets = self.world.proxies[place].listening.iter();
             sockets.map(|it| it.title().into_owned()).collect()
@@ -263,7 +262,12 @@ impl Stage<'_> {
     /// The statistics of a proxy's frontend (0), its backend (1), a server (2) or a listener (3).
     fn statistics(&self, args: &Args) -> Answer {
         let name = args.text(2).unwrap_or_default();
-        let found = stats::output::one(self.world, &args.text(0)?, args.int(1)?, &name);
+        let (proxy, kind) = (args.text(0)?, args.int(1)?);
+        let backend = self.world.backend(&proxy).filter(|_| kind == 2);
+        if let Some(server) = backend.and_then(|it| it.server(&name)) {
+            server.checks.read_by_scripts.fetch_max(self.world.loaded + 1, Ordering::Relaxed);
+        }
+        let found = stats::output::one(self.world, &proxy, kind, &name);
         Ok(vec![found.map_or(Datum::Nil, figures)])
     }
 
