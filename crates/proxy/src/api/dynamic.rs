@@ -136,7 +136,9 @@ fn read_line(
     let quoted: Vec<_> = plain.map(|word| quote(word)).collect();
     let bases = pem_files::bases(global);
     let (section, name) = (quote(&backend.name), quote(name));
-    let text = format!("{bases}backend {section}\n    server {name} {}\n", quoted.join(" "));
+    // The only mode that changes what a line means.
+    let mode = if backend.mode == Mode::Udp { "    mode udp\n" } else { "" };
+    let text = format!("{bases}backend {section}\n{mode}    server {name} {}\n", quoted.join(" "));
     let path = PathBuf::from("runtime API");
     let here = library.with(&path, text);
     let options = Options {
