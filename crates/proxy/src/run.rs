@@ -623,8 +623,7 @@ fn entrances(config: &Config) -> Result<Vec<(usize, Arc<BindState>)>, String> {
     let mut all = Vec::new();
     for (place, proxy) in config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
         for server in &proxy.servers {
-            let is_checked = server.check.enabled && server.check.tls == Some(true);
-            if let Some(settings) = server.tls.as_ref().filter(|tls| tls.traffic || is_checked) {
+            if let Some(settings) = server.tls_in_use() {
                 tls::connecting(settings)
                     .map_err(|error| format!("server {}/{}: {error}", proxy.name, server.name))?;
             }

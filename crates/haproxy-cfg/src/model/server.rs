@@ -144,6 +144,13 @@ impl Server {
         (self.check.port, self.check.address) = (port, address);
     }
 
+    /// Its settings of TLS, if traffic or `check-ssl` uses them.
+    #[must_use]
+    pub fn tls_in_use(&self) -> Option<&ClientTls> {
+        let is_checked = self.check.enabled && self.check.tls == Some(true);
+        self.tls.as_deref().filter(|tls| tls.traffic || is_checked)
+    }
+
     /// `set server … ssl on` and `off`
     pub fn switch_tls(&mut self, on: bool, version: WrittenFor) {
         self.keep_tls_of_checks(version);

@@ -75,6 +75,10 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     if proxy.config.mode == Mode::Tcp && server.protocol.as_deref().is_some_and(|it| it != "none") {
         return Err("MUX protocol is not usable for server.\n".to_owned());
     }
+    // One line that cannot be used would make each later change of a certificate fail.
+    if let Some(settings) = server.tls_in_use() {
+        crate::tls::connecting(settings).map_err(|error| error + "\n")?;
+    }
     tracks(call, &server)?;
     let others = &proxy.config.servers;
     if server.id == 0 {
@@ -99,6 +103,9 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
 /// Whether the server that this one tracks can be tracked.
 fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
     let Some((backend, name)) = &server.track else { return Ok(()) };
+    if server.check.enabled {
+        return Err("unable to enable checks and tracking at the same time!\n".to_owned());
+    }
     let Some(back) = call.world.backend(backend) else {
         return Err(format!("unable to find required proxy '{backend}' for tracking.\n"));
     };
