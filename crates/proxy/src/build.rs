@@ -494,7 +494,7 @@ fn server_state(
         Some(old) => {
             let mut health = lock(&old.health);
             health.reconfigure(settings, time());
-            if !lasts {
+            if is_reload && !lasts {
                 health.give_chance();
             }
             // Without `slowstart` nobody else would end a slow start that is under way.

@@ -225,3 +225,15 @@ fn a_server_that_dns_has_lost_is_not_back_after_the_death_of_a_worker() {
         assert_eq!(lock(&after.proxies[0].pool).usable().0, usize::from(is_back), "{now}");
     }
 }
+
+#[test]
+fn only_a_reload_lets_one_check_bring_a_server_up() {
+    for (cause, expected) in [(Cause::Order, false), (Cause::Reload, true)] {
+        let text = "backend x\n server s 192.0.2.1:80 check rise 5\n";
+        let before = world(text, None);
+        let failed = health::Event::Check(health::Outcome::Failed);
+        lock(&before.proxies[0].servers[0].health).handle(failed, time());
+        let after = before.next((*world(text, None).config).clone(), cause, None);
+        assert_eq!(lock(&after.proxies[0].servers[0].health).has_chance(), expected, "{cause:?}");
+    }
+}
