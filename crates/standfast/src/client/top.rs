@@ -26,6 +26,8 @@ use super::{Api, Error, pretty, proxies};
 
 /// Time between two looks.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Figures of this age are called old. The console waits much longer for a role that hangs.
+const OLD: Duration = Duration::from_secs(3);
 /// Looks that figures are made of: rates are those of the last seconds.
 const KEPT: usize = 6;
 
@@ -73,8 +75,9 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
     let mut view = View::default();
     let mut drawn = (0, 0);
     let mut is_new = true;
+    let mut answered = Instant::now();
     loop {
-        match looks.try_recv() {
+        match looks.try_recv().inspect(|_| answered = Instant::now()) {
             Ok(Ok(mut sample)) => {
                 let lost = lost_daemon(&mut had_daemon, has_daemon(&sample));
                 sample.nodes.problems.extend(lost);
@@ -91,7 +94,12 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
                 view.trouble = Some(error.to_string());
                 is_new = true;
             }
-            Err(TryRecvError::Empty) => {}
+            Err(TryRecvError::Empty) => {
+                let late = lateness(answered.elapsed());
+                if late.is_some() && late != view.trouble {
+                    (view.trouble, is_new) = (late, true);
+                }
+            }
             Err(TryRecvError::Disconnected) => {
                 return Err(Error::InVain("nobody looks at the state any more".to_owned()));
             }
@@ -114,6 +122,11 @@ fn watch(api: &Api, colour: bool) -> Result<(), Error> {
             None => {}
         }
     }
+}
+
+/// A picture that stands still must not pass for the present.
+fn lateness(waited: Duration) -> Option<String> {
+    (waited >= OLD).then(|| format!("no answer for {} s; a process may hang", waited.as_secs()))
 }
 
 fn has_daemon(sample: &Sample) -> bool {
@@ -159,6 +172,12 @@ fn now() -> Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_late_answer_is_told_before_it_comes() {
+        assert_eq!(lateness(PAUSE * 2), None);
+        assert_eq!(lateness(OLD).unwrap(), "no answer for 3 s; a process may hang");
+    }
 
     #[test]
     fn a_daemon_that_was_seen_is_missed_until_it_is_back() {
