@@ -390,15 +390,15 @@ fn last_check(health: &HealthView) -> Option<String> {
     if let Some(agent) = health.agent.as_ref().filter(|_| health.status == "DOWN (agent)") {
         // A later answer, or none, leaves the server down and has no reason.
         let said = agent.text.strip_prefix("via agent : ").unwrap_or("down");
-        return Some(format!("Agent said: {}", said.replace(char::is_control, " ")));
+        return Some(format!("Agent said: {}", sys::terminal::one_line(said)));
     }
     let check = health.check.as_ref()?;
     let about = if check.description.is_empty() { &check.status } else { check.description };
     // The reason phrase alone misleads: `OK` where another status is expected.
     let code = check.code.filter(|code| *code != 0 && check.status.ends_with("L7STS"));
     let about = code.map_or_else(|| about.to_owned(), |code| format!("{about}, code {code}"));
-    // The server has chosen this text, and terminals show it.
-    let text = check.text.replace(char::is_control, " ");
+    // The server has chosen this text, and other clients of the API than ours show it too.
+    let text = sys::terminal::one_line(&check.text);
     Some(if text.is_empty() { about } else { format!("{about}: {text}") })
 }
 

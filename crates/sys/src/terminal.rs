@@ -1,4 +1,4 @@
-//! The terminal of a program that draws: its size, and keys as they are pressed.
+//! The terminal of a program that draws: its size, keys as they are pressed, and text that is safe to show.
 
 use std::io;
 use std::sync::OnceLock;
@@ -7,6 +7,13 @@ use crate::ffi::{check, zeroed};
 
 /// How the terminal was set before somebody changed it.
 static BEFORE: OnceLock<libc::termios> = OnceLock::new();
+
+/// What a server or a script has said, with blanks for control characters. It can neither control a terminal nor add a
+/// line, also where another program shows it.
+#[must_use]
+pub fn one_line(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
 
 /// Standard input gives keys at once, without an echo; Ctrl-C is a key as well. Reading does not wait. To be
 /// ended by [`restore`].

@@ -47,7 +47,7 @@ pub(super) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
         from: from.clone(),
         to: to.clone(),
         // Parts of it are a server's own words.
-        text: text.trim_end_matches('.').replace(|it: char| it.is_control(), " "),
+        text: sys::terminal::one_line(text.trim_end_matches('.')),
     };
     let mut ways = lock(&world.process.mail.0);
     // The thread of a mailer that has left the file ends after its last letter.

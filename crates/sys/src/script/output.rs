@@ -104,8 +104,7 @@ impl Output {
     pub fn last_line(&self) -> String {
         let whole = self.line.trim_ascii();
         let line = if whole.is_empty() { self.last.trim_ascii() } else { whole };
-        let text = String::from_utf8_lossy(line);
-        text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+        crate::terminal::one_line(&String::from_utf8_lossy(line))
     }
 }
 
