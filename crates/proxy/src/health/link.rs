@@ -159,7 +159,12 @@ impl<'a> ConnectSpec<'a> {
             Some(_) => Protocol::Plain,
         };
         // A server may insist on the protocols of traffic. A check of HTTP/1 offers none that it might not speak.
-        let as_traffic = check.alpn.is_empty() && (!http || matches!(protocol, Protocol::Http2(_)));
+        let speaks_them = match protocol {
+            Protocol::Http2(_) => true,
+            Protocol::Agreed(_) => subject.world.config.global.written_for.is_at_least("3.2"),
+            _ => !http,
+        };
+        let as_traffic = check.alpn.is_empty() && speaks_them;
         let inherited = server.tls.as_ref().filter(|_| as_traffic).map(|tls| tls.alpn.as_slice());
         let alpn = line.map(|line| line.alpn.as_slice()).filter(|it| !it.is_empty()).or(inherited);
         let name = check.sni.as_deref().filter(|_| default);
