@@ -18,10 +18,10 @@ use crate::target::Target;
 /// # Errors
 /// Refused, reset, unreachable, timed out, or a local socket error.
 pub async fn connect_tcp(target: &Target) -> Result<TcpStream, Failure> {
-    connect_tcp_from(target, None, AfterConnect::Talk).await
+    connect_tcp_from(target, None, AfterConnect::Talk, |_| Ok(())).await
 }
 
-/// Like [`connect_tcp`], from a network namespace.
+/// Like [`connect_tcp`], from a network namespace. `bind` gets the socket just before it connects.
 ///
 /// # Errors
 /// As [`connect_tcp`], or the namespace does not exist.
@@ -29,10 +29,11 @@ pub async fn connect_tcp_from(
     target: &Target,
     namespace: Option<&str>,
     then: AfterConnect,
+    bind: impl FnOnce(&SockRef<'_>) -> io::Result<()>,
 ) -> Result<TcpStream, Failure> {
     let began = Instant::now();
     let fail = |cause: Cause| Failure::new(cause, target.to, began.elapsed());
-    let socket = sys::netns::within(namespace, || Ok(begin_tcp(target, then)));
+    let socket = sys::netns::within(namespace, || Ok(begin_tcp(target, then, bind)));
     let socket = socket.map_err(failed(Socket::Make)).and_then(|begun| begun).map_err(fail)?;
     let made =
         TcpStream::from_std(socket.into()).map_err(|error| fail(failed(Socket::Make)(error)))?;
@@ -61,7 +62,11 @@ pub enum AfterConnect {
 ///
 /// # Errors
 /// An immediate network error, or the socket call that failed.
-pub(crate) fn begin_tcp(target: &Target, then: AfterConnect) -> Result<socket2::Socket, Cause> {
+pub(crate) fn begin_tcp(
+    target: &Target,
+    then: AfterConnect,
+    bind: impl FnOnce(&SockRef<'_>) -> io::Result<()>,
+) -> Result<socket2::Socket, Cause> {
     let kind = Type::STREAM.nonblocking().cloexec();
     let socket = socket2::Socket::new(Domain::for_address(target.to), kind, Some(Protocol::TCP))
         .map_err(failed(Socket::Make))?;
@@ -80,6 +85,7 @@ pub(crate) fn begin_tcp(target: &Target, then: AfterConnect) -> Result<socket2::
         // Failure does no harm.
         let _ = socket.set_tcp_quickack(false);
     }
+    bind(&SockRef::from(&socket)).map_err(failed(Socket::Bind))?;
     match socket.connect(&target.to.into()) {
         Ok(()) => Ok(socket),
         Err(error) if error.raw_os_error() == Some(nix::errno::Errno::EINPROGRESS as i32) => {

@@ -66,7 +66,7 @@ impl Connection {
     /// An immediate network error, or a local socket error.
     pub fn begin(target: &Target) -> Result<Self, Failure> {
         let began = Instant::now();
-        match connect::begin_tcp(target, AfterConnect::Close) {
+        match connect::begin_tcp(target, AfterConnect::Close, |_| Ok(())) {
             Ok(socket) => {
                 let deadline = Deadline::since(began, target.timeout);
                 Ok(Self { socket, sockets: None, began, deadline })

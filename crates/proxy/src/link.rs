@@ -406,6 +406,28 @@ pub(crate) fn leave_from(socket: &SockRef<'_>, source: &Source, to: SocketAddr) 
     bind(|from| socket.bind(&from.into()), from, source.last_port)
 }
 
+/// How many more ports of a range a connection may try.
+pub(crate) struct PortTries {
+    left: u16,
+    step: u16,
+}
+
+impl PortTries {
+    pub(crate) fn new(from: Option<SocketAddr>, last_port: Option<u16>) -> Self {
+        let ports = from.zip(last_port).map_or(0, |(from, last)| last.saturating_sub(from.port()));
+        Self { left: ports.min(PORT_TRIES), step: ports / PORT_TRIES }
+    }
+
+    /// A port was taken. `false`: that was the last try.
+    pub(crate) fn again(&mut self) -> bool {
+        let Some(left) = self.left.checked_sub(1) else { return false };
+        self.left = left;
+        // Connections that last have neighbouring ports.
+        NEXT_PORT.fetch_add(self.step, Ordering::Relaxed);
+        true
+    }
+}
+
 /// Gives a socket its own address; with a port of a range, if there is one.
 pub(crate) fn bind(
     socket: impl Fn(SocketAddr) -> io::Result<()>,
@@ -477,17 +499,11 @@ async fn open(
         return Ok((socket.into(), local));
     }
     let next = spec.via.unwrap_or(to);
-    let range = spec.from.zip(spec.last_port);
-    let ports = range.map_or(0, |(from, last)| last.saturating_sub(from.port()));
-    let mut further = ports.min(PORT_TRIES);
+    let mut tries = PortTries::new(spec.from, spec.last_port);
     let stream = loop {
         match tcp_socket(spec, world, back, server, to)?.connect(next).await {
-            // Servers share a range, so that only this tells that a port leads to this one already. Connections that
-            // last have neighbouring ports.
-            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && further > 0 => {
-                further -= 1;
-                NEXT_PORT.fetch_add(ports / PORT_TRIES, Ordering::Relaxed);
-            }
+            // Servers share a range, so that only this tells that a port leads to this one already.
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && tries.again() => {}
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
                 if back.back.failures.may_complain() {
                     let name = &back.config.name;

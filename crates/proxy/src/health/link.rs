@@ -11,11 +11,13 @@ use std::time::Duration;
 use balance::health::{Status, Verdict};
 use haproxy_cfg::model::check::{Agent, Connect};
 use haproxy_cfg::model::fcgi::Application;
+use haproxy_cfg::model::proxy::TcpProbes;
 use haproxy_cfg::model::server::Source;
 use http::Head;
 use http::h1::{self, Limits};
 use http::h2::Settings;
 use probe::{AfterConnect, Cause, Errno, Target};
+use socket2::SockRef;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, timeout_at};
 
@@ -26,6 +28,7 @@ use crate::connect_spec::{Protocol, To, proxy_values};
 use crate::fcgi;
 use crate::flow::Side;
 use crate::h2::{Codec, upstream};
+use crate::link::{PortTries, bind};
 use crate::proxy_protocol::{ClientInfo, write_binary, write_text};
 use crate::socks;
 use crate::stream::{Socket, Stream};
@@ -91,6 +94,10 @@ pub(super) struct ConnectSpec<'a> {
     to: To,
     /// `source`
     source: Option<&'a Source>,
+    /// `tcp-ut`
+    user_timeout: Option<Duration>,
+    /// `option srvtcpka`
+    probes: Option<TcpProbes>,
     /// The server's `namespace`.
     namespace: Option<&'a str>,
     /// `socks4`: the proxy that knows the way.
@@ -197,9 +204,12 @@ impl<'a> ConnectSpec<'a> {
 
     /// From where the server's connections come, without TLS and headers.
     fn plain(subject: &'a Subject, to: To) -> Self {
+        let options = &subject.proxy.config.options;
         Self {
             to,
             source: subject.source(),
+            user_timeout: subject.server.config.user_timeout,
+            probes: options.keep_alive_server.then_some(options.probes_server),
             namespace: subject.namespace(),
             via: None,
             header: None,
@@ -387,16 +397,36 @@ async fn connect(
         source.address.filter(|from| source.as_client.is_none() || from.is_ipv4() == to.is_ipv4())
     });
     let mut target = Target {
-        bind_address: from.map(|from| from.ip()),
         interface: source.and_then(|source| source.interface.as_deref()).map(Into::into),
         timeout: within,
         ..Target::new(to)
     };
+    let last_port = source.and_then(|source| source.last_port);
+    let mut with_port = from.filter(|from| from.port() != 0);
+    let mut tries = PortTries::new(with_port, last_port);
     let failure = loop {
-        match probe::connect_tcp_from(&target, spec.namespace, AfterConnect::Close).await {
+        target.bind_address = from.filter(|_| with_port.is_none()).map(|from| from.ip());
+        let prepare = move |socket: &SockRef<'_>| -> io::Result<()> {
+            if spec.user_timeout.is_some() {
+                let _ = socket.set_tcp_user_timeout(spec.user_timeout);
+            }
+            if let Some(probes) = &spec.probes {
+                let _ = crate::stream::probe(socket, probes);
+            }
+            let Some(from) = with_port else { return Ok(()) };
+            socket.set_reuse_address(true)?;
+            bind(|from| socket.bind(&from.into()), from, last_port)
+        };
+        match probe::connect_tcp_from(&target, spec.namespace, AfterConnect::Close, prepare).await {
             Ok(stream) => return Ok(stream),
             // Traffic goes without it too.
             Err(failure) if is_missing_interface(&failure.cause) => target.interface = None,
+            Err(failure) if with_port.is_some() && is_port_taken(&failure.cause) => {
+                // Traffic may have all of them, which says nothing about the server.
+                if !tries.again() {
+                    with_port = None;
+                }
+            }
             Err(failure) => break failure,
         }
     };
@@ -419,6 +449,11 @@ async fn connect(
         }
         cause => Verdict::new(Status::SocketError).info(cause.to_string()),
     })
+}
+
+fn is_port_taken(cause: &Cause) -> bool {
+    let Cause::Socket { step: probe::Socket::Connect, error } = cause else { return false };
+    error.0 == nix::libc::EADDRNOTAVAIL
 }
 
 fn is_missing_interface(cause: &Cause) -> bool {
