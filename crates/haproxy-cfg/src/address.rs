@@ -2,7 +2,9 @@
 //! `unix@/run/x`, `fd@3`, `+100`.
 
 use std::borrow::Cow;
+use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
 use crate::Environment;
@@ -174,6 +176,15 @@ fn port(text: &str, whole: &str) -> Result<Port, String> {
 }
 
 impl Host {
+    /// The path of a unix socket. One in the abstract space begins with a NUL.
+    pub(crate) fn path(&self) -> Option<PathBuf> {
+        match self {
+            Self::Unix(path) => Some(path.clone()),
+            Self::Abstract(name) => Some(OsString::from_vec([b"\0", &name[..]].concat()).into()),
+            _ => None,
+        }
+    }
+
     /// The address, where it is one or a name that has one.
     pub(crate) fn ip(&self, environment: &dyn Environment) -> Option<IpAddr> {
         match self {

@@ -102,15 +102,13 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
         _ => {
             let text = word.text.strip_prefix("udp@").unwrap_or(&word.text);
             let address = address::parse(text, context.environment).map_err(wrong)?;
-            match (&address.host, address.port) {
-                (Host::Unix(path), _) if address::is_stream(text) => {
-                    Sink::UnixStream(path.clone(), false)
-                }
+            match (&address.host, address.host.path().filter(|_| address::is_stream(text))) {
+                (_, Some(path)) => Sink::UnixStream(path, false),
                 (Host::Unix(path), _) => Sink::Unix(path.clone()),
                 (Host::Descriptor(number), _) => Sink::Descriptor(*number),
                 (Host::Abstract(name), _) => Sink::Abstract(name.clone()),
-                (host, port) => {
-                    let port = match port {
+                (host, _) => {
+                    let port = match address.port {
                         Port::None => 514,
                         Port::Range(first, last) if first == last => first,
                         _ => return Err(wrong(format!("one port is needed in '{text}'"))),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::address::{self, Host};
+use crate::address;
 use crate::arguments::{Args, Fault};
 use crate::context::Context;
 use crate::global::socket;
@@ -222,7 +222,7 @@ fn ring_server(
 ) -> Result<(), Fault> {
     let name = args.need("<name> and <addr>[:<port>] as arguments")?;
     let host = args.peek().and_then(|text| address::parse(text, context.environment).ok());
-    let (mut sink, address) = if let Some(Host::Unix(path)) = host.map(|it| it.host) {
+    let (mut sink, address) = if let Some(path) = host.and_then(|it| it.host.path()) {
         (Sink::UnixStream(path, false), args.text("an address")?)
     } else {
         let address = socket(context, args, Some(514))?;

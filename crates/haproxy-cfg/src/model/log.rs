@@ -52,7 +52,7 @@ pub enum Sink {
     Abstract(Vec<u8>),
     /// A stream to this address; `true`: with the length before each line. A server may have a `source`.
     Tcp(SocketAddr, bool, Option<Box<Source>>),
-    /// A stream to this socket; `true`: as above.
+    /// A stream to this socket, in the abstract space if it begins with a NUL; `true`: as above.
     UnixStream(PathBuf, bool),
     /// `stdout`, `stderr`, `fd@n`
     Descriptor(i32),

@@ -48,7 +48,10 @@ impl std::fmt::Display for To {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Ip(address, _) => address.fmt(formatter),
-            Self::Unix(path) => path.display().fmt(formatter),
+            Self::Unix(path) => {
+                let path = path.as_os_str().as_encoded_bytes().to_vec();
+                crate::connect_spec::To::Unix(path).fmt(formatter)
+            }
         }
     }
 }
