@@ -26,16 +26,15 @@ struct Turns {
 }
 
 impl Logger {
-    /// Takes over the backends of a configuration that comes into force.
+    /// Takes over the backends of a configuration that comes into force. Those that have left the file stay, for the
+    /// sessions from before: a new one cannot name them.
     pub(crate) fn use_backends(&self, world: &World) {
         let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
-        let proxies = world.proxies.iter().filter(|proxy| proxy.config.takes_logs);
-        let backends = proxies.map(|proxy| {
+        for proxy in world.proxies.iter().filter(|proxy| proxy.config.takes_logs) {
             let known = all.remove(&*proxy.config.name);
             let turns = known.map(|it| it.turns).unwrap_or_default();
-            (proxy.config.name.to_string(), Backend { proxy: Arc::clone(proxy), turns })
-        });
-        *all = backends.collect();
+            all.insert(proxy.config.name.to_string(), Backend { proxy: Arc::clone(proxy), turns });
+        }
     }
 
     /// Queues a line for the server whose turn it is. `None`: there is none, or no room.
