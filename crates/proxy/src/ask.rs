@@ -143,7 +143,6 @@ impl Session {
         let retry = &back.config.retry_on;
         let mut attempts = self.attempts(back);
         let (mut link, mut slot) = self.reach(back, &mut attempts, rest.body).await?;
-        let keys = self.stick_keys(back, None);
         // Not only at the rules for the answer, when the server has carried the request out.
         self.unless_module_missed()?;
         let answers = retry.empty || retry.junk || retry.timeout || !retry.statuses.is_empty();
@@ -225,7 +224,7 @@ impl Session {
                     }
                     if !(may_repeat && retry.statuses.contains(&status)) {
                         // Not before: clients would stick to a server that accepts them and never answers.
-                        self.remember(keys);
+                        self.remember(attempts.keys);
                         up.forget();
                         if own::is_login(&link, &self.txn.request, &self.txn.response) {
                             link.keep_private();

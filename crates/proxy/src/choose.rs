@@ -43,13 +43,15 @@ pub(crate) struct Attempts {
     last: Option<(Seat, bool)>,
     /// The next one is counted as a retry already.
     is_counted: bool,
+    /// `stick on` and `store-request`: by which keys the client is to be remembered.
+    pub keys: Vec<StickKey>,
 }
 
 impl Session {
     /// What is allowed for a new request.
     pub(crate) fn attempts(&self, back: &ProxyState) -> Attempts {
         let left = self.txn.overrides.retries.unwrap_or(back.config.retries);
-        Attempts { left, began: clock::now(), last: None, is_counted: false }
+        Attempts { left, began: clock::now(), last: None, is_counted: false, keys: Vec::new() }
     }
 
     /// Begins one more try of a request that a server has got. That counts as a retry wherever it leads.
@@ -135,12 +137,13 @@ impl Session {
         }
     }
 
-    /// Finds out where the client belongs, and what its request asks of the pool.
-    pub(crate) fn wish(&mut self, back: &ProxyState) -> Wish {
+    /// Finds out where the client belongs, and what its request asks of the pool. `keys`: see [`Attempts`].
+    pub(crate) fn wish(&mut self, back: &ProxyState, keys: &mut Vec<StickKey>) -> Wish {
         let mut affinity = self.affinity.unwrap_or_else(|| Affinity::by_rule(&self.txn, back));
         // A server that has failed is not looked up again.
         if self.txn.record.retries == 0 {
-            affinity.complete(&self.txn, back);
+            keys.clear();
+            affinity.complete(&self.txn, back, keys);
         }
         self.affinity = Some(affinity);
         let priority = &self.txn.overrides.priority;
@@ -179,7 +182,7 @@ impl Session {
             return Ok((link, None));
         }
         let config = &back.config;
-        let mut wish = self.wish(back);
+        let mut wish = self.wish(back, &mut attempts.keys);
         self.unless_module_missed()?;
         if wish.server.is_none() && wish.hash.is_none() {
             wish.server = self.last_server(back);
@@ -437,23 +440,12 @@ impl Session {
         Some(link)
     }
 
-    /// `stick store-request` or `store-response`: by which keys the client is to be remembered.
-    /// `answer`: what has come of it, for the latter.
-    pub(crate) fn stick_keys(
-        &self,
-        back: &ProxyState,
-        answer: Option<Received<'_>>,
-    ) -> Vec<StickKey> {
-        let (response, received) = (answer.is_some(), answer.unwrap_or_default());
+    /// `stick store-response`: by which keys the client is to be remembered.
+    pub(crate) fn stick_keys(&self, back: &ProxyState, received: Received<'_>) -> Vec<StickKey> {
         let mut keys: Vec<StickKey> = Vec::new();
         for rule in &back.config.stick_rules {
-            let now = match rule.kind {
-                StickKind::On | StickKind::StoreRequest => !response,
-                StickKind::StoreResponse => response,
-                StickKind::Match => false,
-            };
             // Of the rules for one table the first with a key counts: the others are for clients without that key.
-            if now
+            if rule.kind == StickKind::StoreResponse
                 && applies(&rule.when, &self.txn, received)
                 && let Some((table, key)) = stick_key(&self.txn, back, rule, received)
                 && !keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table))
@@ -560,8 +552,8 @@ impl Affinity {
     }
 
     /// What cookies of remote desktops and stick tables say, if nobody else knows.
-    fn complete(&mut self, txn: &Transaction, back: &ProxyState) {
-        let stuck = self.stuck(txn, back);
+    fn complete(&mut self, txn: &Transaction, back: &ProxyState, keys: &mut Vec<StickKey>) {
+        let stuck = self.stuck(txn, back, keys);
         if self.server.is_none() {
             let desktop = desktop_server(txn, back).filter(|&place| self.can_be(back, place));
             self.server = desktop
@@ -571,23 +563,29 @@ impl Affinity {
     }
 
     /// The server that a stick table has for the client. Every rule renews its entry, also one that does not decide.
-    fn stuck(&self, txn: &Transaction, back: &ProxyState) -> Option<usize> {
+    fn stuck(
+        &self,
+        txn: &Transaction,
+        back: &ProxyState,
+        keys: &mut Vec<StickKey>,
+    ) -> Option<usize> {
         let rules = back.config.stick_rules.iter();
-        let rules = rules.filter(|rule| matches!(rule.kind, StickKind::On | StickKind::Match));
-        let mut asked = Vec::new();
+        let rules = rules.filter(|rule| rule.kind != StickKind::StoreResponse);
         let places = rules.filter_map(|rule| {
             if !applies(&rule.when, txn, Received::default()) {
                 return None;
             }
             let (table, key) = stick_key(txn, back, rule, Received::default())?;
-            // Of the lines `stick on` for one table only the first with a key counts, also if that key is new.
-            if matches!(rule.kind, StickKind::On) {
-                if asked.contains(&Arc::as_ptr(&table)) {
-                    return None;
-                }
-                asked.push(Arc::as_ptr(&table));
+            let stores = rule.kind != StickKind::Match;
+            // Of the lines that store in one table only the first with a key counts, also if that key is new.
+            if stores && keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table)) {
+                return None;
             }
-            let (name, id) = table.server(&key, time())?;
+            let found = (rule.kind != StickKind::StoreRequest).then(|| table.server(&key, time()));
+            if stores {
+                keys.push((Arc::clone(&table), key));
+            }
+            let (name, id) = found.flatten()?;
             let mut servers = back.servers.iter();
             let named = name.as_ref().and_then(|name| match table.settings().by_address {
                 true => {

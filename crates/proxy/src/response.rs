@@ -129,7 +129,7 @@ impl Session {
             let data = headers::payload(coming.server.input.bytes(), coming.framing);
             let bytes = Bytes { data: &data, complete: true };
             let received = Received { payload: Some(bytes), body: bytes };
-            self.remember(self.stick_keys(back, Some(received)));
+            self.remember(self.stick_keys(back, received));
         }
     }
 

@@ -95,9 +95,10 @@ impl Session {
             // A stream has no `%TR`: as in HAProxy, the time that its rules took is part of `%Tw`.
             let ready = self.txn.accepted + self.txn.record.handshake.max(0) as Millis;
             attempts.began = attempts.began.min(ready);
-            self.reach(&back, &mut attempts, Framing::None).await?
+            let reached = self.reach(&back, &mut attempts, Framing::None).await?;
+            self.remember(attempts.keys);
+            reached
         };
-        self.remember(self.stick_keys(&back, None));
         self.txn.turn_to_response();
         if self.txn.front.config.options.log_early {
             self.log_early();

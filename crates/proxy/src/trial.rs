@@ -264,7 +264,7 @@ fn choose(session: &mut Session, back: &Arc<ProxyState>) -> Result<Ending, End> 
     if let Some(service) = &session.txn.service {
         return Ok(Ending::Service(Arc::clone(service.name())));
     }
-    let wish = session.wish(back);
+    let wish = session.wish(back, &mut Vec::new());
     if back.config.dispatch.is_some() && wish.server.is_none() {
         return Ok(Ending::Direct);
     }
