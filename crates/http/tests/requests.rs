@@ -321,6 +321,37 @@ fn connections() {
     assert!(!parsed.upgrade);
 }
 
+/// HAProxy 2.6.12 takes `Upgrade` from all of them, 3.2 from none.
+#[test]
+fn only_a_body_that_holds_no_request_keeps_its_upgrade() {
+    let request = |fields: &str, body: &str| {
+        let start = "POST / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n";
+        format!("{start}Content-Length: {}\r\n{fields}\r\n{body}", body.len())
+    };
+    let long = format!("{{{}}}", " ".repeat(511));
+    for (fields, body, keeps) in [
+        ("", "{\"Detach\":false,\"Tty\":false}\n", true),
+        ("", "{\"Tty\": false}", true),
+        ("", "{GET /a?}\n", false),
+        ("", "{GET *\n\n}", false),
+        ("", "{GET *\r\r}", false),
+        ("", "{}\n\n", false),
+        ("", long.as_str(), false),
+        ("Upgrade: x\r\n", "{}", false),
+        ("Transfer-Encoding: chunked\r\n", "{}", false),
+        ("Expect: 100-continue\r\n", "{}", false),
+    ] {
+        let (parsed, out) = parse(&request(fields, body), false).expect("a request");
+        assert_eq!((parsed.upgrade, out.contains("upgrade: ")), (keeps, keeps), "{fields}{body}");
+    }
+    refused(&request("Content-Length: 40\r\n", "{}"));
+    let whole = request("", "{}\n").into_bytes();
+    for end in 0..whole.len() {
+        let parsed = parse_request(&whole[..end], &mut Head::default(), &Limits::default(), false);
+        assert_eq!(parsed, Ok(None));
+    }
+}
+
 /// Another field, or none, was taken for it once fields before it had been removed.
 #[test]
 fn host_is_found_after_fields_have_gone() {

@@ -169,6 +169,11 @@ impl Session {
             true => Sieve::nothing(&self.txn, false),
             false => up.sieve = Sieve::new(&self.txn, false, sent),
         }
+        if rest.upgrade && up.sieve.is_some() {
+            // What a filter makes of the body is not what was found harmless.
+            self.txn.request.remove(b"upgrade");
+            rest.upgrade = false;
+        }
         // Rules may have taken away the fields that ask for it.
         let request = &self.txn.request;
         let upgrade = rest.upgrade
@@ -414,7 +419,10 @@ impl Session {
                     let head_only = self.txn.request.method() == b"HEAD";
                     stream.begin_script(&parameters, head_only, framing);
                 }
-                None if upgrade => stream.begin(&self.txn.request, Framing::UntilClose),
+                // A `CONNECT` has no room for a body.
+                None if upgrade && matches!(framing, Framing::None | Framing::Length(0)) => {
+                    stream.begin(&self.txn.request, Framing::UntilClose)
+                }
                 None => {
                     // Only a client can ask for a tunnel. Fields that rules have added must not make a `CONNECT` of it.
                     self.txn.request.remove(b"upgrade");

@@ -58,9 +58,11 @@ impl Session {
         // come over this connection.
         let sure =
             self.txn.request.version() != http::Version::Http10 || rest.body != Framing::Chunked;
+        let bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
+        // One that overlooks a body after `Upgrade` takes it for the beginning of the next request.
+        let sure = sure && (bodiless || !rest.upgrade);
         let keep_server = !closes_server && !headers::closes(&self.txn.request) && sure;
         let coding = compress::coding(&self.txn.front.config, &back.config, &mut self.txn.request);
-        let bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
         self.filter_head(false, bodiless).await?;
         let asked = match self.report(rest).or_else(|| self.recall(rest)) {
             Some(own) => own,

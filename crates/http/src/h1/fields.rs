@@ -35,15 +35,17 @@ enum Change {
     Replace(Vec<u8>),
 }
 
-/// `agreed`: the target names the same host as `Host`.
+/// `agreed`: the target names the same host as `Host`. `harmless`: the whole body was seen, and holds no request.
 pub(super) fn request(
     head: &mut Head,
     length: usize,
     lenient: bool,
     agreed: bool,
+    harmless: bool,
 ) -> Result<Parsed, Malformed> {
     let mut said = read(head, length)?;
-    if said.protocol && (said.chunked || said.length.is_some_and(|length| length > 0)) {
+    if said.protocol && !harmless && (said.chunked || said.length.is_some_and(|length| length > 0))
+    {
         // Where the other protocol begins would not be clear: some servers look for no body then, and take it for the
         // next request. `Connection` does not count here, since they also find the wish in `Proxy-Connection`.
         head.remove(b"upgrade");
@@ -232,7 +234,7 @@ fn content_length(value: &[u8], said: &mut Said, at: usize) -> Result<Change, Ma
     })
 }
 
-fn number(digits: &[u8]) -> Option<u64> {
+pub(super) fn number(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() {
         return None;
     }

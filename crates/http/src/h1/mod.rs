@@ -5,6 +5,7 @@
 
 mod body;
 mod fields;
+mod hijack;
 mod host;
 mod lines;
 mod write;
@@ -97,6 +98,7 @@ impl std::error::Error for Malformed {}
 ///
 /// `Ok(None)`: more bytes are needed; call again with all of them. `head` is filled only when the
 /// head is complete; its memory is used again. `lenient` is `option accept-invalid-http-request`.
+/// After `Upgrade: tcp` a short body is needed too, but is not taken.
 ///
 /// # Errors
 ///
@@ -110,7 +112,15 @@ pub fn parse_request(
     let Some(length) = lines::read(input, head, limits, lines::Kind::Request, lenient)? else {
         return Ok(None);
     };
-    fields::request(head, length, lenient, false).map(Some)
+    let mut harmless = false;
+    if let Some(size) = hijack::body_length(head) {
+        let Some(body) = input.get(length..length + size) else {
+            head.clear();
+            return Ok(None);
+        };
+        harmless = hijack::is_harmless(body);
+    }
+    fields::request(head, length, lenient, false, harmless).map(Some)
 }
 
 /// Reads the head of a response to a request with the method `to_method`.
@@ -137,7 +147,7 @@ pub fn parse_response(
 /// What the fields of a request say that did not come as HTTP/1. It keeps to the same rules: the next
 /// parser may read HTTP/1. `agreed`: target and `Host` were made of the same name.
 pub(crate) fn check_request(head: &mut Head, agreed: bool) -> Result<Parsed, Malformed> {
-    fields::request(head, 0, false, agreed)
+    fields::request(head, 0, false, agreed, false)
 }
 
 /// Likewise, for a response to a request with the method `to_method`.

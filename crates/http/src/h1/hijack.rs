@@ -1,0 +1,35 @@
+//! The only request with a body that may ask for another protocol: the one by which `docker exec` gets a tunnel.
+//!
+//! Some servers look for no body after `Upgrade`, and read it as the next request, from wherever a packet begins. That
+//! happens before they answer, so waiting for a 101 is no protection. The whole body is examined before anything goes on.
+
+use super::fields::number;
+use crate::{Head, Version, list};
+
+/// Clients send a few dozen bytes.
+const LONGEST_BODY: u64 = 512;
+
+/// The length of the body, if this is the head of such a request. Lengths that contradict it are refused later.
+pub(super) fn body_length(head: &Head) -> Option<usize> {
+    let is_asked = head.method() == b"POST"
+        && head.has(b"upgrade")
+        && head.all(b"upgrade").all(|value| value.eq_ignore_ascii_case(b"tcp"))
+        && head.all(b"connection").any(|value| list::has(value, b"upgrade"))
+        && head.version() == Version::Http11
+        && !head.has(b"transfer-encoding")
+        // Its client would not send the body unasked.
+        && !head.has(b"expect");
+    if !is_asked {
+        return None;
+    }
+    let length = number(head.get(b"content-length")?)?;
+    (1..=LONGEST_BODY).contains(&length).then_some(length as usize)
+}
+
+/// No part of it is a request: it is one line in braces, without a path.
+pub(super) fn is_harmless(body: &[u8]) -> bool {
+    let line = body.strip_suffix(b"\n").unwrap_or(body);
+    line.starts_with(b"{")
+        && line.ends_with(b"}")
+        && line.iter().all(|&byte| matches!(byte, b' '..=b'~') && !b"/\\%".contains(&byte))
+}
