@@ -150,6 +150,8 @@ impl Session {
         let idempotent = matches!(self.txn.request.method(), b"GET" | b"HEAD" | b"OPTIONS")
             && !self.txn.overrides.no_retry
             && (answers || retry.connect);
+        let unchunked = headers::unchunk(&self.txn.request, &mut self.client.input, rest.body);
+        rest.body = unchunked.map_or(rest.body, Framing::Length);
         let sent = filter::framing(&self.txn, false, rest.body);
         headers::frame(&mut self.txn.request, sent);
         let bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
@@ -159,6 +161,7 @@ impl Session {
         let length = length.and_then(|_| fcgi::length(input, framing));
         // The head keeps its length: between two streams the chunks are ours alone.
         let has_trailers = matches!(framing, Framing::Length(1..))
+            && unchunked.is_none()
             && is_http2(&link)
             && self.client.await_trailers();
         let [framing, sent] = if has_trailers { [Framing::Chunked; 2] } else { [framing, sent] };

@@ -189,6 +189,23 @@ pub(crate) fn merge_chunks(input: &mut Buffer, framing: Framing) {
     }
 }
 
+/// Takes a body out of its chunks, if all of it has come and a rule has given the head its length: some servers take no
+/// chunks. Trailers are lost. Returns the length.
+pub(crate) fn unchunk(head: &Head, input: &mut Buffer, framing: Framing) -> Option<u64> {
+    if framing != Framing::Chunked {
+        return None;
+    }
+    let told = head.get(b"content-length")?;
+    let (end, data, complete) = look(input.bytes(), framing);
+    let length = data.len() as u64;
+    if !complete || !is_number(told, length) {
+        return None;
+    }
+    let plain = [&data[..], &input.bytes()[end..]].concat();
+    input.replace(&plain);
+    Some(length)
+}
+
 /// Whether responses with this status have no body, whatever their fields say.
 pub(crate) fn is_bodiless(status: u16) -> bool {
     matches!(status, 100..=199 | 204 | 304)
