@@ -306,6 +306,8 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     put(b":method", method);
     if !tunnel {
         let path = match head.path_and_query() {
+            // A rule has left a path without its first slash. `/` in its place would name another resource.
+            b"" if absolute.is_none() && !matches!(target, b"" | b"*") => target,
             b"" if method == b"OPTIONS" => b"*",
             b"" => b"/",
             path => path,
