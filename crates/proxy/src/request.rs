@@ -403,7 +403,6 @@ impl Session {
         line.truncate(most);
         txn.record.request_line = Some(line.into());
         txn.record.to_proxy = front.config.options.use_proxy_header
-            && request.version() < http::Version::Http2
             && !matches!(request.target().first(), Some(b'/' | b'*'));
         txn.record.bytes_uploaded = size(request);
         txn.rewriting[0].came = Rewriting::taken(request, txn.record.bytes_uploaded);
