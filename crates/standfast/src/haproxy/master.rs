@@ -38,6 +38,8 @@ pub(super) const TRIED: Token = Token(6);
 pub(super) const SIGKILL: i32 = 9;
 /// A worker that ran for less than this is restarted after this time, others at once.
 const PAUSE: u64 = 1_000_000_000;
+/// How often we look whether the socket for `track_proxy` is still there.
+const SOCKET_LOOK: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
 const PATIENCE: u64 = 1_500_000_000 + RELEASE_WITHIN.as_nanos() as u64;
 /// What came of an upgrade whose worker has ended before it served.
@@ -222,7 +224,8 @@ impl Master {
             }
             let deadline = match (&self.worker, self.ending) {
                 (None, None) => Some(self.start_at),
-                _ => self.ending.and_then(|(_, kill_at)| kill_at),
+                (Some(_), None) => self.watched.is_some().then_some(now + SOCKET_LOOK),
+                (_, Some((_, kill_at))) => kill_at,
             };
             let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
             let deadline = deadline.into_iter().chain(upgrade).chain(self.silence_timeout()).min();
@@ -266,6 +269,7 @@ impl Master {
                     return Ok(code);
                 }
             }
+            self.restore_watch_socket();
             self.end_silence();
             self.go_on_with_reload();
             let is_alone = self.programs.is_empty() && self.former.is_empty();
@@ -274,6 +278,21 @@ impl Master {
                 log::warn!("All workers exited. Exiting... ({code})");
                 return Ok(code);
             }
+        }
+    }
+
+    /// Without its file, the next daemon would count the proxy as down.
+    fn restore_watch_socket(&mut self) {
+        // A worker of the program before may not know the message, and one that relieves another brings its own socket.
+        if self.is_behind || self.relief.is_some() || self.ending.is_some() {
+            return;
+        }
+        if let Some(worker) = self.worker.as_ref().filter(|it| !it.is_loading)
+            && let Some(watched) = &mut self.watched
+            && let Err(error) = watched.restore(&worker.channel)
+        {
+            // With `User=` we may not make the folder. `standfast doctor` tells of the socket.
+            log::debug!("track_proxy: the socket cannot be made again: {error}");
         }
     }
 

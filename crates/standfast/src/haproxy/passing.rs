@@ -5,6 +5,7 @@
 //!  message 1       "c"   a sealed memfd: options, record, the address of each socket, and whether it comes
 //!  messages 2 …    "s"   up to eight sockets each, in that order: those that the worker does not have yet
 //!  at any time     "a"   a client of the runtime API, who came by the master's
+//!                  "w"   a new socket on which others watch the proxy
 //!                  "refused: …"   why a reload changes nothing
 //! ```
 
@@ -12,7 +13,7 @@ use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 
 use haproxy_cfg::model::bind::{Endpoint, Network};
@@ -32,6 +33,8 @@ const MOST_BYTES: u64 = 1 << 30;
 /// Timeout for the other side to read a message.
 const PATIENCE: u64 = 10_000_000_000;
 
+/// The message with a new socket on which others watch the proxy.
+pub(super) const WATCH_SOCKET: &[u8] = b"w";
 /// What the message of a refused reload begins with.
 const REFUSAL: &str = "refused: ";
 /// In characters.
@@ -199,6 +202,8 @@ pub(super) enum Heard {
     Generation(Box<Generation>, Listeners),
     /// A client of the runtime API.
     Client(UnixStream),
+    /// A new socket on which others watch the proxy.
+    WatchSocket(UnixListener),
     /// Why a reload changes nothing.
     Refusal(String),
     /// A configuration is lost: the process has no descriptors left for it.
@@ -230,6 +235,11 @@ impl Inbox {
                     // The system has closed the connection of one that found no room.
                     if let Some(client) = descriptors.into_iter().next() {
                         return Ok(Heard::Client(client.into()));
+                    }
+                }
+                Incoming::Message { bytes, descriptors } if bytes == WATCH_SOCKET => {
+                    if let Some(listener) = descriptors.into_iter().next() {
+                        return Ok(Heard::WatchSocket(listener.into()));
                     }
                 }
                 Incoming::Message { bytes, .. } if bytes.starts_with(REFUSAL.as_bytes()) => {

@@ -336,6 +336,7 @@ impl Server {
                 Ok(Heard::Nothing) => return true,
                 Ok(Heard::Generation(generation, listeners)) => self.reload(&generation, listeners),
                 Ok(Heard::Client(client)) => self.proxy.answer(client),
+                Ok(Heard::WatchSocket(listener)) => self.be_watched(listener),
                 Ok(Heard::Refusal(reason)) => self.proxy.remember_refusal(Some(reason)),
                 Ok(Heard::NoRoom) => self.report(Some(super::passing::NO_ROOM.to_owned())),
                 Ok(Heard::Closed) => return false,

@@ -3,11 +3,15 @@
 
 use std::fs::{self, Permissions};
 use std::io;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
 use status::proxy::{DIRECTORY, is_socket_name, socket_name};
+use sys::channel::Channel;
+
+use super::passing::WATCH_SOCKET;
 
 /// The socket. Its file goes with it, if we may still remove it; the next proxy removes it otherwise.
 #[derive(Debug)]
@@ -27,6 +31,18 @@ impl WatchSocket {
     /// One that nobody finds until it takes the place of another.
     pub(super) fn hidden() -> Option<Self> {
         Self::hidden_in(Path::new(DIRECTORY)).ok()
+    }
+
+    /// Makes a new one if the file was deleted, and passes it to the worker at the other end of this channel.
+    pub(super) fn restore(&mut self, worker: &Channel) -> io::Result<()> {
+        if self.path.try_exists()? {
+            return Ok(());
+        }
+        let new = Self::hidden_in(Path::new(DIRECTORY))?;
+        worker.send(WATCH_SOCKET, &[new.listener.as_fd()])?;
+        self.replace(new)?;
+        log::warn!("{} was deleted, and is made again", self.path.display());
+        Ok(())
     }
 
     /// Becomes a hidden one, and shows that.

@@ -62,7 +62,7 @@ fn begin() -> Result<Server, String> {
         match inbox.read(&channel).map_err(failed)? {
             Heard::Generation(generation, listeners) => break (generation, listeners),
             // Clients, and what came of reloads, are for somebody who serves.
-            Heard::Client(_) | Heard::Refusal(_) => continue,
+            Heard::Client(_) | Heard::WatchSocket(_) | Heard::Refusal(_) => continue,
             Heard::NoRoom => return Err(super::passing::NO_ROOM.to_owned()),
             Heard::Closed => return Err("the master has ended".to_owned()),
             Heard::Nothing => events.wait(None, &mut Vec::new()).map_err(failed)?,

@@ -150,7 +150,11 @@ fn unreachable_as(stage: &mut Stage, name: &str) {
     stage.lab.node(1).command(&format!("ln -s lab/standfast /run/{name}")).expect("a link");
     let proxy = Reaped(stage.spawn(&format!("../{name}"), &["-W", "-f", "/run/h.cfg"], &[]));
     let socket = stage.lab.node(1).outside(&format!("/run/standfast/proxy-{}.sock", proxy.0.id()));
-    wait_until(LIMIT, || std::fs::remove_file(&socket).ok()).expect("its socket");
+    wait_until(LIMIT, || socket.exists().then_some(())).expect("its socket");
+    // So the master cannot make it again.
+    let hidden = socket.with_file_name(format!(".proxy-{}.sock", proxy.0.id()));
+    std::fs::create_dir(hidden).expect("a folder");
+    std::fs::remove_file(&socket).expect("its socket");
     let found = wait_until(LIMIT, || errors(stage).into_iter().next());
     assert_eq!(found.as_deref(), Some("proxy-socket-gone"));
     assert!(!errors(stage).contains(&"both-run".to_owned()));
