@@ -136,6 +136,8 @@ pub(super) struct Machine {
     level: u32,
     /// With the level that it was made for.
     deflate: Option<(u32, Compress)>,
+    /// It is in the middle of a piece, as after a broken chunk. At level 1 its `reset` does not forget that a block is open.
+    is_unflushed: bool,
     brotli: Option<Brotli>,
     /// What brotli gets at once: it writes a block for each input.
     gathered: Vec<u8>,
@@ -163,7 +165,7 @@ impl Machine {
         }
         self.brotli = None;
         match &mut self.deflate {
-            Some((made_for, engine)) if *made_for == level => engine.reset(),
+            Some((made_for, engine)) if *made_for == level && !self.is_unflushed => engine.reset(),
             engine => *engine = None,
         }
     }
@@ -197,6 +199,7 @@ impl Machine {
         let level = self.level;
         let new = || (level, Compress::new(flate2::Compression::new(level), false));
         let (_, engine) = self.deflate.get_or_insert_with(new);
+        self.is_unflushed = true;
         loop {
             self.out.reserve(input.len() / 2 + 256);
             let before = engine.total_in();
@@ -204,6 +207,7 @@ impl Machine {
             input = &input[(engine.total_in() - before) as usize..];
             let full = self.out.len() == self.out.capacity();
             if status == Status::StreamEnd || (input.is_empty() && !full) {
+                self.is_unflushed = matches!(flush, FlushCompress::None);
                 return Some(());
             }
         }
