@@ -91,6 +91,8 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
     let Some(cache) = txn.world.caches.get(name) else { return };
     match visit.purpose {
         Purpose::Change if matches!(txn.response.status(), 200..=399) => cache.forget(&visit.key),
+        // A rule behind `cache-use` has changed the method.
+        Purpose::Read { .. } if txn.request.method() != b"GET" => {}
         // `set-status 200` does not make a page for everybody of a 304, a 401 or a 503.
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
