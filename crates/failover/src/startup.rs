@@ -81,6 +81,7 @@ impl Role {
         self.ask_for_links();
         // After the other threads have started, because they would inherit this.
         self.tuning.apply(&self.model.global);
+        self.resume_punctuality();
         self.promote_secondaries();
         self.tell_missing_interfaces();
         self.sync_devices();

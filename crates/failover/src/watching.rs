@@ -62,6 +62,13 @@ impl Role {
         }
     }
 
+    /// Sessions that go on from an earlier process are up without a change of state.
+    pub(crate) fn resume_punctuality(&mut self) {
+        if self.sessions.bfd.iter().any(|session| session.state() == bfd::State::Up) {
+            self.tuning.be_punctual(REALTIME);
+        }
+    }
+
     /// Nobody is to take over because this process is replaced, or will be silent for a moment.
     pub(crate) fn dismiss_watchers(&mut self) {
         let now = self.now().mono;

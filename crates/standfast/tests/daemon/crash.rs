@@ -16,6 +16,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_real_time_limit_without_a_priority_kills_nobody", limit_alone),
     ("a_short_real_time_limit_kills_no_start", short_limit),
     ("a_master_that_asks_for_more_priority_does_not_get_less", punctual),
+    ("a_session_that_goes_on_keeps_the_real_time_priority", stays_punctual),
     ("what_was_known_is_known_after_a_crash", memory),
     ("a_role_that_is_dead_at_a_reload_leaves_nothing_behind", dead_at_a_reload),
     ("a_role_that_dies_again_and_again_lets_go", often),
@@ -123,7 +124,27 @@ fn punctual(stage: &mut Stage) {
     let config = CONFIG.replace("advert_int 0.1", "advert_int 1");
     stage.start(&format!("global_defs {{\n max_auto_priority\n vrrp_priority -10\n}}\n{config}"));
     stage.start_second(&config.replace("priority 200", "priority 100"));
+    wait_realtime(stage.wait_role(None));
+}
+
+fn stays_punctual(stage: &mut Stage) {
+    if stage.lab.node(1).command("chrt --rr 1 true").is_err() {
+        return eprintln!("skipped: real-time priorities are not allowed here");
+    }
+    let config = |other: u8| {
+        let timers = "min_tx 100\n multiplier 200";
+        format!("bfd_instance path {{\n neighbor_ip 198.51.100.{other}\n {timers}\n}}\n{CONFIG}")
+    };
+    stage.start(&config(2));
+    stage.start_second(&config(1).replace("priority 200", "priority 100"));
     let role = stage.wait_role(None);
+    wait_realtime(role);
+    let told = stage.run("standfast", &["upgrade"]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
+    wait_realtime(stage.wait_role(Some(role)));
+}
+
+fn wait_realtime(role: i32) {
     // The 40th field is the real-time priority.
     let raised = || {
         let stat = std::fs::read_to_string(format!("/proc/{role}/stat")).ok()?;
