@@ -275,7 +275,10 @@ impl Role {
         if self.kernel.has_work() {
             self.let_the_machine_first();
             let now = self.now().mono;
-            self.kernel.flush(now);
+            match self.kernel.has_long_work() {
+                true => self.keeping_sessions(|role| role.kernel.flush(now)),
+                false => self.kernel.flush(now),
+            }
             self.follow_addresses();
         }
         if let Some(unmarked) = self.kernel.unmarked() {

@@ -49,6 +49,8 @@ fn main() -> ExitCode {
     trials.push(trial("reload_changes_the_source".to_owned(), move || change_source(&ours)));
     let ours = standfast.clone();
     trials.push(trial("standstill_costs_a_weight".to_owned(), move || stand_still(&ours)));
+    let ours = standfast.clone();
+    trials.push(trial("many_addresses".to_owned(), move || take_many(&ours)));
     trials.push(trial("reload_replaces_vmacs".to_owned(), move || replace_vmacs(&standfast)));
     let mut arguments = Arguments::from_args();
     // 30 ms are little when others work beside.
@@ -297,4 +299,19 @@ fn replace_vmacs(ours: &Subject) -> Outcome {
         return Err(format!("the reload ended the session\n{}", lab.story()).into());
     }
     Ok(())
+}
+
+/// A new MASTER that lost its session over its addresses would enter FAULT, again and again.
+fn take_many(ours: &Subject) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 100");
+    let addresses: Vec<_> = (1..=40).map(|it| format!("2001:db8:5::{it}")).collect();
+    let addresses = addresses.join("\n");
+    let lines = format!("track_bfd {{\npath\n}}\nvirtual_ipaddress_excluded {{\n{addresses}\n}}");
+    lab.start(1, ours, &(path(1) + &router(100, &lines)))?;
+    lab.start(2, ours, &path(2))?;
+    let asked = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.multiplier == 200))
+        .ok_or_else(|| format!("the neighbour was not asked to wait\n{}", lab.story()))?;
+    let usual = || last(&lab, 1, |bfd| bfd.multiplier == 100).filter(|at| *at > asked);
+    Ok(wait_until(LIMIT, usual).map(drop).ok_or_else(|| lab.story())?)
 }

@@ -138,6 +138,11 @@ impl KernelState {
         !self.queue.is_empty()
     }
 
+    /// Whether so many wait that the next batch may take some hundredths of a second.
+    pub(crate) fn has_long_work(&self) -> bool {
+        self.queue.iter().take(BATCH).map(Job::cost).sum::<usize>() > BATCH / 2
+    }
+
     /// Sends one batch. Call this again while [`Self::has_work`].
     pub(crate) fn flush(&mut self, now: Time) {
         self.catch_up(now);
