@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::net::IpAddr;
 
 use nix::errno::Errno;
 use nix::sys::socket::SockProtocol;
@@ -135,6 +136,16 @@ impl Kernel for Netlink {
 
     fn routes(&mut self) -> Result<Vec<Route>, KernelError> {
         self.dump((route::RTM_GETROUTE, route::RTM_NEWROUTE), &[0; route::FIXED], route::parse)
+    }
+
+    fn route_to(&mut self, ip: IpAddr, ifindex: u32) -> Option<Route> {
+        let socket = &mut self.0;
+        let seq = socket.next_seq();
+        socket.writer.clear();
+        socket.writer.begin(route::RTM_GETROUTE, NLM_F_REQUEST, seq);
+        route::put_question(ip, ifindex, &mut socket.writer);
+        socket.writer.end();
+        socket.ask(seq, route::RTM_NEWROUTE, false, route::parse).ok().flatten()?.pop()
     }
 
     fn rules(&mut self) -> Result<Vec<Rule>, KernelError> {

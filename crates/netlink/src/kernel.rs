@@ -1,5 +1,7 @@
 //! The common interface of the real and the simulated kernel.
 
+use std::net::IpAddr;
+
 use crate::{Address, KernelError, Link, Request, Route, Rule};
 
 /// A kernel, real or simulated.
@@ -32,6 +34,11 @@ pub trait Kernel {
     /// # Errors
     /// As [`Kernel::links`].
     fn routes(&mut self) -> Result<Vec<Route>, KernelError>;
+
+    /// The route by which this interface leads to an address; `None` also if the kernel does not tell.
+    fn route_to(&mut self, _ip: IpAddr, _ifindex: u32) -> Option<Route> {
+        None
+    }
 
     /// All policy rules.
     ///

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
-use netlink::{Family, Link, LinkKind, Network};
+use netlink::{Family, Kernel, Link, LinkKind, Network};
 use vrrp::Time;
 
 use super::addresses::Addresses;
@@ -15,6 +15,9 @@ use super::{KernelState, Owner};
 use crate::plan::Holding;
 use crate::report::What;
 use crate::text;
+
+/// The protocol of routes that the kernel adds itself.
+const RTPROT_KERNEL: u8 = 2;
 
 /// An address, route or rule of an owner.
 #[derive(Debug)]
@@ -73,10 +76,12 @@ impl Piece {
 
     /// Whether it is an IPv6 route that has to be requested again, because the subnet of its gateway is on another
     /// interface now. While the subnet is nowhere the route stays: the kernel would choose a tunnel with a default route.
+    /// It also stays while a route that is no wider than that subnet puts the gateway on its present link.
     ///
     /// `moves` keeps that other interface by present way and gateway: many routes share a few gateways.
     pub(super) fn follow_subnet(
         &mut self,
+        kernel: &mut dyn Kernel,
         links: &HashMap<u32, Link>,
         addresses: &Addresses,
         moves: &mut HashMap<(u32, IpAddr), Option<u32>>,
@@ -91,7 +96,16 @@ impl Piece {
             if addresses.of(way).any(is_near) {
                 return None;
             }
-            addresses.all().find(|&it| is_near(it)).map(|it| it.ifindex)
+            let near = addresses.all().find(|&it| is_near(it))?;
+            let is_direct =
+                |hop: &netlink::NextHop| hop.ifindex == Some(way) && hop.gateway.is_none();
+            // The kernel's own route of a subnet may outlast the notice that its address has gone.
+            let stays = kernel.route_to(gateway, way).is_some_and(|it| {
+                it.protocol != RTPROT_KERNEL
+                    && it.destination.prefix >= near.prefix_len
+                    && it.hops.iter().any(is_direct)
+            });
+            (!stays).then_some(near.ifindex)
         });
         let Some(near) = near else { return false };
         // Such a tunnel never stops working. A VMAC is no reason to leave a way that works.

@@ -315,7 +315,12 @@ impl KernelState {
                 }
                 let may_be_stranded = lost_ipv6 && piece.may_stay_on_vmac(&self.links)
                     || disrupted.contains(&Disrupted::Subnets)
-                        && piece.follow_subnet(&self.links, &self.addresses, &mut moves);
+                        && piece.follow_subnet(
+                            &mut *self.kernel,
+                            &self.links,
+                            &self.addresses,
+                            &mut moves,
+                        );
                 if piece.set && (may_be_stranded || piece.form.as_ref().is_some_and(may_be_gone)) {
                     doubtful.push((owner, index));
                 }

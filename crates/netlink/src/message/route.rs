@@ -33,6 +33,7 @@ const RTA_TTL_PROPAGATE: u16 = 26;
 const RTAX_LOCK: u16 = 1;
 const RTAX_CC_ALGO: u16 = 16;
 const RTM_F_CLONED: u32 = 0x200;
+const RTM_F_FIB_MATCH: u32 = 0x2000;
 const RTNH_F_ONLINK: u8 = 4;
 const RT_TABLE_MAIN: u32 = 254;
 /// The metric of an IPv6 route that is added without one.
@@ -89,6 +90,15 @@ pub(crate) fn put(route: &Route, removal: bool, writer: &mut Writer) -> Result<(
     writer.optional(RTA_PREF, route.pref.map(|pref| pref as u8), Writer::attr_u8);
     writer.optional(RTA_TTL_PROPAGATE, route.ttl_propagate.map(u8::from), Writer::attr_u8);
     Ok(())
+}
+
+/// Writes the question of `ip route get fibmatch IP oif INTERFACE`.
+pub(crate) fn put_question(ip: IpAddr, ifindex: u32, writer: &mut Writer) {
+    let family = Family::of(&ip);
+    writer.put(&[codec::family_number(family), family.bits(), 0, 0, 0, 0, 0, 0]);
+    writer.put_u32(RTM_F_FIB_MATCH);
+    writer.attr_ip(RTA_DST, ip);
+    writer.attr_u32(RTA_OIF, ifindex);
 }
 
 /// Refuses values that the kernel would misinterpret.
