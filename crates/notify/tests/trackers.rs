@@ -329,16 +329,18 @@ fn a_changed_check_does_not_meet_the_lock_of_its_last_run() {
                   [ -e "$1.ran" ] && exit 0
                   trap 'sleep 0.3; mv "$1" "$1.ran"; exit' TERM
                   : > "$1"; while :; do sleep 0.1; done"#;
-    for name in ["s", "renamed"] {
+    for (name, reloads) in [("s", 1), ("renamed", 1), ("s", 2), ("renamed", 2)] {
         let dir = tempfile::tempdir().unwrap();
         let lock = dir.path().join("lock");
         let mut config = ScriptTrackerConfig::new("s", shell(text, [lock.to_str().unwrap()]));
         config.timeout = Duration::from_secs(1000);
         let harness = Harness::start(with_scripts(vec![config.clone()]));
         await_true("it runs", || lock.exists());
-        (config.name, config.rise) = (name.to_owned(), 2);
-        harness.worker.reload(with_scripts(vec![config]));
-        assert_eq!(harness.tracker().state, TrackerState::Up, "{name}");
+        for reload in 0..reloads {
+            (config.name, config.rise) = (name.to_owned(), 2 + reload);
+            harness.worker.reload(with_scripts(vec![config.clone()]));
+        }
+        assert_eq!(harness.tracker().state, TrackerState::Up, "{name} {reloads}");
     }
 }
 

@@ -290,7 +290,9 @@ impl ScriptTrackers {
             let known = known.map(|known| old.swap_remove(known));
             let slot = match known {
                 Some(mut slot) if slot.tracker.config == *config => {
-                    slot.tracker.try_again(now);
+                    if slot.awaited.is_empty() {
+                        slot.tracker.try_again(now);
+                    }
                     slot
                 }
                 known => {
@@ -321,12 +323,19 @@ impl ScriptTrackers {
             self.slots.push(slot);
         }
         for gone in old {
-            let Some(job) = gone.job else { continue };
-            jobs.terminate(job, now);
+            // One that has not run yet passes on what it was waiting for.
+            let mut awaited = gone.awaited;
+            if let Some(job) = gone.job {
+                jobs.terminate(job, now);
+                awaited.push(gone.serial);
+            }
+            if awaited.is_empty() {
+                continue;
+            }
             for slot in self.slots.iter_mut().filter(|slot| slot.serial > last_old) {
                 let (was, is) = (&gone.tracker.config, &slot.tracker.config);
                 if was.name == is.name || was.command.program == is.command.program {
-                    slot.awaited.push(gone.serial);
+                    slot.awaited.extend_from_slice(&awaited);
                     slot.tracker.next_start = now + KILL_AFTER;
                 }
             }
