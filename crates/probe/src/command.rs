@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -75,6 +76,7 @@ pub async fn run(
     owner: u64,
     reaper: &ChildReaper,
 ) -> Result<Success, Failure> {
+    reaper.living.cancelled_have_ended(&script.program).await;
     let began = Instant::now();
     let fail = |failure: ScriptFailure| Err(Failure::local(failure, began.elapsed()));
     // The duration of these is meaningless.
@@ -159,6 +161,9 @@ struct RunningScripts {
     count: Cell<usize>,
     fewer: Notify,
     unkillable: RefCell<HashMap<u64, Unkillable>>,
+    /// How many runs of each program were cancelled, by a reload for example, and are still ending.
+    cancelled: RefCell<HashMap<PathBuf, usize>>,
+    fewer_cancelled: Notify,
 }
 
 /// Processes of one owner that SIGKILL does not end, for example because a file system hangs.
@@ -176,6 +181,25 @@ impl RunningScripts {
     fn one_less(&self) {
         self.count.set(self.count.get().saturating_sub(1));
         self.fewer.notify_one();
+    }
+
+    /// Waits for the cancelled runs of a program: they may hold the lock of the next one.
+    async fn cancelled_have_ended(&self, program: &Path) {
+        let is_ending = || self.cancelled.borrow().contains_key(program);
+        while is_ending() {
+            self.fewer_cancelled.notified().await;
+        }
+    }
+
+    fn one_cancelled_less(&self, program: &Path) {
+        let mut all = self.cancelled.borrow_mut();
+        match all.get_mut(program) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                all.remove(program);
+                self.fewer_cancelled.notify_waiters();
+            }
+        }
     }
 
     /// The number of unkillable processes of an owner, if it must not start another one yet. Each
@@ -236,6 +260,7 @@ impl ChildReaper {
                 let living = self.living.clone();
                 let process = Process {
                     child: Some(child),
+                    program: command.program.clone(),
                     end,
                     owner,
                     kind,
@@ -267,6 +292,7 @@ impl ChildReaper {
 struct Process {
     /// `None`: reaped, or left running at shutdown.
     child: Option<Child>,
+    program: PathBuf,
     end: Readiness,
     /// Whose it is.
     owner: u64,
@@ -313,7 +339,11 @@ impl Process {
         // Kill what ignored SIGTERM. The script is not reaped yet, so its process group id cannot
         // have been reused.
         self.signal(GroupSignal::Kill);
-        if timeout(KILL_AFTER, self.ended()).await.is_err() {
+        let hangs = timeout(KILL_AFTER, self.ended()).await.is_err();
+        if !self.timed_out {
+            self.living.one_cancelled_less(&self.program);
+        }
+        if hangs {
             // Do not wait for it at shutdown either.
             self.unkillable = true;
             self.living.cannot_be_killed(self.owner, Instant::now());
@@ -363,6 +393,10 @@ impl Drop for Script {
             process.child = None;
         } else {
             process.signal(GroupSignal::Terminate);
+            if !process.timed_out {
+                let mut cancelled = process.living.cancelled.borrow_mut();
+                *cancelled.entry(process.program.clone()).or_default() += 1;
+            }
             // At shutdown the process is dropped here or in the channel.
             let _ = self.orphans.send(process);
         }
@@ -445,7 +479,7 @@ mod tests {
     }
 
     /// A script behind a wrapper that takes a moment to remove its lock after SIGTERM.
-    fn wrapped(lock: &std::path::Path) -> ScriptCommand {
+    fn wrapped(lock: &Path) -> ScriptCommand {
         let inner =
             r#"trap 'sleep 0.1; rm "$0"' TERM; sh -c ': > "$0"; exec sleep 60' "$0" & wait"#;
         let args = ["-c", r#"sh -c "$0" "$1" || exit 1"#, inner, lock.to_str().unwrap()];
@@ -465,6 +499,22 @@ mod tests {
             drop(script);
             reaper.all_ended().await;
             assert!(!lock.exists());
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
+    }
+
+    #[tokio::test]
+    async fn a_run_does_not_meet_the_lock_of_a_cancelled_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = directory.path().join("lock");
+        let args = ["-c", r#"! [ -e "$0" ]"#, lock.to_str().unwrap()];
+        let next = ScriptCommand::new("/bin/sh").with_args(args.map(str::to_owned));
+        let test = async {
+            let reaper = ChildReaper::spawn();
+            let script = reaper.start(&wrapped(&lock), ID, Kind::MiscCheck).unwrap();
+            wait_for(async || lock.exists().then_some(())).await;
+            drop(script);
+            run(&next, Duration::from_secs(60), false, ID + 1, &reaper).await.unwrap();
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }
