@@ -53,7 +53,8 @@ impl Session {
         // The frontend's word counts on both sides, the backend's only towards servers.
         let mode = self.txn.front.config.options.connection;
         let closes_client = mode == ConnectionMode::Close;
-        let closes_server = mode.max(back.config.options.connection) != ConnectionMode::KeepAlive;
+        let closes_server = mode.max(back.config.options.connection) != ConnectionMode::KeepAlive
+            && !headers::keeps_alive(&self.txn.request);
         // A server of HTTP/1.0 may know no chunks, and take them for requests: nobody else's answer may
         // come over this connection.
         let sure =
@@ -122,7 +123,7 @@ impl Session {
         }
         // How the body goes on: filters may change its length.
         let sent = filter::framing(&self.txn, true, parsed.framing);
-        let close = closes_client
+        let close = (closes_client && !headers::keeps_alive(&self.txn.response))
             || headers::closes(&self.txn.response)
             || (!upgraded && sent == Framing::UntilClose)
             // Chunks are not for HTTP/1.0: who sees them may not find their end.

@@ -17,25 +17,26 @@ pub(crate) fn closes(head: &Head) -> bool {
     head.all(b"connection").any(|value| list::has(value, b"close"))
 }
 
+/// A rule makes an exception from `option httpclose` or `http-server-close`, as for a login by NTLM.
+pub(crate) fn keeps_alive(head: &Head) -> bool {
+    head.all(b"connection").any(|value| list::has(value, b"keep-alive"))
+}
+
 /// Takes `close` and `keep-alive` out of `Connection`; its other words stay where they are.
 fn clean_connection(head: &mut Head) {
     // What the other side said about its connection went when the head was read.
     if !head.fields().any(|(name, _)| name == b"connection") {
         return;
     }
-    let mut emptied = false;
     for index in 0..head.len() {
         let Some((name, value)) = head.fields().nth(index) else { break };
         if name == b"connection" && (list::has(value, b"close") || list::has(value, b"keep-alive"))
         {
             let rest = list::without(value, &[b"close", b"keep-alive"]);
-            emptied |= rest.is_empty();
             head.replace(index, &rest);
         }
     }
-    if emptied {
-        head.retain(|name, value| name != b"connection" || !value.is_empty());
-    }
+    head.retain(|name, value| name != b"connection" || !value.is_empty());
 }
 
 /// Says to a server whether its connection stays open.

@@ -323,7 +323,7 @@ impl Session {
             // Who is shut down gives up its place.
             && self.timer.cut() != Some(b'K')
             && !headers::closes(&self.txn.response)
-            && front.config.options.connection < ConnectionMode::Close;
+            && (front.config.options.connection < ConnectionMode::Close || headers::keeps_alive(&self.txn.response));
         let body = if rest.head_only || bodiless { Vec::new() } else { body };
         let framing = Framing::Length(body.len() as u64);
         let counted = size(&self.txn.response) + body.len() as u64;
