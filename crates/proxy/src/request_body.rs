@@ -34,7 +34,11 @@ impl Session {
         least: Option<u64>,
         rest: &mut Rest,
     ) -> Result<(), End> {
-        if rest.body != Framing::None && std::mem::take(&mut rest.expects) {
+        // A rule may have taken the field away, for clients that ask for a 100 and cannot read one.
+        if rest.body != Framing::None
+            && self.txn.request.has(b"expect")
+            && std::mem::take(&mut rest.expects)
+        {
             let head = Head::response(100, b"Continue", http::Version::Http11);
             self.txn.record.bytes_read += size(&head);
             self.tell(&head).await;
