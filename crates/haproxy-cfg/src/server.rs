@@ -170,6 +170,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     field("error-limit", COUNT, |it| &mut it.server.error_limit),
+    field("guid", text("<text>", "a name"), |it| &mut it.server.guid),
     field("hash-key", CHOICE, |it| &mut it.server.hash_key),
     field("init-state", CHOICE, |it| &mut it.server.initial),
     field("on-error", CHOICE, |it| &mut it.server.on_error),
@@ -326,7 +327,6 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("check-pool-conn-name", "<name>"),
     ignored_option("check-reuse-pool", ""),
     ignored_option("ech", "<file>"),
-    ignored_option("guid", "<text>"),
     ignored_option("idle-ping", "<time>"),
     ignored_option("ktls", "<on>"),
     ignored_option("log-bufsize", "<size>"),

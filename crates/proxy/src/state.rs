@@ -406,10 +406,12 @@ impl ProxyState {
 }
 
 impl ServerState {
-    /// What `hash-key` makes of its address, as HAProxy does. `None`: its `id` counts.
+    /// What `hash-key` makes of it, as HAProxy does. `None`: its `id` counts.
     pub(crate) fn ring_key(&self) -> Option<u32> {
         let seed = match self.config.hash_key {
             HashKey::Id => return None,
+            HashKey::Id32 => return Some(avalanche(self.config.id.swap_bytes())),
+            HashKey::Guid => return self.config.guid.as_ref().map(|it| xxh32(it.as_bytes(), 0)),
             HashKey::Address => 0,
             HashKey::AddressAndPort => avalanche(self.port_or_offset().cast_unsigned()),
         };

@@ -354,11 +354,7 @@ fn txn(session: &rustls::CommonState) -> Box<inputs::Tls> {
                 x509::Certificate::parse(der).map_or_else(|| der.to_vec(), |it| it.as_issued())
             })
             .collect(),
-        own: Arc::default(),
-        hello: None,
-        keys: None,
-        verified: [0; 2],
-        trust: None,
+        ..inputs::Tls::default()
     })
 }
 

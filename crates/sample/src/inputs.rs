@@ -253,6 +253,8 @@ pub struct Tls {
     pub peer: Vec<Vec<u8>>,
     /// Our own certificate in DER.
     pub own: Arc<[u8]>,
+    /// Its name in `show ssl cert`; none if it was made for this client.
+    pub own_name: Option<Arc<str>>,
     /// What the client offered; nothing without `tune.ssl.capture-buffer-size`.
     pub hello: Option<Box<Offer>>,
     /// Random values and secrets, where an expression asks for them.

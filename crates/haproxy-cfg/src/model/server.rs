@@ -63,6 +63,8 @@ pub struct Server {
     pub slow_start: Option<Duration>,
     /// `hash-key`
     pub hash_key: HashKey,
+    /// `guid`: only for `hash-key`.
+    pub guid: Option<String>,
     /// `init-state`
     pub initial: Initial,
     /// `check`, `agent-check` and what belongs to them.
@@ -214,6 +216,10 @@ pub enum HashKey {
     /// Its `id`.
     #[default]
     Id,
+    /// All 32 bits of its `id`.
+    Id32,
+    /// Its `guid`, or without one its `id`.
+    Guid,
     /// Its address: all nodes agree, in whatever order DNS has told them the servers.
     Address,
     /// Its address and port.
@@ -221,8 +227,13 @@ pub enum HashKey {
 }
 
 impl Choice for HashKey {
-    const WORDS: &'static [(&'static str, Self)] =
-        &[("id", Self::Id), ("addr", Self::Address), ("addr-port", Self::AddressAndPort)];
+    const WORDS: &'static [(&'static str, Self)] = &[
+        ("id", Self::Id),
+        ("id32", Self::Id32),
+        ("guid", Self::Guid),
+        ("addr", Self::Address),
+        ("addr-port", Self::AddressAndPort),
+    ];
 }
 
 impl Choice for Initial {

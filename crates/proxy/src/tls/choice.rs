@@ -46,6 +46,8 @@ pub(super) struct Choice {
     pub(super) clients: Option<Arc<Clients>>,
     /// The certificate itself.
     pub(super) own: Arc<[u8]>,
+    /// Its name for the runtime API.
+    name: Option<Arc<str>>,
     pub(super) key: Arc<CertifiedKey>,
     /// Names that it is not for, though a wildcard says so.
     excluded: Vec<String>,
@@ -233,7 +235,8 @@ impl Acceptor {
         let (names, excluded) = served_names(certificate, &own);
         config.cert_resolver = Arc::new(Only::new(&key, certificate.response.as_deref()));
         let (config, is_temporary) = (Arc::new(config), certificate.pem.is_empty());
-        let choice = Arc::new(Choice { config, clients, own, key, excluded, is_temporary });
+        let name = Some(Arc::from(certificate.path.to_string_lossy()));
+        let choice = Arc::new(Choice { config, clients, own, name, key, excluded, is_temporary });
         for name in names {
             self.names.entry(name).or_default().push(Arc::clone(&choice));
         }
@@ -270,7 +273,8 @@ impl Acceptor {
             && let Some(real) =
                 best(own.map(|list| list.filter(|it| !it.is_temporary).collect()), hello)
         {
-            return Some(Arc::new(found.with(CertifiedKey::clone(&real.key))));
+            let choice = found.with(CertifiedKey::clone(&real.key));
+            return Some(Arc::new(Choice { name: real.name.clone(), ..choice }));
         }
         Some(found)
     }
@@ -335,6 +339,7 @@ impl Choice {
             config: Arc::new(config),
             clients,
             own,
+            name: None,
             key,
             excluded: Vec::new(),
             is_temporary: false,
@@ -344,6 +349,7 @@ impl Choice {
     /// What is known of a session with it: the certificate, and what is wrong with the client's.
     pub(super) fn add_facts(&self, session: &CommonState, tls: &mut inputs::Tls) {
         tls.own = Arc::clone(&self.own);
+        tls.own_name.clone_from(&self.name);
         let Some((clients, chain)) = self.clients.as_ref().zip(session.peer_certificates()) else {
             return;
         };

@@ -177,7 +177,12 @@ static BACK: [Row; 9] = session!(
     "ssl_bc_err",
     "ssl_bc_err_str"
 );
-static REST: [Row; 17] = [
+static REST: [Row; 18] = [
+    Row::new(&["ssl_fc_crtname"], Text, |inputs, _| {
+        let name = client(inputs).and_then(|it| it.own_name.as_deref());
+        name.map(|it| Value::text(it.as_bytes())).into()
+    })
+    .needs(TLS),
     Row::new(&["ssl_fc_curve"], Text, |inputs, _| curve(client(inputs))).needs(TLS),
     Row::new(&["ssl_bc_curve"], Text, |inputs, _| curve(server(inputs))).needs(SERVER),
     Row::new(&["ssl_c_san"], Text, |inputs, _| {
