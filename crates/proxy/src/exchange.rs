@@ -27,6 +27,13 @@ fn is_grpc(response: &Head) -> bool {
     response.get(b"content-type").is_some_and(|kind| kind.starts_with(b"application/grpc"))
 }
 
+/// A rule has taken `Transfer-Encoding` out of an answer in chunks, for clients that cannot read them.
+fn refuses_chunks(txn: &Transaction) -> bool {
+    !txn.response.has(b"transfer-encoding")
+        && txn.filters.is_none()
+        && txn.world.config.global.written_for.is_at_least("3.0")
+}
+
 impl Session {
     /// Writes a head as the other side wants to see it (`h1-case-adjust`).
     pub(crate) fn write(&self, adjust: bool, head: &Head, out: &mut Vec<u8>) {
@@ -90,6 +97,8 @@ impl Session {
         }
         // What follows in another protocol is no body that rules could wait for.
         let framing = if parsed.upgrade { Framing::None } else { parsed.framing };
+        let said_chunked =
+            framing == Framing::Chunked && self.txn.response.has(b"transfer-encoding");
         let mut coming = Coming { server: &mut link.side, up: &mut up, framing };
         self.begin_filtered_response();
         let mut passed = self.response_rules(back, slot.is_some(), &mut coming).await;
@@ -135,8 +144,12 @@ impl Session {
         let status = self.txn.response.status();
         let mute = !upgraded && (rest.head_only || headers::is_bodiless(status));
         let is_http2 = matches!(self.client.stream, Stream::Http2(_));
+        let unchunks =
+            said_chunked && !mute && !is_http2 && coding.is_none() && refuses_chunks(&self.txn);
+        rest.keep_alive &= !unchunks;
         match sent {
             _ if upgraded => {}
+            _ if unchunks => headers::frame(&mut self.txn.response, Framing::UntilClose),
             _ if status == 204 => headers::frame(&mut self.txn.response, Framing::None),
             Framing::None if mute => {}
             // That only stands for a stream that has not ended yet: the server has not said so.
@@ -174,6 +187,7 @@ impl Session {
         down.body.drop_trailers(self.txn.front.config.options.drop_response_trailers);
         down.compressor = compressor.filter(|_| !mute);
         down.mute = mute;
+        down.unchunks = unchunks;
         // A call is over with its status. Neither grpc-js as a server nor grpc-go as a client need say so with a reset.
         down.ends_request = is_http2
             && !upgraded
@@ -295,7 +309,7 @@ impl Session {
         self.txn.record.active = self.since_request();
         self.txn.counted = (up.told(), down.told());
         self.conclude(up.data, counted + down.data);
-        if hides_cut && !down.is_done() {
+        if (hides_cut || unchunks) && !down.is_done() {
             // After an orderly end it would take the part for the whole.
             self.client.stream.reset_on_drop();
             self.client.stream = Stream::nowhere();

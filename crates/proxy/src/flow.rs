@@ -50,6 +50,8 @@ pub(crate) struct Flow {
     pub ends_request: bool,
     /// The body is read, but not passed on.
     pub mute: bool,
+    /// Only the data of its chunks goes on. Not with a compressor or a sieve.
+    pub unchunks: bool,
     /// Bytes of data that the body had until now.
     pub data: u64,
     state: State,
@@ -117,6 +119,7 @@ impl Flow {
             is_upgrade: false,
             ends_request: false,
             mute: false,
+            unchunks: false,
             data: 0,
             state: State::Reading,
             silent: false,
@@ -281,7 +284,10 @@ impl Flow {
             most -= piece.consumed;
             self.copies.iter_mut().for_each(|copy| copy.add(&rest[piece.data.clone()]));
             self.data += piece.data.len() as u64;
-            if self.mute {
+            if self.unchunks {
+                self.head.extend_from_slice(&rest[piece.data.clone()]);
+            }
+            if self.mute || self.unchunks {
                 from.input.consume(piece.consumed);
                 continue;
             }
