@@ -21,6 +21,8 @@ pub(crate) struct Draft {
     defaults: server::Draft,
     /// `default-bind`
     bind_options: Vec<Word>,
+    /// Each `bind` line with its address and its options so far.
+    binds: Vec<(Span, Word, Vec<Word>)>,
     /// Our address in a `peer` line, and where that stands.
     address: Option<(Word, Span)>,
 }
@@ -32,15 +34,20 @@ static PEERS: &[&[Keyword<Draft>]] = &[&[
     key("default-server", "<option>…", ANY, |context, it, args| {
         it.defaults.defaults(context, args)
     }),
-    key("bind", "<address>[,…] [<option>…]", ANY, |context, it, args| {
-        let address = args.need("[<address>]:<port>")?;
-        let words = args.rest();
-        let bind = bind_of(context, args.place, address, &it.bind_options, words)?;
-        it.peers.binds.push(bind);
+    key("bind", "<address>[,…] [<option>…]", ANY, |_, it, args| {
+        let address = args.need("[<address>]:<port>")?.clone();
+        let mut options = it.bind_options.clone();
+        options.extend_from_slice(args.rest());
+        it.binds.push((args.place, address, options));
         Ok(())
     }),
     key("default-bind", "<option>…", ANY, |_, it, args| {
-        it.bind_options.extend_from_slice(args.rest());
+        let words = args.rest();
+        it.bind_options.extend_from_slice(words);
+        // As in HAProxy it counts for a `bind` above it too, and the last word wins.
+        for (_, _, options) in &mut it.binds {
+            options.extend_from_slice(words);
+        }
         Ok(())
     }),
     key("table", stick_table::ARGUMENTS, ANY, |context, it, args| {
@@ -61,12 +68,17 @@ pub(crate) fn section(section: &Section, name: &str, context: &mut Context<'_>) 
         own: context.local_peer(),
         defaults: server::Draft::new(),
         bind_options: Vec::new(),
+        binds: Vec::new(),
         address: None,
     };
     small_sections::lines(PEERS, section, context, &mut draft);
-    let Draft { mut peers, own, bind_options, address, .. } = draft;
-    if let Some((address, place)) = address.filter(|_| peers.binds.is_empty()) {
-        let bind = bind_of(context, place, &address, &bind_options, &[]);
+    let Draft { mut peers, own, bind_options, mut binds, address, .. } = draft;
+    if let Some((address, place)) = address.filter(|_| binds.is_empty()) {
+        binds.push((place, address, bind_options));
+    }
+    for (place, address, mut words) in binds {
+        words.insert(0, address);
+        let bind = bind::line(context, &mut Args::new("bind", place, &words, Prefix::None));
         peers.binds.extend(context.keep(bind));
     }
     if peers.local.is_none() {
@@ -75,19 +87,6 @@ pub(crate) fn section(section: &Section, name: &str, context: &mut Context<'_>) 
         context.findings.push(finding.at(section.head.words[0].place, ""));
     }
     peers
-}
-
-/// Options of `default-bind` come before those of the line.
-fn bind_of(
-    context: &mut Context<'_>,
-    place: Span,
-    address: &Word,
-    defaults: &[Word],
-    options: &[Word],
-) -> Result<crate::model::bind::Bind, Fault> {
-    let words: Vec<Word> =
-        std::iter::once(address).chain(defaults).chain(options).cloned().collect();
-    bind::line(context, &mut Args::new("bind", place, &words, Prefix::None))
 }
 
 fn peer(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Result<(), Fault> {
