@@ -164,6 +164,10 @@ impl Session {
         self.letters(b"LR");
 
         let framing = if known || rest.head_only { Framing::None } else { object.framing };
+        // A rule before `cache-store` may have taken the field away. It decides anew for each client.
+        if framing == Framing::Chunked && !self.txn.response.has(b"transfer-encoding") {
+            self.txn.response.add(b"transfer-encoding", b"chunked");
+        }
         let mut side = Side::new(Stream::Plain(Reader::new(object, framing).into()));
         side.read_for(&self.client);
         if framing != Framing::None {
