@@ -236,6 +236,8 @@ pub(super) struct Link {
     application: Option<Arc<Application>>,
     /// Where it leads.
     pub(super) server: Option<SocketAddr>,
+    /// It has a port of `source`, which the next step and traffic need: only a reset frees that at once.
+    must_reset: bool,
 }
 
 impl Link {
@@ -318,7 +320,10 @@ impl Link {
         };
         let application = spec.application.cloned();
         let server = spec.to.ip();
-        Ok(Self { stream, input: Buffer::default(), ended: false, secure, application, server })
+        let from = spec.source.and_then(|source| source.address);
+        let must_reset = !in_order && from.is_some_and(|from| from.port() != 0);
+        let input = Buffer::default();
+        Ok(Self { stream, input, ended: false, secure, application, server, must_reset })
     }
 
     /// HTTP/2 or FastCGI is spoken.
@@ -377,8 +382,11 @@ impl Link {
         Ok(())
     }
 
-    /// Ends it in order.
+    /// Ends it in order, unless its port is needed.
     pub(super) async fn close(mut self) {
+        if self.must_reset {
+            return;
+        }
         if let Some(options) = self.stream.options() {
             sys::closing::in_order(&*options);
         }
