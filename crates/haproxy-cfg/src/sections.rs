@@ -146,8 +146,23 @@ fn global_lines(section: &Section, context: &mut Context<'_>, global: &mut Globa
     let site = SectionInfo { place: place::ANY, section: "global", name: "" };
     for line in &section.lines {
         apply(GLOBAL, site, context, global, line);
+        context.said.retain(|keyword| !is_zero(global, keyword));
         context.overlay.set(&line.words);
     }
+}
+
+/// Of these keywords the first line counts, but to HAProxy 0 is no value: `user haproxy` counts below `user root`.
+fn is_zero(global: &Global, keyword: &str) -> bool {
+    let value = match keyword {
+        "user" => global.uid,
+        "group" => global.gid,
+        "maxconn" => global.maxconn,
+        "maxconnrate" => global.max_connection_rate,
+        "maxsessrate" => global.max_session_rate,
+        "maxsslrate" => global.max_tls_rate,
+        _ => return false,
+    };
+    value.unwrap_or(0) == 0
 }
 
 /// Sections that others name must be the only ones of their kind with that name.

@@ -71,3 +71,13 @@ fn defaults_add_to_the_statistics_page_of_other_defaults() {
     let page = config.proxies[0].stats.as_ref().unwrap();
     assert_eq!((&*page.uri, page.users.len()), ("/s", 1));
 }
+
+#[test]
+fn the_first_user_or_limit_that_is_not_zero_counts() {
+    let text = "global\n uid 0\n gid 0\n maxconn 0\n\
+                global\n user www\n gid 5\n maxconn 60\n\
+                global\n uid 0\n gid 6\n maxconn 70";
+    let config = read(text).config.unwrap();
+    let global = &config.global;
+    assert_eq!((global.uid, global.gid, global.maxconn), (Some(33), Some(5), Some(60)));
+}
