@@ -299,19 +299,18 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("ssl-default-bind-options", "<option>…", ANY, |context, _, args| {
         let mut all = std::mem::take(&mut context.bind_tls);
         let result = tls_options(context, &mut all.versions, args, |option| match option {
-            "no-tls-tickets" => {
-                all.no_tickets = true;
+            "no-tls-tickets" | "tls-tickets" => {
+                all.no_tickets = option == "no-tls-tickets";
                 true
             }
-            "strict-sni" => {
-                all.strict_sni = true;
+            "strict-sni" | "no-strict-sni" => {
+                all.strict_sni = option == "strict-sni";
                 true
             }
             "prefer-client-ciphers" => {
                 all.client_order = true;
                 true
             }
-            "tls-tickets" | "no-strict-sni" => true,
             _ => false,
         });
         context.bind_tls = all;

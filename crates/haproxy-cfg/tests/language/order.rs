@@ -81,3 +81,15 @@ fn the_first_user_or_limit_that_is_not_zero_counts() {
     let global = &config.global;
     assert_eq!((global.uid, global.gid, global.maxconn), (Some(33), Some(5), Some(60)));
 }
+
+#[test]
+fn a_later_default_option_of_tls_undoes_an_earlier_one() {
+    let text = "global\n ssl-default-bind-options strict-sni no-tls-tickets\n\
+                ssl-default-bind-options no-strict-sni tls-tickets\n\
+                frontend f\n bind :443 ssl crt /a.pem\n";
+    let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
+    let world = Memory::new().with("/cfg", text).with("/a.pem", pem);
+    let config = load(&["/cfg".into()], &Options::default(), &world).config.unwrap();
+    let tls = config.proxies[0].binds[0].tls.as_ref().unwrap();
+    assert!(!tls.strict_sni && !tls.no_tickets);
+}
