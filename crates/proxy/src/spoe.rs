@@ -417,7 +417,7 @@ async fn ask(
     let stream = txn.record.number + 1;
     let ask_shared = async |line: &Line| {
         let answer = line.ask(stream, payload).await;
-        line.make_way(world);
+        line.make_way();
         answer
     };
     let (mut closed, began) = (0, clock::now());

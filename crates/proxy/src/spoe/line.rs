@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
 use super::frame::{self, Action, Agreed, Frame, Status};
-use super::way::has_rival;
+use super::way::{Claim, Stage};
 use super::{Code, EngineState};
 use crate::clock::{self, Millis};
 use crate::flow::Side;
@@ -38,6 +38,7 @@ pub(super) struct Line {
     slot: Slot,
     emptied: u32,
     began: Millis,
+    claim: Arc<Claim>,
     state: RefCell<State>,
 }
 
@@ -69,9 +70,14 @@ struct Asking<'a> {
 
 impl Drop for Asking<'_> {
     fn drop(&mut self) {
+        if self.answered {
+            return;
+        }
         // An agent that says nothing at all may never do so again.
-        if !self.answered && self.line.state.borrow().heard <= self.since {
+        if self.line.state.borrow().heard <= self.since {
             self.line.end();
+        } else {
+            self.line.make_way();
         }
     }
 }
@@ -92,7 +98,8 @@ impl Line {
         let emptied = slot.server().idle.emptied();
         let (engine, agreed) = (Arc::clone(engine), link.agreed);
         let state = RefCell::new(State { heard: clock::now(), ..State::default() });
-        let line = Rc::new(Self { engine, agreed, slot, emptied, began: clock::now(), state });
+        let (began, claim) = (clock::now(), Claim::of(&engine, Stage::Holds));
+        let line = Rc::new(Self { engine, agreed, slot, emptied, began, claim, state });
         LINES.with_borrow_mut(|lines| lines.push(Rc::clone(&line)));
         tokio::task::spawn_local(Rc::clone(&line).carry(link));
         line.engine.freed.notify_waiters();
@@ -143,13 +150,10 @@ impl Line {
     /// Gives up its slot if no other is free: another thread or engine may have no connection at all, such as that of the
     /// other side of a reload. After the last answer its connection waits for whoever gets the slot.
     ///
-    /// New questions have to wait for that answer. So the only thread goes on with a busy connection until another engine
-    /// needs one.
-    pub(super) fn make_way(&self, world: &World) {
+    /// New questions have to wait for that answer. So a busy connection goes on until somebody needs its slot.
+    pub(super) fn make_way(&self) {
         let is_idle = || self.state.borrow().waiting.values().all(oneshot::Sender::is_closed);
-        if self.slot.is_last()
-            && (world.process.threads > 1 || is_idle() || has_rival(&self.engine))
-        {
+        if self.slot.is_last() && (is_idle() || self.claim.has_rival()) {
             self.state.borrow_mut().makes_way = true;
             self.end();
         }

@@ -1,10 +1,9 @@
 //! Which connection a question gets. Where none is free a new one is made, but the question takes any other that becomes
 //! free before: an agent may hang, or say no hello while each of its few workers has a connection.
 
-use std::cell::RefCell;
 use std::pin::pin;
-use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use balance::select::Wish;
@@ -21,6 +20,7 @@ use crate::slot::Slot;
 use crate::state::{ProxyState, World, lock};
 use crate::timer::Timer;
 use crate::transaction::Transaction;
+use crate::worker::here;
 
 /// A question without a connection looks again after the first time, then ever more rarely up to the second.
 const PAUSES: [Millis; 2] = [2, 128];
@@ -29,34 +29,56 @@ pub(super) const SPARES: usize = 16;
 /// Each is given up after this time, also without `timeout hello`.
 const SPARE_PATIENCE: Duration = Duration::from_secs(5);
 
-thread_local! {
-    /// The engines whose questions look for a connection in this thread. Each such question holds the `Rc`.
-    static SEEKERS: RefCell<Vec<Weak<Seeker>>> = const { RefCell::new(Vec::new()) };
+/// Those of all threads. Questions and lines keep them alive.
+static CLAIMS: Mutex<Vec<Weak<Claim>>> = Mutex::new(Vec::new());
+
+/// What an engine wants or has of its agents in one thread.
+#[derive(Debug)]
+pub(super) struct Claim {
+    engine: Arc<EngineState>,
+    thread: u32,
+    stage: Stage,
 }
 
-/// An engine, as long as one of its questions has no connection.
-struct Seeker(Arc<EngineState>);
+/// See [`Claim`]. An engine can be at both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// A question waits for a connection.
+    Seeks,
+    /// A [`Line`] has a slot.
+    Holds,
+}
 
-impl Seeker {
-    fn of(engine: &Arc<EngineState>) -> Rc<Self> {
-        SEEKERS.with_borrow_mut(|all| {
-            all.retain(|it| it.strong_count() > 0);
-            let known = all.iter().filter_map(Weak::upgrade).find(|it| Arc::ptr_eq(&it.0, engine));
-            known.unwrap_or_else(|| {
-                let new = Rc::new(Self(Arc::clone(engine)));
-                all.push(Rc::downgrade(&new));
-                new
-            })
+impl Claim {
+    /// That of this thread.
+    pub(super) fn of(engine: &Arc<EngineState>, stage: Stage) -> Arc<Self> {
+        let new = Self { engine: Arc::clone(engine), thread: here(), stage };
+        let mut all = lock(&CLAIMS);
+        all.retain(|it| it.strong_count() > 0);
+        new.find(&all, stage).unwrap_or_else(|| {
+            let new = Arc::new(new);
+            all.push(Arc::downgrade(&new));
+            new
         })
     }
-}
 
-/// Whether another engine looks for a connection to the same agents in this thread.
-pub(super) fn has_rival(engine: &Arc<EngineState>) -> bool {
-    SEEKERS.with_borrow(|all| {
-        let mut all = all.iter().filter_map(Weak::upgrade);
-        all.any(|it| !Arc::ptr_eq(&it.0, engine) && it.0.config.backend == engine.config.backend)
-    })
+    /// The one of the same engine and thread at this stage.
+    fn find(&self, all: &[Weak<Self>], stage: Stage) -> Option<Arc<Self>> {
+        all.iter().filter_map(Weak::upgrade).find(|it| {
+            Arc::ptr_eq(&it.engine, &self.engine) && it.thread == self.thread && it.stage == stage
+        })
+    }
+
+    /// Whether a thread or an engine waits for the same agents and has no line. One that is making way still counts
+    /// as a line, or two threads would end each other's for ever.
+    pub(super) fn has_rival(&self) -> bool {
+        let all = lock(&CLAIMS);
+        all.iter().filter_map(Weak::upgrade).any(|it| {
+            it.stage == Stage::Seeks
+                && it.engine.config.backend == self.engine.config.backend
+                && it.find(&all, Stage::Holds).is_none()
+        })
+    }
 }
 
 /// A connection to an agent that has said hello.
@@ -89,7 +111,6 @@ impl Search<'_> {
             let another = if self.engine.needs_more() { self.another().await } else { None };
             return Ok(another.unwrap_or(Way::Shared(line)));
         }
-        let _seeker = Seeker::of(self.engine);
         tokio::select! {
             biased;
             way = self.chosen() => way,
@@ -132,6 +153,7 @@ impl Search<'_> {
 
     /// Waits until one to any agent is free.
     async fn freed(&self) -> Way {
+        let _claim = Claim::of(self.engine, Stage::Seeks);
         let (mut timer, mut pause) = (Timer::default(), PAUSES[0]);
         // Most new connections are made by then.
         timer.until(clock::now() + pause).await;
