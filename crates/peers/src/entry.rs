@@ -1,5 +1,6 @@
 //! Entries: a key, and the values that the definition of the table announced.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use balance::stick::{Changed, Data, Datum, Key, KeyType, Settings, Store, Table};
@@ -63,6 +64,20 @@ pub(crate) fn values(
         }
     }
     Ok(values)
+}
+
+/// A number that is the same when an entry of this table is told again without a change.
+pub(crate) fn digest(table: usize, key: &Key, values: &[(Data, u32, Datum)]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (table, key).hash(&mut hasher);
+    for (.., value) in values {
+        match value {
+            Datum::Number(number) => number.hash(&mut hasher),
+            Datum::Rate([_age, counts @ ..]) => counts.hash(&mut hasher),
+            Datum::Name(name) => name.hash(&mut hasher),
+        }
+    }
+    hasher.finish()
 }
 
 /// One kind of data that the other side sends.

@@ -26,6 +26,8 @@ const PROMPT: Duration = Duration::from_secs(1);
 const BATCH: usize = 200;
 /// Tables that a peer may define.
 const TABLES: usize = 4096;
+/// So many of the first updates are recognized when a renewed session says them again.
+const DIGESTS: usize = 4096;
 
 /// A table that is shared, and its name among peers.
 #[derive(Clone, Debug)]
@@ -76,6 +78,8 @@ pub enum Event {
 pub struct Session {
     tables: Arc<[Shared]>,
     positions: Vec<Position>,
+    /// See [`Self::digests`].
+    digests: Vec<u64>,
     /// It understands how long entries stay.
     timed: bool,
     input: Vec<u8>,
@@ -137,6 +141,7 @@ impl Session {
         });
         Self {
             positions: positions.collect(),
+            digests: Vec::new(),
             defined: vec![false; tables.len()],
             taken: vec![false; tables.len()],
             tables,
@@ -184,6 +189,16 @@ impl Session {
     /// How far the other side is, in the order of the tables.
     pub fn positions(&self) -> &[Position] {
         &self.positions
+    }
+
+    /// What the first updates of the other side said.
+    pub fn digests(&self) -> &[u64] {
+        &self.digests
+    }
+
+    /// Begins with the [`Self::digests`] of the session whose positions were [renewed](Position::renewed).
+    pub fn recall(&mut self, digests: &[u64]) {
+        self.digests = digests.to_vec();
     }
 
     /// All that had changed here before this session has been told.
@@ -299,11 +314,18 @@ impl Session {
         let values = entry::values(&theirs.fields, &mut self.heard_names, &mut reader)?;
         let position = &mut self.positions[at];
         position.theirs.1 = theirs.last;
-        // Whom we have called has not said which process it is. A key that we lack shows that this is another one.
+        let digest = || entry::digest(at, &key, &values);
+        // Whom we have called has not said which process it is. News under an old number show that this is another one.
         position.known = position.known.filter(|known| {
-            theirs.last <= *known && now < self.began + PATIENCE && table.contains(&key, now)
+            theirs.last <= *known
+                && now < self.began + PATIENCE
+                && table.contains(&key, now)
+                && self.digests.contains(&digest())
         });
         if position.known.is_none() {
+            if self.digests.len() < DIGESTS {
+                self.digests.push(digest());
+            }
             // A full table forgets old entries, or does not want new ones.
             table.learn(&key, expires, values, now);
         }

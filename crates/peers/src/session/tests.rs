@@ -176,8 +176,10 @@ fn what_a_renewed_session_says_again_overwrites_no_count() {
     other.handle(&out, at(0)).unwrap();
     // The confirmation is lost with the session.
     let positions = [other.positions()[0].renewed()];
+    let digests = other.digests().to_vec();
     let mut one = Session::new(shared(&here), one.positions(), true, at(0));
     let mut other = Session::new(shared(&there), &positions, true, at(0));
+    other.recall(&digests);
     out.clear();
     one.poll_output(true, at(0), &mut out);
     assert_eq!(count(&there), Some(2));
@@ -192,15 +194,17 @@ fn what_a_renewed_session_says_again_overwrites_no_count() {
 }
 
 #[test]
-fn a_new_key_shows_that_a_session_is_with_another_process() {
+fn a_new_value_shows_that_a_session_is_with_another_process() {
     let (old, new, there) = (usual(), usual(), usual());
     for number in 1..=3 {
         old.touch(&key(number), at(0));
     }
     let mut other = session(&there);
     talk(&mut session(&old), &mut other, at(0), 100);
+    let digests = other.digests().to_vec();
     let mut other = Session::new(shared(&there), &[other.positions()[0].renewed()], true, at(0));
-    for number in [4, 1] {
+    other.recall(&digests);
+    for number in [1, 4] {
         new.set(&key(number), Data::Gpc0, 0, 7, at(0));
     }
     talk(&mut session(&new), &mut other, at(0), 100);

@@ -92,6 +92,8 @@ pub(super) struct Talk<'a> {
     pub(super) role: Role,
     pub(super) timed: bool,
     pub(super) positions: Vec<Position>,
+    /// See [`Session::recall`].
+    pub(super) digests: Vec<u64>,
 }
 
 impl Talk<'_> {
@@ -100,11 +102,12 @@ impl Talk<'_> {
         &self,
         mut stream: Stream,
         early: Vec<u8>,
-        keep: impl Fn(&[Position]),
+        keep: impl Fn(&Session),
     ) -> Ended {
         let section = self.section;
         let tables = std::sync::Arc::clone(&section.board.tables);
         let mut session = Session::new(tables, &self.positions, self.timed, time());
+        session.recall(&self.digests);
         if self.role == Role::Successor {
             session.teach();
         }
@@ -133,7 +136,7 @@ impl Talk<'_> {
                 session.hold_back(learning.is_taught());
                 session.poll_output(learning.is_complete(), time(), &mut out);
             }
-            keep(session.positions());
+            keep(&session);
             self.show(&session);
             let exchange = poll_fn(|context| {
                 let before = sent;

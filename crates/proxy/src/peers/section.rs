@@ -50,6 +50,7 @@ pub(super) struct Section {
 #[derive(Default)]
 struct Member {
     positions: RefCell<Vec<Position>>,
+    digests: RefCell<Vec<u64>>,
     /// The session that stands: its number, when it began, and the process that called, unless we did.
     session: Cell<Option<(u64, Instant, Option<u32>)>>,
     sessions: Cell<u64>,
@@ -352,10 +353,15 @@ impl Section {
             false => Position { known: None, ..*position },
         };
         let positions = member.positions.borrow().iter().map(renewed).collect();
-        let talk = link::Talk { section: self, place, role, timed, positions };
+        let before = member.digests.take();
+        let digests = if renews { before } else { Vec::new() };
+        let talk = link::Talk { section: self, place, role, timed, positions, digests };
         let ended = tokio::select! {
-            ended = talk.go_on(stream, early, |positions| {
-                positions.clone_into(&mut member.positions.borrow_mut());
+            ended = talk.go_on(stream, early, |session| {
+                session.positions().clone_into(&mut member.positions.borrow_mut());
+                if member.digests.borrow().len() != session.digests().len() {
+                    session.digests().clone_into(&mut member.digests.borrow_mut());
+                }
             }) => ended,
             () = replaced => Ended::Replaced,
         };
@@ -414,6 +420,7 @@ impl Section {
                         role: Role::Successor,
                         timed: true,
                         positions: Vec::new(),
+                        digests: Vec::new(),
                     };
                     if matches!(talk.go_on(stream, early, |_| {}).await, Ended::Done) {
                         return Ok(());
