@@ -14,8 +14,8 @@ fn name(line: &Line) -> Option<&str> {
 }
 
 /// The lines in the order in which they are read: the further lines of an ACL follow its first one, so that
-/// a rule between them sees them all.
-pub(crate) fn together(lines: &[Line]) -> Vec<&Line> {
+/// a rule between them sees them all. A rule that uses a predefined ACL counts as the first line of that one.
+pub(crate) fn together<'a>(lines: &'a [Line], context: &mut Context<'_>) -> Vec<&'a Line> {
     let mut by_name: HashMap<&str, Vec<&Line>> = HashMap::new();
     for line in lines {
         if let Some(name) = name(line) {
@@ -26,10 +26,27 @@ pub(crate) fn together(lines: &[Line]) -> Vec<&Line> {
     for line in lines {
         match name(line) {
             Some(name) => put(name, &mut by_name, &mut ordered),
-            None => ordered.push(line),
+            None => {
+                for used in in_condition(line) {
+                    if by_name.contains_key(used) && context.compiler.declare_predefined(used) {
+                        put(used, &mut by_name, &mut ordered);
+                    }
+                }
+                ordered.push(line);
+            }
         }
     }
     ordered
+}
+
+/// The words of a line's condition that stand outside of braces.
+fn in_condition(line: &Line) -> impl Iterator<Item = &str> {
+    let words = line.words.iter().map(|word| word.text.trim_start_matches('!'));
+    let mut in_braces = false;
+    words.skip_while(|word| !matches!(*word, "if" | "unless")).filter(move |word| {
+        in_braces = (in_braces || *word == "{") && *word != "}";
+        !in_braces
+    })
 }
 
 /// Moves the lines of an ACL into the order, behind those that they name with `acl()`.

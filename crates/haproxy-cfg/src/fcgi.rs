@@ -101,7 +101,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let mut reading = Reading { application, log_global: false };
     let site = SectionInfo { place: ANY, section: "fcgi-app", name: &name.text };
     let before = context.findings.len();
-    for line in acls::together(&section.lines) {
+    for line in acls::together(&section.lines, context) {
         apply(KEYWORDS, site, context, &mut reading, line);
     }
     context.missing = Needs::empty();

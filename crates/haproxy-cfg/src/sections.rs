@@ -362,7 +362,7 @@ fn one(
     }
     let site = SectionInfo { place, section: &word.text, name: text };
     let mentioned = context.mentions.len();
-    let mut lines = acls::together(&section.lines);
+    let mut lines = acls::together(&section.lines, context);
     lines.sort_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     for line in lines {
         if kind.is_none() && name.is_none() && rules_need_a_name(line) {

@@ -279,6 +279,12 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
+    /// Lines of this name are to extend the predefined ACL, and not to replace it. `false`: there is none.
+    pub fn declare_predefined(&mut self, name: &str) -> bool {
+        let found = PREDEFINED.iter().find(|(known, _)| *known == name);
+        found.is_some_and(|(_, words)| self.acl(name, words).is_ok())
+    }
+
     /// Compiles a condition. The first word may be `if` or `unless`.
     ///
     /// # Errors
