@@ -221,9 +221,7 @@ impl Scripts {
     /// ends with the next thing that happens.
     pub fn filter(&self, filter: &Filter, thread: u32) -> Option<Run> {
         let state = self.state(self.find(Kind::Filter, &filter.name)?.shared, thread)?;
-        let _busy = lock(&state.busy);
-        let enter: mlua::Function = state.inner.raw_get("filter").ok()?;
-        let thread = state.lua.create_thread(enter).ok()?;
+        let thread = state.coroutine("filter", &filter.name)?;
         Some(state.run(thread, self.settings.session, false))
     }
 
@@ -266,9 +264,7 @@ impl Scripts {
             return None;
         }
         let state = self.state(self.find(kind, name)?.shared, thread)?;
-        let _busy = lock(&state.busy);
-        let enter: mlua::Function = state.inner.raw_get("enter").ok()?;
-        let thread = state.lua.create_thread(enter).ok()?;
+        let thread = state.coroutine("enter", name)?;
         let (limit, may_wait) = match kind {
             Kind::Action => (self.settings.session, true),
             Kind::Fetch | Kind::Converter | Kind::Filter => (self.settings.session, false),
@@ -441,6 +437,22 @@ impl State {
         Ok(Arc::new(Self { number, lua, inner, busy, dropped, watch }))
     }
 
+    /// A coroutine for the script's function `name`, which begins at `entry` of our classes.
+    fn coroutine(&self, entry: &str, name: &str) -> Option<Thread> {
+        let _busy = lock(&self.busy);
+        // What earlier requests have left may take all of `tune.lua.maxmem`.
+        self.release_dropped();
+        let entry = self.inner.raw_set("own", Value::Nil).and_then(|()| self.inner.raw_get(entry));
+        let made = entry.and_then(|entry: mlua::Function| self.lua.create_thread(entry));
+        made.inspect_err(|error| log::error!("Lua function '{name}': {}.", describe(error))).ok()
+    }
+
+    /// Leaves to the collector what nobody outside holds. The caller has `busy`.
+    fn release_dropped(&self) {
+        let forgotten = std::mem::take(&mut *lock(&self.dropped));
+        drop(forgotten);
+    }
+
     fn run(
         self: &Arc<Self>,
         thread: Thread,
@@ -463,8 +475,7 @@ impl State {
             return Err("a script cannot run within another one".to_owned());
         };
         turn.take();
-        let forgotten = std::mem::take(&mut *lock(&self.dropped));
-        drop(forgotten);
+        self.release_dropped();
         let host = RefCell::new(host);
         let result = self.lua.scope(|scope| {
             let call = scope.create_function(|_, (name, args): (String, Variadic<Datum>)| {
