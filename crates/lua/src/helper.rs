@@ -2,21 +2,21 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use regexes::{Expression, Pattern};
 use sample::pattern::Net;
 
-use crate::Datum;
+use crate::{Datum, Handle};
 
-/// So many compiled expressions are kept by each thread.
+/// So many compiled expressions are kept by each thread, for scripts that call `Regex.new` for each request.
 const KEPT: usize = 256;
 
 type Answer = Result<Vec<Datum>, String>;
 
 thread_local! {
-    static COMPILED: RefCell<HashMap<(String, bool), Rc<Expression>>> = RefCell::default();
+    static COMPILED: RefCell<HashMap<(String, bool), Arc<Expression>>> = RefCell::default();
 }
 
 /// Answers a call. `None`: that is for the host.
@@ -37,14 +37,19 @@ pub(crate) fn call(name: &str, args: &[Datum]) -> Option<Answer> {
             (Ok(one), Ok(other)) => Datum::Bool(meet(one, other)),
             _ => Datum::Bool(false),
         }]),
-        "check regex" => Ok(vec![compiled(text(0), is_case(args.get(1))).err().into()]),
-        "match regex" => compiled(text(0), is_case(args.get(1))).map(|regex| {
-            let subject = args.get(2).and_then(Datum::text).unwrap_or_default();
-            let Ok(Some(groups)) = regex.groups(&subject, 0) else { return vec![Datum::Nil] };
-            // As in HAProxy the list ends before the first group that took no part.
-            let ranges = groups.iter().map_while(Clone::clone);
-            vec![Datum::list(ranges.map(|range| subject[range].into()))]
+        "new regex" => Ok(match compiled(text(0), is_case(args.get(1))) {
+            Ok((regex, is_new)) => vec![Datum::Handle(Handle(regex)), is_new.into()],
+            Err(why) => vec![Datum::Nil, Datum::Nil, why.into()],
         }),
+        "match regex" => {
+            held(args.first()).ok_or_else(|| "a regex is needed".to_owned()).map(|regex| {
+                let subject = args.get(1).and_then(Datum::text).unwrap_or_default();
+                let Ok(Some(groups)) = regex.groups(&subject, 0) else { return vec![Datum::Nil] };
+                // As in HAProxy the list ends before the first group that took no part.
+                let ranges = groups.iter().map_while(Clone::clone);
+                vec![Datum::list(ranges.map(|range| subject[range].into()))]
+            })
+        }
         _ => return None,
     })
 }
@@ -73,22 +78,29 @@ fn meet(one: Net, other: Net) -> bool {
     }
 }
 
-fn compiled(text: String, case: bool) -> Result<Rc<Expression>, String> {
+/// The expression that an object of the class `Regex` holds.
+fn held(datum: Option<&Datum>) -> Option<&Expression> {
+    let Datum::Handle(Handle(handle)) = datum? else { return None };
+    handle.downcast_ref()
+}
+
+/// An expression, and whether it was compiled just now.
+fn compiled(text: String, case: bool) -> Result<(Arc<Expression>, bool), String> {
     let key = (text, case);
     if let Some(known) = COMPILED.with_borrow(|all| all.get(&key).cloned()) {
-        return Ok(known);
+        return Ok((known, false));
     }
     let options = if case { Vec::new() } else { vec!["caseless".to_owned()] };
     let pattern = Pattern { text: key.0.clone(), options, ..Pattern::default() };
     let made =
-        Expression::for_requests(&pattern).map(Rc::new).map_err(|error| error.to_string())?;
+        Expression::for_requests(&pattern).map(Arc::new).map_err(|error| error.to_string())?;
     COMPILED.with_borrow_mut(|all| {
         if all.len() >= KEPT {
             all.clear();
         }
-        all.insert(key, Rc::clone(&made));
+        all.insert(key, Arc::clone(&made));
     });
-    Ok(made)
+    Ok((made, true))
 }
 
 #[cfg(test)]

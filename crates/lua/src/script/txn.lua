@@ -243,12 +243,14 @@ function Map:slookup(key) return self:lookup(key) or "" end
 local regex
 Regex, regex = inner.class("Regex")
 function Regex.new(text, case_sensitive)
-    local wrong = call("check regex", text, case_sensitive)
+    local compiled, is_new, wrong = call("new regex", text, case_sensitive)
     if wrong then return false, wrong end
-    return true, regex { text = text, case = case_sensitive }
+    -- To the collector it is a small value: it is told that there is more behind it.
+    if is_new then collectgarbage("step", 32) end
+    return true, regex { compiled = compiled }
 end
 function Regex:match(text)
-    local groups = call("match regex", self.text, self.case, text)
+    local groups = call("match regex", self.compiled, text)
     return groups ~= nil, groups or {}
 end
 function Regex:exec(text) return (self:match(text)) end
