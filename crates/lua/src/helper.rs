@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use regexes::{Expression, Pattern};
 use sample::pattern::Net;
+use sample::raw;
 
 use crate::{Datum, Handle};
 
@@ -23,7 +24,7 @@ thread_local! {
 pub(crate) fn call(name: &str, args: &[Datum]) -> Option<Answer> {
     let text = |at: usize| {
         let text = args.get(at).and_then(Datum::text).unwrap_or_default();
-        String::from_utf8_lossy(&text).into_owned()
+        raw::hide(&text)
     };
     Some(match name {
         "now" => {
@@ -91,7 +92,7 @@ fn compiled(text: String, case: bool) -> Result<(Arc<Expression>, bool), String>
         return Ok((known, false));
     }
     let options = if case { Vec::new() } else { vec!["caseless".to_owned()] };
-    let pattern = Pattern { text: key.0.clone(), options, ..Pattern::default() };
+    let pattern = Pattern { text: raw::escaped(&key.0), options, ..Pattern::default() };
     let made =
         Expression::for_requests(&pattern).map(Arc::new).map_err(|error| error.to_string())?;
     COMPILED.with_borrow_mut(|all| {

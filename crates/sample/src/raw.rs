@@ -40,7 +40,7 @@ pub fn show(text: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// The text with `\xE0` for such bytes, as regular expressions name them.
-pub(crate) fn escaped(text: &str) -> String {
+pub fn escaped(text: &str) -> String {
     let one = |character: char| match u32::from(character).checked_sub(FIRST) {
         Some(byte @ 0x80..=0xff) => format!("\\x{byte:02x}"),
         _ => character.to_string(),

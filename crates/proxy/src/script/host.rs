@@ -68,6 +68,11 @@ impl Args {
         self.bytes(at).map(|text| String::from_utf8_lossy(&text).into_owned())
     }
 
+    /// As a word of the configuration, which loses no byte.
+    fn word(&self, at: usize) -> Result<String, String> {
+        self.bytes(at).map(|text| sample::raw::hide(&text))
+    }
+
     fn bytes(&self, at: usize) -> Result<Vec<u8>, String> {
         let text = self.0.get(at).and_then(Datum::text);
         text.ok_or_else(|| format!("bad argument #{}: string expected", at + 1))
@@ -88,7 +93,7 @@ impl Args {
         let given = self.0.iter().rposition(|it| *it != Datum::Nil).map_or(0, |last| last + 1);
         if given > from + 1 {
             let quoted = (from + 1..given).map(|at| {
-                let text = if self.0[at] == Datum::Nil { String::new() } else { self.text(at)? };
+                let text = if self.0[at] == Datum::Nil { String::new() } else { self.word(at)? };
                 Ok(quoted(&text))
             });
             let quoted = quoted.collect::<Result<Vec<_>, String>>()?;
@@ -501,7 +506,7 @@ pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(
                 return Err("there is no response yet".to_owned());
             }
             if name == "replace header" {
-                let regex = Regex::new(&args.text(2)?, false)?;
+                let regex = Regex::new(&args.word(2)?, false)?;
                 let (field, with) = (args.bytes(1)?, args.bytes(3)?);
                 haproxy_cfg::model::action::replace_fields(
                     head,
