@@ -125,6 +125,7 @@ pub(crate) fn configuration(
     lua_files::initialize(&mut context, &config);
     crate::action::patterns::find_lists(&mut context);
     context.compiler.number_lists();
+    config.public_keys = context.compiler.keys().clone();
     config.lists = context.compiler.lists().to_vec();
     config.list_places = std::mem::take(&mut context.list_places);
     config.caches = std::mem::take(&mut context.caches);

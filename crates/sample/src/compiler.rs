@@ -159,6 +159,18 @@ impl<'a> Compiler<'a> {
         self
     }
 
+    /// The same, with keys that were read before. It adds to them.
+    #[must_use]
+    pub fn with_keys(mut self, keys: PublicKeys) -> Self {
+        self.keys = keys;
+        self
+    }
+
+    /// The keys of all `jwt_verify` so far.
+    pub fn keys(&self) -> &PublicKeys {
+        &self.keys
+    }
+
     /// Expressions may use these functions of scripts, as `lua.name`.
     pub fn know_scripts(&mut self, fetches: Vec<String>, converters: Vec<String>) {
         self.scripts = script::Names { fetches, converters };

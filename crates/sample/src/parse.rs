@@ -287,7 +287,9 @@ impl Compiler<'_> {
                 // It may be the path of a public key.
                 None => {
                     let secret = show(text.as_bytes());
-                    if let Ok(pem) = self.files.read(text) {
+                    if self.keys.find(&secret).is_none()
+                        && let Ok(pem) = self.files.read(text)
+                    {
                         self.keys.add(&secret, pem.as_bytes());
                     }
                     Arg::Text(secret.into())

@@ -99,6 +99,8 @@ pub struct Config {
     pub lists: Vec<Arc<sample::pattern::Reference>>,
     /// The lines that use them first, as far as they are known.
     pub list_places: Vec<findings::source::Span>,
+    /// The keys of `jwt_verify`, for scripts.
+    pub public_keys: sample::PublicKeys,
     /// The text, for who tells where a rule stands.
     pub sources: findings::source::SourceMap,
     /// What the program, and `setenv` and its like, have made of the environment.

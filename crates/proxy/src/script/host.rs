@@ -20,6 +20,8 @@ use crate::transaction::Transaction;
 
 /// So many compiled expressions are kept by each thread.
 const KEPT: usize = 1024;
+/// The file of a public key has no more bytes.
+const LARGEST_KEY: u64 = 65536;
 /// What a task is told that uses the `txn` of an action.
 const NO_REQUEST: &str = "a task cannot use a request: read what it needs before 'register_task'";
 
@@ -319,16 +321,24 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Scripts look at the environment, and at no files.
-struct Variables<'a>(&'a World);
+/// Scripts look at the environment, and at no files but the keys of `jwt_verify`.
+struct Outside<'a> {
+    world: &'a World,
+    reads_key: bool,
+}
 
-impl Files for Variables<'_> {
+impl Files for Outside<'_> {
     fn read(&self, path: &str) -> Result<String, String> {
+        // A token may have chosen the path.
+        let is_small = |file: std::fs::Metadata| (1..=LARGEST_KEY).contains(&file.len());
+        if self.reads_key && std::fs::metadata(path).is_ok_and(is_small) {
+            return std::fs::read_to_string(path).map_err(|error| error.to_string());
+        }
         NoFiles.read(path)
     }
 
     fn environment(&self, name: &str) -> Option<String> {
-        self.0.variable(name)
+        self.world.variable(name)
     }
 }
 
@@ -338,9 +348,11 @@ fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, Stri
     if let Some(known) = COMPILED.with_borrow(|all| all.get(&key).cloned()) {
         return Ok(known);
     }
-    let (config, variables) = (&world.config, Variables(world));
-    let mut compiler =
-        Compiler::new(&variables, config.users.clone()).with_lists(config.lists.clone());
+    let config = &world.config;
+    let outside = Outside { world, reads_key: key.2.starts_with("str(),jwt_verify(") };
+    let mut compiler = Compiler::new(&outside, config.users.clone())
+        .with_lists(config.lists.clone())
+        .with_keys(config.public_keys.clone());
     compiler.begin(proxy);
     let made = compiler.expression(&key.2).map_err(|error| error.message)?;
     forget_former(world);

@@ -189,7 +189,7 @@ pub(super) const SIGNATURES: &str =
 /// The public keys that any `jwt_verify` of a configuration names, by their paths: a variable may name each of them.
 /// Copies share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PublicKeys(Arc<RwLock<ByPath>>);
+pub struct PublicKeys(Arc<RwLock<ByPath>>);
 
 type ByPath = BTreeMap<Box<[u8]>, Arc<[u8]>>;
 
@@ -219,7 +219,7 @@ impl PublicKeys {
     }
 
     /// The bits of a key.
-    pub(super) fn find(&self, path: &[u8]) -> Option<Arc<[u8]>> {
+    pub(crate) fn find(&self, path: &[u8]) -> Option<Arc<[u8]>> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).get(path).cloned()
     }
 }
