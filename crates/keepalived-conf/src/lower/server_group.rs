@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 
 use super::context::{Context, parse_network, unsigned};
 use crate::diagnostic::{IntoDiagnostic, Language};
-use crate::model::balancer::{GroupEntry, Service};
+use crate::model::balancer::{GroupEntry, RealServer, Service};
 use crate::model::{Family, Model, Name, VirtualServer, VirtualServerGroup};
 use crate::tree::{Item, Token};
 
@@ -136,6 +136,19 @@ pub(super) fn family(group: &VirtualServerGroup) -> Option<Family> {
     })
 }
 
+/// A service has the family of its group, also of one below it, unless its servers can serve only the other.
+fn inherit_family(vs: &mut VirtualServer, groups: &FxHashMap<&str, &VirtualServerGroup>) {
+    let Service::Group(name) = &vs.service else { return };
+    let is_fixed = vs.real_servers.iter().any(|it| it.host.family().is_some() && !is_tunnel(it));
+    if !is_fixed {
+        vs.family = groups.get(&**name).copied().and_then(family).unwrap_or(vs.family);
+    }
+}
+
+const fn is_tunnel(server: &RealServer) -> bool {
+    matches!(server.forwarding, Forwarding::Tunnel(_))
+}
+
 /// A sorry server that a service, or a member of its group, cannot reach.
 fn check_sorry_server(
     cx: &mut Context<'_>,
@@ -172,7 +185,8 @@ pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
         Service::Group(name) => groups.contains_key(&**name),
         _ => true,
     });
-    for vs in &model.virtual_servers {
+    for vs in &mut model.virtual_servers {
+        inherit_family(vs, &groups);
         check_sorry_server(cx, vs, &groups);
         let Service::Group(name) = &vs.service else { continue };
         let Some(group) = groups.get(&**name) else { continue };

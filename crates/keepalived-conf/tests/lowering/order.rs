@@ -54,3 +54,18 @@ fn of_two_files_processes_or_their_weights_the_first_counts() {
     assert_eq!((process.process.as_str(), process.weight.value), ("nginx", -5));
     assert_eq!(codes(&lowered), [Language::DuplicateEntry; 4]);
 }
+
+/// A service of the group `G` with one server.
+fn service_of_group(method: &str, server: &str) -> String {
+    format!("virtual_server group G {{\n lb_kind {method}\n real_server {server} 80 {{\n }}\n}}\n")
+}
+
+/// Names are looked up in this family, and a mark without one gets it.
+#[test]
+fn a_service_has_the_family_of_a_group_below_it() {
+    let group = "virtual_server_group G {\n 2001:db8::1 80\n fwmark 1\n}\n";
+    for (method, server) in [("DR", "web.example"), ("TUN", "192.0.2.2")] {
+        let lowered = read(&(service_of_group(method, server) + group));
+        assert_eq!(lowered.model.virtual_servers[0].family.to_string(), "IPv6", "{server}");
+    }
+}
