@@ -130,10 +130,32 @@ fn like(ip: IpAddr, number: u128) -> IpAddr {
 
 /// The family that a group says it is of.
 pub(super) fn family(group: &VirtualServerGroup) -> Option<Family> {
-    group.entries.iter().find_map(|entry| match entry {
+    group.entries.iter().find_map(family_of_entry)
+}
+
+fn family_of_entry(entry: &GroupEntry) -> Option<Family> {
+    match entry {
         GroupEntry::Addresses { first, .. } => Some(Family::of(first)),
         GroupEntry::FwMark { family, .. } => *family,
-    })
+    }
+}
+
+/// Members of a group that no server of this service can serve.
+fn check_families(cx: &mut Context<'_>, vs: &VirtualServer, group: &VirtualServerGroup) {
+    let mut families = group.entries.iter().filter_map(family_of_entry);
+    if let Some(other) = families.find(|it| *it != vs.family)
+        && !vs.real_servers.iter().any(is_tunnel)
+    {
+        Language::FamilyMismatch
+            .warning(format!(
+                "the {other} members of the group `{}` get none of these servers",
+                group.name
+            ))
+            .at(vs.span.0, format!("its servers are {}", vs.family))
+            .help("write a group and a virtual server for each family, or use `lb_kind TUN`")
+            .unnoticed()
+            .report_to(cx);
+    }
 }
 
 /// A service has the family of its group, also of one below it, unless its servers can serve only the other.
@@ -157,10 +179,7 @@ fn check_sorry_server(
 ) {
     let Some(sorry) = &vs.sorry_server else { return };
     let family = Family::of(&sorry.address.ip());
-    let differs = |entry: &GroupEntry| match entry {
-        GroupEntry::Addresses { first, .. } => Family::of(first) != family,
-        GroupEntry::FwMark { family: own, .. } => own.unwrap_or(vs.family) != family,
-    };
+    let differs = |entry: &GroupEntry| family_of_entry(entry).unwrap_or(vs.family) != family;
     let apart = match &vs.service {
         Service::Group(name) => {
             groups.get(&**name).is_some_and(|group| group.entries.iter().any(differs))
@@ -190,6 +209,7 @@ pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
         check_sorry_server(cx, vs, &groups);
         let Service::Group(name) = &vs.service else { continue };
         let Some(group) = groups.get(&**name) else { continue };
+        check_families(cx, vs, group);
         let is_mark = |entry: &GroupEntry| matches!(entry, GroupEntry::FwMark { .. });
         if let Some(span) = vs.origins.of("protocol").span()
             && group.entries.iter().all(is_mark)

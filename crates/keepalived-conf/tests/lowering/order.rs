@@ -69,3 +69,16 @@ fn a_service_has_the_family_of_a_group_below_it() {
         assert_eq!(lowered.model.virtual_servers[0].family.to_string(), "IPv6", "{server}");
     }
 }
+
+#[test]
+fn members_that_no_server_can_serve_are_reported_wherever_their_group_stands() {
+    let group = "virtual_server_group G {\n 192.0.2.1 80\n 2001:db8::1 80\n}\n";
+    for (method, expected) in [("DR", true), ("TUN", false)] {
+        let service = service_of_group(method, "192.0.2.2");
+        for text in [format!("{group}{service}"), format!("{service}{group}")] {
+            let found = read(&text).diagnostics;
+            let told = found.iter().any(|it| it.code == Code::Language(Language::FamilyMismatch));
+            assert_eq!(told, expected, "{text}");
+        }
+    }
+}
