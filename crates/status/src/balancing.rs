@@ -336,6 +336,8 @@ pub struct Check {
     pub failures: u32,
     /// Whether it is suspended by `ha_suspend`.
     pub suspended: bool,
+    /// It has no result yet, and counts as down until then (`alpha`).
+    pub awaited: bool,
     /// Its adjustment of the weight.
     pub adds: i64,
     /// Settings for the dump file: label and value.
@@ -454,12 +456,20 @@ impl Service {
     }
 }
 
+impl Check {
+    /// Whether it lets its server have clients.
+    pub fn is_up(&self) -> bool {
+        self.state != Health::Down && !self.awaited
+    }
+}
+
 impl RealServer {
     /// Whether clients are sent to it, as far as its checks say.
     pub fn is_up(&self) -> bool {
         match self.state {
             Health::Up => true,
-            Health::Unknown => !self.alpha,
+            Health::Unknown if self.checks.is_empty() => !self.alpha,
+            Health::Unknown => self.checks.iter().all(Check::is_up),
             Health::Down => false,
         }
     }

@@ -216,6 +216,7 @@ fn check(vs: &VirtualServer, check: &Check, details: &mut impl Details) -> out::
         },
         since: stamp(check.since),
         last: check.detail.clone(),
+        awaited: !check.has_run && !check.up,
         suspended: vs.suspended,
         ..Default::default()
     };

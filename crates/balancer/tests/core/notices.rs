@@ -211,3 +211,16 @@ fn records_carry_cause_and_severity() {
     );
     assert_eq!((records[2].from.as_deref(), records[2].to.as_deref()), (Some("UP"), Some("DOWN")));
 }
+
+/// The dump file and SNMP have no word for "unknown".
+#[test]
+fn a_server_without_a_result_is_shown_as_the_alpha_of_its_check_says() {
+    for (server, check, up) in
+        [("", "", true), ("alpha", "", false), ("", "alpha", false), ("alpha", "alpha off", true)]
+    {
+        let world = World::new(&vs(&rs_with(11, server, &format!("TCP_CHECK {{\n {check}\n }}"))));
+        let all = world.core.snapshot(&mut (), world.now);
+        let shown = &all[0].real_servers[0];
+        assert_eq!((shown.is_up(), shown.checks[0].is_up()), (up, up), "{server}, {check}");
+    }
+}

@@ -140,15 +140,15 @@ fn real_server(out: &mut String, r: &RealServer) {
     put!(out, "   Using smtp notification = {}", yes(r.smtp_alert));
     put!(out, "   initial weight = {}", r.weight.configured);
     put!(out, "   effective weight = {}", effective.max(0));
-    put!(out, "   alive = {}", u8::from(r.state != Health::Down));
-    let failed = r.checks.iter().filter(|check| check.state == Health::Down).count();
+    put!(out, "   alive = {}", u8::from(r.is_up()));
+    let failed = r.checks.iter().filter(|check| !check.is_up()).count();
     put!(out, "   num failed checkers = {failed}");
     put!(out, "   RS set = {}", u8::from(r.set));
 }
 
 fn checker(out: &mut String, check: &Check) {
     put!(out, "   Enabled = {}", yes(!check.suspended));
-    put!(out, "   Up = {}", yes(check.state != Health::Down));
+    put!(out, "   Up = {}", yes(check.is_up()));
     put!(out, "   Has run = {}", yes(check.last_time.is_some()));
     put!(out, "   Current weight = {}", check.adds);
     put!(out, "   Retries iterations = {}", check.failures);
