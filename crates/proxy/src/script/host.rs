@@ -22,6 +22,8 @@ use crate::transaction::Transaction;
 const KEPT: usize = 1024;
 /// The file of a public key has no more bytes.
 const LARGEST_KEY: u64 = 65536;
+/// Scripts add no keys beyond these: tokens that choose the path can spell it in many ways.
+const MOST_KEYS: usize = 4096;
 /// What a task is told that uses the `txn` of an action.
 const NO_REQUEST: &str = "a task cannot use a request: read what it needs before 'register_task'";
 
@@ -349,7 +351,9 @@ fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, Stri
         return Ok(known);
     }
     let config = &world.config;
-    let outside = Outside { world, reads_key: key.2.starts_with("str(),jwt_verify(") };
+    let reads_key =
+        key.2.starts_with("str(),jwt_verify(") && config.public_keys.count() < MOST_KEYS;
+    let outside = Outside { world, reads_key };
     let mut compiler = Compiler::new(&outside, config.users.clone())
         .with_lists(config.lists.clone())
         .with_keys(config.public_keys.clone());

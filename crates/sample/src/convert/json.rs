@@ -218,6 +218,11 @@ impl PublicKeys {
         }
     }
 
+    /// How many there are.
+    pub fn count(&self) -> usize {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
     /// The bits of a key.
     pub(crate) fn find(&self, path: &[u8]) -> Option<Arc<[u8]>> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).get(path).cloned()
