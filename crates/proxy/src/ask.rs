@@ -177,6 +177,11 @@ impl Session {
             self.txn.request.remove(b"upgrade");
             rest.upgrade = false;
         }
+        if !matches!(self.txn.request.method(), b"GET" | b"POST") && is_http2(&link) {
+            // An extended `CONNECT` is a `GET` for who gets it: an `OPTIONS` that rules let pass without a login would
+            // fetch the page. `kubectl exec` needs its `POST`.
+            self.txn.request.remove(b"upgrade");
+        }
         // Rules may have taken away the fields that ask for it.
         let request = &self.txn.request;
         let upgrade = rest.upgrade
