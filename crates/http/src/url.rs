@@ -2,12 +2,18 @@
 
 use crate::Head;
 
+/// Where the `://` of a whole URL stands. One in a path or a query begins no host, also if a rule has taken the first slash.
+pub(crate) fn scheme_end(target: &[u8]) -> Option<usize> {
+    let end = target.iter().position(|byte| matches!(byte, b':' | b'/' | b'?'))?;
+    target[end..].starts_with(b"://").then_some(end)
+}
+
 /// The path and the query of a request's target, which may be a whole URL. `*` and `host:port` have none.
 pub fn path_and_query(target: &[u8]) -> &[u8] {
     if target.first() == Some(&b'/') {
         return target;
     }
-    let Some(scheme) = target.windows(3).position(|part| part == b"://") else { return b"" };
+    let Some(scheme) = scheme_end(target) else { return b"" };
     let rest = &target[scheme + 3..];
     rest.iter().position(|&byte| matches!(byte, b'/' | b'?')).map_or(b"", |at| &rest[at..])
 }
@@ -17,7 +23,7 @@ pub fn path_and_query(target: &[u8]) -> &[u8] {
 fn authority(request: &Head) -> Vec<u8> {
     let target = request.target();
     match request.path_and_query().len() {
-        0 if !target.windows(3).any(|window| window == b"://") => Vec::new(),
+        0 if scheme_end(target).is_none() => Vec::new(),
         rest => target[..target.len() - rest].to_vec(),
     }
 }

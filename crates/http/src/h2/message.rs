@@ -293,7 +293,7 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     let target = head.target();
     let tunnel = head.method() == b"CONNECT";
     let protocol = protocol(head);
-    let absolute = target.windows(3).position(|part| part == b"://").filter(|_| target[0] != b'/');
+    let absolute = crate::url::scheme_end(target);
     let (scheme, authority) = match absolute {
         Some(end) => {
             let rest = &target[end + 3..];
