@@ -63,6 +63,8 @@ fn target(head: &Head) -> &[u8] {
         return target;
     }
     match head.path_and_query() {
+        // Without `:authority` the target is no URL. `/` in its place would name another resource.
+        b"" if !matches!(target, b"" | b"*") && crate::url::scheme_end(target).is_none() => target,
         b"" if head.method() == b"OPTIONS" => b"*",
         b"" => b"/",
         path => path,
