@@ -121,12 +121,18 @@ impl Told<'_> {
         split: impl Fn(&[u8]) -> Option<Script>,
         to: &mut Writer<'_>,
     ) -> Result<(), Refused> {
+        // A rule has taken all of the path from the URL of HTTP/2. For `OPTIONS` that stands for `*`.
+        let is_root = request.version() == Version::Http2
+            && request.method() != b"OPTIONS"
+            && request.path_and_query().is_empty()
+            && crate::url::scheme_end(request.target()).is_some();
+        let top = is_root.then_some(&b"/"[..]);
         let target = match request.version() {
-            Version::Http2 => request.path_and_query(),
+            Version::Http2 => top.unwrap_or(request.path_and_query()),
             _ => request.target(),
         };
         let uri;
-        let request = match to.own("REQUEST_URI") {
+        let request = match to.own("REQUEST_URI").or(top) {
             // Script and query are then those of this address.
             Some(own) => {
                 uri = Head::request(b"GET", own, Version::Http11);
@@ -333,6 +339,14 @@ mod tests {
         for name in ["HTTP_PROXY", "HTTP_AUTHORIZATION", "HTTP_CONTENT_LENGTH", "HTTPS"] {
             assert!(!found.contains_key(name), "{name}");
         }
+    }
+
+    #[test]
+    fn a_url_of_http2_without_a_path_is_the_root() {
+        let ask = |target: &[u8]| write(&Head::request(b"GET", target, Version::Http2), &told());
+        let found = ask(b"https://h").unwrap();
+        assert_eq!([&found["REQUEST_URI"], &found["SCRIPT_NAME"]], ["/", "/index.php"]);
+        assert_eq!(ask(b"items/7"), Err(Refused::NoPath));
     }
 
     #[test]
