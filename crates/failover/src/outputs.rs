@@ -25,10 +25,20 @@ const LINGER_MOST: Duration = Duration::from_secs(1);
 const QUIET: Duration = Duration::from_millis(500);
 /// The log names the announcements of so many addresses of a router: thousands of lines would push out others.
 const ANNOUNCEMENTS_TOLD: usize = 8;
+/// To save, log and announce more transitions than these may take a hundredth of a second.
+const MANY_TRANSITIONS: usize = 64;
 
 impl Role {
     /// Carries out all outputs of the engine.
     pub(crate) fn carry_out(&mut self) {
+        let transitions = self.engine.pending_outputs().filter(|it| is_transition(it)).count();
+        match transitions > MANY_TRANSITIONS {
+            true => self.keeping_sessions(Self::carry_out_pending),
+            false => self.carry_out_pending(),
+        }
+    }
+
+    fn carry_out_pending(&mut self) {
         let mut transmits: Vec<Transmit> = Vec::new();
         let mut announcements = Vec::new();
         let mut notifications: Vec<Notify> = Vec::new();
@@ -304,6 +314,10 @@ impl Role {
         self.frame.add_record_of(record, records::routers(event, &self.engine));
         self.suspect_firewall(event);
     }
+}
+
+fn is_transition(output: &Output) -> bool {
+    matches!(output, Output::Event(Event { kind: EventKind::Transition { .. }, .. }))
 }
 
 fn is_fault_at_start(event: &Event) -> bool {

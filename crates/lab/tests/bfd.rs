@@ -51,6 +51,8 @@ fn main() -> ExitCode {
     trials.push(trial("standstill_costs_a_weight".to_owned(), move || stand_still(&ours)));
     let ours = standfast.clone();
     trials.push(trial("many_addresses".to_owned(), move || take_many(&ours)));
+    let ours = standfast.clone();
+    trials.push(trial("many_instances".to_owned(), move || change_many(&ours)));
     trials.push(trial("reload_replaces_vmacs".to_owned(), move || replace_vmacs(&standfast)));
     let mut arguments = Arguments::from_args();
     // 30 ms are little when others work beside.
@@ -303,12 +305,28 @@ fn replace_vmacs(ours: &Subject) -> Outcome {
 
 /// A new MASTER that lost its session over its addresses would enter FAULT, again and again.
 fn take_many(ours: &Subject) -> Outcome {
-    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
-    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 100");
     let addresses: Vec<_> = (1..=40).map(|it| format!("2001:db8:5::{it}")).collect();
     let addresses = addresses.join("\n");
     let lines = format!("track_bfd {{\npath\n}}\nvirtual_ipaddress_excluded {{\n{addresses}\n}}");
-    lab.start(1, ours, &(path(1) + &router(100, &lines)))?;
+    asks_to_wait(ours, &router(100, &lines))
+}
+
+/// So would many instances that change their state together, with few addresses.
+fn change_many(ours: &Subject) -> Outcome {
+    let instance = |number: u8| {
+        router(100, "track_bfd {\npath\n}")
+            .replace("instance A", &format!("instance A{number}"))
+            .replace("id 51", &format!("id {number}"))
+            .replace("100.100", &format!("100.{number}"))
+    };
+    asks_to_wait(ours, &(100..170).map(instance).collect::<String>())
+}
+
+/// When the session that these routers track has come up, the multiplier is higher for a moment.
+fn asks_to_wait(ours: &Subject, routers: &str) -> Outcome {
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let path = |number| session(ours, number).replace("multiplier 3", "multiplier 100");
+    lab.start(1, ours, &(path(1) + routers))?;
     lab.start(2, ours, &path(2))?;
     let asked = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.multiplier == 200))
         .ok_or_else(|| format!("the neighbour was not asked to wait\n{}", lab.story()))?;

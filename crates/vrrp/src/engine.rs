@@ -138,6 +138,11 @@ impl Engine {
         self.outputs.pop_front()
     }
 
+    /// The outputs that [`Self::poll_output`] has yet to return.
+    pub fn pending_outputs(&self) -> impl Iterator<Item = &Output> {
+        self.outputs.iter()
+    }
+
     /// Routers, in the order of the configuration.
     pub fn routers(&self) -> impl Iterator<Item = RouterId> + '_ {
         self.order.iter().copied()
