@@ -60,7 +60,7 @@ impl Role {
                 Order::Replaced => {
                     self.frame.interrupt_checks();
                     self.dismiss_watchers();
-                    self.tell_sessions_busy(true);
+                    self.keep_sessions_for_successor();
                 }
                 Order::Dump(what) => self.dump(what),
                 // The supervisor tells other roles what this one has said.

@@ -30,7 +30,7 @@ use self::hearing::Hearing;
 use self::sockets::Sockets;
 use self::standing::Standing;
 use crate::role::Role;
-use crate::watch::Watch;
+use crate::watch::{REPLACED, Watch};
 
 /// Event loop tokens of the receiving sockets.
 pub(crate) const TOKENS: RangeInclusive<u64> = 16..=21;
@@ -63,6 +63,8 @@ pub(crate) struct Sessions {
     earlier: Vec<SavedSession>,
     /// We are inside of [`Role::keeping_sessions`].
     are_kept: bool,
+    /// When neighbours were asked to wait for the next process.
+    replaced_at: Option<vrrp::Time>,
 }
 
 impl Sessions {
@@ -79,6 +81,7 @@ impl Sessions {
             refusals: None,
             earlier,
             are_kept: false,
+            replaced_at: None,
         }
     }
 
@@ -195,7 +198,10 @@ impl Role {
 
     /// Does work that may take longer than the detection time of a `bfd_instance`: 50 ms by default.
     pub(crate) fn keeping_sessions<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        if std::mem::replace(&mut self.sessions.are_kept, true) {
+        let now = self.now().mono;
+        // The end of this work must not end the wait for the next process.
+        let is_replaced = self.sessions.replaced_at.is_some_and(|at| now.since(at) < REPLACED);
+        if is_replaced || std::mem::replace(&mut self.sessions.are_kept, true) {
             return work(self);
         }
         self.tell_sessions_busy(true);
@@ -205,8 +211,14 @@ impl Role {
         result
     }
 
+    /// Asks neighbours to wait until another process has taken our place.
+    pub(crate) fn keep_sessions_for_successor(&mut self) {
+        self.sessions.replaced_at = Some(self.now().mono);
+        self.tell_sessions_busy(true);
+    }
+
     /// See [`bfd::Sessions::set_busy`].
-    pub(crate) fn tell_sessions_busy(&mut self, is_busy: bool) {
+    fn tell_sessions_busy(&mut self, is_busy: bool) {
         let now = self.now().mono;
         self.sessions.bfd.set_busy(is_busy, now);
         self.carry_out_sessions();

@@ -36,7 +36,7 @@ const SETTLED: Duration = Duration::from_millis(200);
 /// A session that nobody needs any more stays so long: masters may change for a moment.
 const LINGER: Duration = Duration::from_secs(5);
 /// Who is about to be replaced by another process is, after so long: a busy machine starts programs slowly.
-const REPLACED: Duration = Duration::from_secs(30);
+pub(crate) const REPLACED: Duration = Duration::from_secs(30);
 /// Maximum number of neighbours that may watch us.
 const GUESTS: usize = 32;
 
