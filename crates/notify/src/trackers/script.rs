@@ -336,6 +336,9 @@ impl ScriptTrackers {
                 let (was, is) = (&gone.tracker.config, &slot.tracker.config);
                 if was.name == is.name || was.command.program == is.command.program {
                     slot.awaited.extend_from_slice(&awaited);
+                    // Scripts of one program all pass on the same runs, at each reload.
+                    slot.awaited.sort_unstable();
+                    slot.awaited.dedup();
                     slot.tracker.next_start = now + KILL_AFTER;
                 }
             }
