@@ -298,7 +298,16 @@ impl<T> Pool<T> {
             return Vec::new();
         }
         self.change(server, |it| it.member.usable = usable);
-        let Settings { redispatch, refuses_stranded, .. } = self.settings;
+        self.requeue(server, usable, self.settings.redispatch)
+    }
+
+    /// Clients leave the queue of a server that cannot be used, also without `option redispatch`; those of `force-persist`
+    /// stay. The result is that of [`Self::set_usable`]. Call [`Self::next`] afterwards.
+    pub fn evacuate(&mut self, server: usize) -> Vec<Ticket> {
+        self.requeue(server, Usable::No, true)
+    }
+
+    fn requeue(&mut self, server: usize, usable: Usable, redispatch: bool) -> Vec<Ticket> {
         let is_last = self.group.is_empty();
         let moved = match usable {
             Usable::Yes => return Vec::new(),
@@ -307,7 +316,7 @@ impl<T> Pool<T> {
         };
         self.hash_again();
         let refused = match is_last {
-            true if refuses_stranded => self.queues.tickets(Line::Backend).collect(),
+            true if self.settings.refuses_stranded => self.queues.tickets(Line::Backend).collect(),
             true if redispatch => moved,
             _ => Vec::new(),
         };

@@ -183,7 +183,7 @@ pub(super) fn happen(
     {
         align_pool(next);
     }
-    let Some(pool) = follow(proxy, server, &changes, now) else { return changes };
+    let Some(pool) = follow(world, proxy, server, &changes, now) else { return changes };
     proxy.serve_queue();
     // What an agent orders is done before its answer counts as a check.
     let first = changes.iter().position(|change| !change.is_administrative());
@@ -281,7 +281,13 @@ struct Now {
 }
 
 /// Makes the choice of servers follow. `None`: the server is not in it any more.
-fn follow(proxy: &ProxyState, server: &ServerState, changes: &[Change], now: Time) -> Option<Now> {
+fn follow(
+    world: &World,
+    proxy: &ProxyState,
+    server: &ServerState,
+    changes: &[Change],
+    now: Time,
+) -> Option<Now> {
     let mut pool = lock(&proxy.pool);
     let place = proxy.place(&pool, server)?;
     let waited = pool.queued_at(place);
@@ -301,6 +307,12 @@ fn follow(proxy: &ProxyState, server: &ServerState, changes: &[Change], now: Tim
     };
     pool.set_throttle(place, throttle);
     proxy.refuse(&pool.set_usable(place, usable));
+    if usable == Usable::No
+        && changes.iter().any(|change| matches!(change, Change::Maintained { .. }))
+        && world.config.global.written_for.is_at_least("3.0")
+    {
+        proxy.refuse(&pool.evacuate(place));
+    }
     let (active, backups) = pool.usable();
     Some(Now {
         active,
