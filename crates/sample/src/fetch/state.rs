@@ -134,7 +134,7 @@ pub(super) static ROWS: &[Row] = &[
     proxy!("fe_req_rate", it => it.frontend_request_rate.into()),
     proxy!("queue", it => it.queued.into()),
     proxy!("avg_queue", it => match it.usable_servers {
-        0 => i64::from(it.queued),
+        0 => 2 * i64::from(it.queued),
         servers => i64::from(it.queued.div_ceil(servers)),
     }),
     // -1: a server has no limit.
