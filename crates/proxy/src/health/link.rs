@@ -274,11 +274,8 @@ impl Link {
             // The server's port and ours are free at once.
             sys::closing::by_reset(&*options);
         }
-        if spec.tls.is_some() || matches!(spec.protocol, Protocol::Http2(_) | Protocol::FastCgi(_))
-        {
-            // Or the request would wait until the server acknowledges the end of the handshake.
-            let _ = socket.options().map(|options| options.set_tcp_nodelay(true));
-        }
+        // Or a piece would wait until the server acknowledges the one before, and a reset would drop it.
+        let _ = socket.options().map(|options| options.set_tcp_nodelay(true));
         let mut plain = Stream::Plain(socket);
         if let Some(version) = spec.header {
             let header = proxy_header(version, spec, &plain);

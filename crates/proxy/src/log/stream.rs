@@ -164,6 +164,8 @@ impl Stream {
             })?;
         }
         socket.connect_timeout(&to, PATIENCE)?;
+        // A unix socket has no such option.
+        let _ = socket.set_tcp_nodelay(true);
         let own = socket.local_addr()?.as_socket().map(|from| OWN.enter(from));
         socket.set_write_timeout(Some(PATIENCE))?;
         socket.set_read_timeout(Some(PATIENCE))?;
