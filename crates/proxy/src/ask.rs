@@ -177,11 +177,6 @@ impl Session {
             self.txn.request.remove(b"upgrade");
             rest.upgrade = false;
         }
-        if !matches!(self.txn.request.method(), b"GET" | b"POST") && is_http2(&link) {
-            // An extended `CONNECT` is a `GET` for who gets it: an `OPTIONS` that rules let pass without a login would
-            // fetch the page. `kubectl exec` needs its `POST`.
-            self.txn.request.remove(b"upgrade");
-        }
         // Rules may have taken away the fields that ask for it.
         let request = &self.txn.request;
         let upgrade = rest.upgrade
@@ -409,8 +404,14 @@ impl Session {
         &mut self,
         link: &mut Held,
         back: &ProxyState,
-        Form { keep_server, upgrade, framing, length }: Form,
+        Form { keep_server, mut upgrade, framing, length }: Form,
     ) -> Result<Text, End> {
+        if upgrade && is_http2(link) && !matches!(self.txn.request.method(), b"GET" | b"POST") {
+            // The next proxy makes a `GET` of an extended `CONNECT`: an `OPTIONS` that rules let pass without a login
+            // would fetch the page. `kubectl exec` needs its `POST`.
+            self.txn.request.remove(b"upgrade");
+            upgrade = self.txn.request.method() == b"CONNECT";
+        }
         link.side.read_for(&self.client);
         let keep_alive = keep_server || back.config.options.pretend_keep_alive && !upgrade;
         let parameters = match (link.spec.protocol, &back.config.application) {
