@@ -93,16 +93,26 @@ function Channel:may_recv()
     return waiting(self) ~= nil
 end
 function Channel:is_full() return call("is full", self:input()) end
-function Channel:data(offset, length)
-    local least = math.max(offset or 0, 0) + math.max(length or 1, 1)
-    local text = awaited(self, function(text) return #text >= least end)
+
+local function read(self, offset, length, enough)
+    local text = awaited(self, enough)
     if self.window and text == "" and self.window.ended then return nil end
     if self.window and offset and offset > #text then error("offset out of range", 2) end
     return text and part(text, offset, length)
 end
+
+function Channel:data(offset, length)
+    offset, length = tonumber(offset), tonumber(length)
+    local least = math.max(offset or 0, 0) + math.max(length or 1, 1)
+    -- -1 is as much as comes.
+    return read(self, offset, length, function(text) return length ~= -1 and #text >= least end)
+end
 function Channel:line(offset, length)
-    awaited(self, function(text) return text:find("\n", 1, true) end)
-    local text = self:data(offset, length)
+    offset, length = tonumber(offset), tonumber(length)
+    local text = read(self, offset, length, function(text)
+        text = part(text, offset, length)
+        return #text == length or text:find("\n", 1, true)
+    end)
     return text and (text:match("^[^\n]*\n") or text)
 end
 
