@@ -99,10 +99,9 @@ pub(super) fn query(
         serde_json::Value::Number(number) if as_int => {
             number.as_i64().or_else(|| number.as_f64().map(|it| it as i64)).map(Value::Int)
         }
-        serde_json::Value::Number(number) => match number.as_i64() {
-            Some(number) => Some(Value::Int(number)),
-            None => Some(Value::Text(Cow::Owned(number.to_string().into_bytes()))),
-        },
+        serde_json::Value::Number(number) => {
+            Some(Value::Text(Cow::Owned(number.to_string().into_bytes())))
+        }
         serde_json::Value::String(text) => Some(Value::Text(Cow::Owned(text.clone().into_bytes()))),
         // Rules look for a role or an audience in it. Older ones may rely on finding nothing.
         serde_json::Value::Array(_) if !as_int && inputs.world.is_written_for("2.9") => {
