@@ -120,7 +120,11 @@ impl Session {
                 response,
             );
         }
-        self.after_rules(both).inspect_err(|_| self.letters(b"PH"))
+        let is_read = self.txn.world.config.needs.contains(Needs::BODY)
+            && both.iter().any(|proxy| !proxy.config.after_rules.is_empty());
+        let data = is_read.then(|| headers::payload(coming.server.input.bytes(), coming.framing));
+        self.after_rules(both, data.as_deref().unwrap_or_default())
+            .inspect_err(|_| self.letters(b"PH"))
     }
 
     /// `stick store-response`, with as much of the answer as has come.
@@ -250,11 +254,12 @@ impl Session {
         Ok(())
     }
 
-    /// `http-after-response`: for every response, also our own.
+    /// `http-after-response`: for every response, also our own. `data`: what has come of its body.
     ///
     /// # Errors
     /// What a rule adds has no room: another answer takes its place.
-    fn after_rules(&mut self, proxies: &[&Arc<ProxyState>]) -> Result<(), End> {
+    fn after_rules(&mut self, proxies: &[&Arc<ProxyState>], data: &[u8]) -> Result<(), End> {
+        let received = Received { body: Bytes { data, complete: true }, ..Received::default() };
         // Not before: a cache has its copy, and must not have one client's cookies.
         if let Some(given) = self.txn.given.take() {
             for (name, value) in given.fields() {
@@ -264,9 +269,9 @@ impl Session {
         for proxy in proxies {
             let (rules, mut at) = (&proxy.config.after_rules, 0);
             while at < rules.len() {
-                let mut verdict = rules::run(rules, &mut at, &mut self.txn, Received::default());
+                let mut verdict = rules::run(rules, &mut at, &mut self.txn, received);
                 if let Verdict::Script(action) = verdict {
-                    verdict = action::run_at_once(action, &mut self.txn);
+                    verdict = action::run_at_once(action, &mut self.txn, received);
                     if matches!(verdict, Verdict::Pass) {
                         break;
                     }
@@ -283,14 +288,12 @@ impl Session {
 
     /// `http-after-response` for an answer of our own. Returns it, or the one that has taken its place.
     pub(crate) fn own_rules(&mut self, end: End) -> End {
-        if !matches!(end, End::Answer(Some(_))) {
-            return end;
-        }
+        let End::Answer(Some(body)) = &end else { return end };
         self.txn.turn_to_response();
         let front = Arc::clone(&self.txn.front);
         let back = self.txn.back.clone().filter(|back| !Arc::ptr_eq(back, &front));
         let both: Vec<_> = back.iter().chain([&front]).collect();
-        self.after_rules(&both).err().unwrap_or(end)
+        self.after_rules(&both, body).err().unwrap_or(end)
     }
 
     /// Sends an answer of our own.

@@ -135,7 +135,11 @@ pub(crate) async fn run(
 }
 
 /// Runs an action of `http-after-response`, which cannot wait.
-pub(crate) fn run_at_once(action: &Action, txn: &mut Transaction) -> Verdict<'static> {
+pub(crate) fn run_at_once(
+    action: &Action,
+    txn: &mut Transaction,
+    received: Received<'_>,
+) -> Verdict<'static> {
     let Action::Script { name, arguments, proxy } = action else { return Verdict::Go };
     let world = std::sync::Arc::clone(&txn.world);
     let Some(scripts) = &world.config.global.scripts else { return Verdict::Go };
@@ -143,7 +147,7 @@ pub(crate) fn run_at_once(action: &Action, txn: &mut Transaction) -> Verdict<'st
     run.hurry();
     let given = given(name, arguments, txn);
     let mut own = kept(&txn.plain());
-    let mut stage = Stage::new(&world, About::Rule(txn, Received::default()));
+    let mut stage = Stage::new(&world, About::Rule(txn, received));
     stage.of_response = true;
     stage.proxy = proxy.as_deref();
     let step = run.go(&mut stage, &mut own, given);
