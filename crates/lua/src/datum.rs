@@ -54,7 +54,11 @@ impl Datum {
         match self {
             Self::Int(number) => Some(*number),
             Self::Number(number) => Some(*number as i64),
-            Self::Text(text) => std::str::from_utf8(text).ok()?.trim().parse().ok(),
+            Self::Text(text) => {
+                let text = std::str::from_utf8(text).ok()?.trim();
+                // So Lua writes a number that came from JSON or from a division.
+                text.strip_suffix(".0").unwrap_or(text).parse().ok()
+            }
             Self::Nil | Self::Bool(_) | Self::Table(_) | Self::Handle(_) => None,
         }
     }

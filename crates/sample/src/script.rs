@@ -7,7 +7,7 @@ use crate::inputs::{Call, Inputs};
 use crate::value::Value;
 
 /// They take texts, any number up to this.
-pub(crate) const ARGS: &[Kind] = &[Kind::Text; 8];
+pub(crate) const ARGS: &[Kind] = &[Kind::Text; 12];
 
 /// Names of functions that a configuration may use, without `lua.`.
 #[derive(Clone, Debug, Default)]

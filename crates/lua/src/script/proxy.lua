@@ -141,7 +141,7 @@ end
 function Server:set_weight(weight) return order("set", "server", id(self), "weight", weight) end
 function Server:set_maxconn(most) return order("set", "maxconn", "server", id(self), most) end
 function Server:set_addr(address, port)
-    if port then return order("set", "server", id(self), "addr", address, "port", port) end
+    if port then return order("set", "server", id(self), "addr", address, "port", tonumber(port) or port) end
     return order("set", "server", id(self), "addr", address)
 end
 function Server:shut_sess() return order("shutdown", "sessions", "server", id(self)) end

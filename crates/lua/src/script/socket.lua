@@ -41,8 +41,9 @@ function Socket:send(text, from, to)
     return await("write", self.id, tostring(text):sub(from or 1, to or -1), self.timeout) or -1
 end
 
--- `*l`, `*a` or a number of bytes.
+-- `*l`, `*a` or a number of bytes, of which the prefix is a part.
 function Socket:receive(pattern, prefix)
+    if prefix and tonumber(pattern) then pattern = tonumber(pattern) - string.len(prefix) end
     local text = await("read", self.id, pattern or "*l", self.timeout)
     if not text then return nil, "connection closed." end
     return (prefix or "") .. text

@@ -172,14 +172,20 @@ Channel.get_in_len, Channel.get_out_len = Channel.input, Channel.output
 
 local Reply, reply = inner.class("Reply")
 
-function Reply:set_status(status, reason) self.status, self.reason = status, reason end
-function Reply:set_body(body) self.body = body end
-function Reply:del_header(name) self.headers[name:lower()] = nil end
+function Reply:set_status(status, reason)
+    status = tonumber(status)
+    if not status or status < 100 or status > 599 then return false end
+    self.status, self.reason = status, reason
+    return true
+end
+function Reply:set_body(body) self.body = body return true end
+function Reply:del_header(name) self.headers[name:lower()] = nil return true end
 function Reply:add_header(name, value)
     name = name:lower()
     local values = self.headers[name] or {}
     values[#values + 1] = value
     self.headers[name] = values
+    return true
 end
 
 -- TXN ---------------------------------------------------------------------------------------------

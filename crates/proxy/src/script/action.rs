@@ -169,7 +169,7 @@ pub(crate) fn run_at_once(
 /// What a run begins with.
 fn given(name: &str, arguments: &[String], txn: &Transaction) -> Vec<Datum> {
     let mut given: Vec<Datum> = vec!["action".into(), name.into(), txn.record.http.into()];
-    given.extend(arguments.iter().map(|text| text.as_str().into()));
+    given.extend(arguments.iter().map(|text| Datum::from(&*sample::raw::show(text.as_bytes()))));
     given
 }
 
