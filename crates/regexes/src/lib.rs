@@ -14,6 +14,7 @@
 //! headers and body together.
 #![forbid(unsafe_code)]
 
+mod run;
 mod scan;
 mod translate;
 
@@ -25,6 +26,7 @@ use std::sync::OnceLock;
 use fancy_regex::{BytesMode, Expr, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
+use run::Run;
 use scan::{Scanner, Starts};
 use translate::{Options, Translated, translate};
 
@@ -102,6 +104,8 @@ pub struct Expression {
     prompt: bool,
     /// Every text that matches begins with this.
     beginning: Box<[u8]>,
+    /// If the pattern is such a one.
+    run: Option<Box<Run>>,
     min_offset: usize,
     max_offset: Option<usize>,
 }
@@ -178,6 +182,7 @@ impl Expression {
             steps,
             prompt: false,
             beginning: beginning(&pattern.text, options).into(),
+            run: Run::of(pattern).map(Box::new),
             min_offset,
             max_offset,
         })
@@ -201,6 +206,9 @@ impl Expression {
         }
         if self.min_offset > 0 || self.max_offset.is_some() || self.options.firstline {
             return Ok(self.find(text)?.is_some());
+        }
+        if let Some(run) = &self.run {
+            return Ok(run.is_in(text));
         }
         let text = &*self.readable(text);
         self.engine(text).is_match(text).or_else(|_| Ok(self.find_again(text, 0)?.is_some()))
