@@ -17,7 +17,7 @@ use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{Hosts, TokioResolver, lookup};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
 
 use crate::core::{Answer, Input, Lookup};
 
@@ -33,8 +33,8 @@ const RETRY_LAST: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Maximum number of addresses; more are a mistake or an attack.
 const MOST_ANSWERS: usize = 512;
-/// Maximum number of SRV targets that are looked up.
-const MOST_TARGETS: usize = 64;
+/// Maximum number of SRV targets that are looked up at the same time.
+const TARGETS_AT_ONCE: usize = 8;
 
 /// Creates resolvers.
 pub type Source = Rc<dyn Fn() -> Result<TokioResolver, NetError>>;
@@ -183,11 +183,14 @@ async fn ask(
     let resolver = source()?;
     let mut all = Collected::default();
     if lookup.is_srv() {
-        for service in services(&resolver, lookup, &mut all).await? {
-            // Weight 0 means "a very small chance" in RFC 2782, but no connections in IPVS.
-            let weight = Some(service.weight.max(1));
-            for ip in addresses(&resolver, &service.target, lookup, &mut all).await? {
-                all.answers.insert(Answer { ip, port: Some(service.port), weight });
+        let services = services(&resolver, lookup, &mut all).await?;
+        for some in services.chunks(TARGETS_AT_ONCE) {
+            let mut targets = JoinSet::new();
+            for service in some {
+                targets.spawn_local(target(resolver.clone(), service.clone(), lookup.clone()));
+            }
+            for found in targets.join_all().await {
+                all.add(found?);
             }
         }
     } else {
@@ -222,6 +225,12 @@ struct Collected {
 }
 
 impl Collected {
+    fn add(&mut self, other: Self) {
+        self.answers.extend(other.answers);
+        self.until = self.until.into_iter().chain(other.until).min();
+        self.no_name |= other.no_name;
+    }
+
     fn note(&mut self, lookup: &lookup::Lookup) {
         let until = lookup.valid_until();
         self.until = Some(self.until.map_or(until, |before| before.min(until)));
@@ -279,8 +288,29 @@ async fn services(
     if services.iter().any(|service| service.target.is_root()) {
         return Err(LookupError::NotOffered);
     }
-    services.truncate(MOST_TARGETS);
-    Ok(services)
+    Ok(limited(services))
+}
+
+/// Of too many records the same ones each time: name servers change their order.
+fn limited(mut services: Vec<SRV>) -> Vec<SRV> {
+    services.sort_by(|a, b| (&a.target, a.port).cmp(&(&b.target, b.port)));
+    services.truncate(MOST_ANSWERS);
+    services
+}
+
+/// The servers of one SRV record.
+async fn target(
+    resolver: TokioResolver,
+    service: SRV,
+    lookup: Lookup,
+) -> Result<Collected, LookupError> {
+    let mut all = Collected::default();
+    // Weight 0 means "a very small chance" in RFC 2782, but no connections in IPVS.
+    let weight = Some(service.weight.max(1));
+    for ip in addresses(&resolver, &service.target, &lookup, &mut all).await? {
+        all.answers.insert(Answer { ip, port: Some(service.port), weight });
+    }
+    Ok(all)
 }
 
 /// All addresses of a name in the required families. If one family fails the lookup fails: a
@@ -318,6 +348,14 @@ fn is_host(ip: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_srv_records_count_in_any_order() {
+        let record = |at: usize| SRV::new(1, 1, 80, parse(&format!("h{at}.example.")).unwrap());
+        assert_eq!(limited((0..256).map(record).collect()).len(), 256);
+        let backwards = limited((0..600).rev().map(record).collect());
+        assert_eq!(limited((0..600).map(record).collect()), backwards);
+    }
 
     #[tokio::test]
     async fn a_name_in_the_file_of_hosts_needs_no_name_server() {
