@@ -430,7 +430,7 @@ impl Session {
                 }
                 // A `CONNECT` has no room for a body.
                 None if upgrade && matches!(framing, Framing::None | Framing::Length(0)) => {
-                    stream.begin(&self.txn.request, Framing::UntilClose)
+                    stream.begin(&self.txn.request, Framing::UntilClose);
                 }
                 None => {
                     // Only a client can ask for a tunnel. Fields that rules have added must not make a `CONNECT` of it.
