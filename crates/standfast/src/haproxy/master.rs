@@ -311,9 +311,12 @@ impl Master {
         // As with `-sf`: it is to learn the tables of `peers` from the one that serves, before its own counts hold.
         let serving = self.former.first().filter(|_| self.relief.is_some() || !self.has_served);
         self.generation.options.finish.extend(serving.map(|it| it.child.id()));
-        // If it has died already, its exit status says more than this error.
         if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), ours) {
             log::warn!("worker {}: {error}", child.id());
+            // It would wait for ever. One that has closed its channel ends by itself, and says why.
+            if !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) {
+                let _ = child.signal(SIGKILL);
+            }
         }
         orders::lock(&self.overview).put_in_charge(child.id(), ours.try_clone()?);
         (self.worker, self.is_behind) = (Some(worker), false);
