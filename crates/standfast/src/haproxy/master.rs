@@ -42,7 +42,7 @@ const PAUSE: u64 = 1_000_000_000;
 const SOCKET_LOOK: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
 const PATIENCE: u64 = 1_500_000_000 + RELEASE_WITHIN.as_nanos() as u64;
-/// What came of an upgrade whose worker has ended before it served.
+/// What came of an upgrade whose worker has never served.
 const BEHIND: &str = "the new program cannot serve: the worker of the old one goes on";
 
 pub(super) struct Master {
@@ -219,6 +219,12 @@ impl Master {
                         log::error!("[haproxy.main()] {error}");
                         self.start_at = now + PAUSE;
                     }
+                    // The worker of the program before would end with us.
+                    Err(error) if !self.former.is_empty() => {
+                        log::error!("[haproxy.main()] {error}");
+                        self.return_to_former();
+                        self.stay_behind();
+                    }
                     started => started?,
                 }
             }
@@ -346,12 +352,7 @@ impl Master {
             return None;
         }
         if !self.has_served && self.return_to_former() {
-            self.is_behind = true;
-            orders::confirm(&self.overview, Err(BEHIND));
-            orders::lock(&self.overview).reloads.1 += 1;
-            self.tell_refusal(format!("{BEHIND}; the log says why"));
-            crate::systemd::status(BEHIND);
-            crate::systemd::ready();
+            self.stay_behind();
             return None;
         }
         self.history.died(&programs::said(status));
@@ -368,6 +369,16 @@ impl Master {
         let now = self.events.now();
         self.start_at = if now - worker.since < PAUSE { now + PAUSE } else { now };
         None
+    }
+
+    /// An upgrade has failed, and the worker of the program before goes on: everybody is told.
+    fn stay_behind(&mut self) {
+        self.is_behind = true;
+        orders::confirm(&self.overview, Err(BEHIND));
+        orders::lock(&self.overview).reloads.1 += 1;
+        self.tell_refusal(format!("{BEHIND}; the log says why"));
+        crate::systemd::status(BEHIND);
+        crate::systemd::ready();
     }
 
     /// Removes former workers that have ended their last requests.
