@@ -35,8 +35,9 @@ use crate::ffi::check;
 use crate::readiness::is_readable;
 use crate::signals::Signal;
 
-/// Variables that are removed for scripts, because they affect shells or the dynamic loader.
-pub const REMOVED_VARIABLES: [&str; 3] = ["IFS", "LD_PRELOAD", "LD_LIBRARY_PATH"];
+/// Variables that are removed for scripts, because they affect shells or the dynamic loader. `LD_LIBRARY_PATH`
+/// stays: the client of a database may not start without it.
+pub const REMOVED_VARIABLES: [&str; 2] = ["IFS", "LD_PRELOAD"];
 
 /// This program, whatever its path and even if its file was replaced.
 pub const ITSELF: &str = "/proc/self/exe";
