@@ -336,7 +336,11 @@ impl Page<'_> {
                 title(self.out, "   HTTP Header Buffer   ")?;
                 dump(self.out, head)?;
                 title(self.out, "HTTP Header Ascii Buffer")?;
-                self.out.write_all(head)?;
+                for line in String::from_utf8_lossy(head).split_inclusive('\n') {
+                    let text = line.trim_end_matches(['\r', '\n']);
+                    let end = line.strip_prefix(text).unwrap_or_default();
+                    write!(self.out, "{}{end}", sys::terminal::one_line(text))?;
+                }
                 writeln!(self.out)
             }
             Piece::Body(part) => {

@@ -130,7 +130,7 @@ fn modern() -> u8 {
     let told = |result: Result<String, client::Error>| match result {
         Ok(text) => print(&text),
         Err(error) => {
-            eprintln!("{error}");
+            terminal::complain(&error);
             1
         }
     };
@@ -222,7 +222,7 @@ fn read(result: Result<String, timeline::Error>) -> u8 {
     match result {
         Ok(text) => print(&text),
         Err(error) => {
-            eprintln!("{error}");
+            terminal::complain(&error);
             1
         }
     }

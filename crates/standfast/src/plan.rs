@@ -154,7 +154,7 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
     let changes = match running {
         Ok(running) => nodes.iter().flat_map(|node| changes(node, &running)).collect::<Vec<_>>(),
         Err(error) => {
-            eprintln!("{error}");
+            terminal::complain(&error);
             return 1;
         }
     };

@@ -54,6 +54,11 @@ pub(crate) fn harmless(text: &str) -> String {
     out
 }
 
+/// Writes an error to standard error. It may quote a daemon or a file.
+pub(crate) fn complain(error: &dyn std::fmt::Display) {
+    eprintln!("{}", harmless(&error.to_string()));
+}
+
 /// Whether a text begins with a sequence of [`painted`] or of a finding. None of them hides text.
 fn begins_with_colour(text: &[u8]) -> bool {
     let Some(rest) = text.strip_prefix(b"\x1b[") else { return false };

@@ -158,3 +158,11 @@ fn failures_say_what_came() {
     assert_eq!(status, 1);
     assert!(err.starts_with(&format!("connection refused by 127.0.0.1:{port} after ")), "{err}");
 }
+
+#[test]
+fn a_head_cannot_control_the_terminal() {
+    let (port, server) = serve(b"HTTP/1.0 200 OK\r\nServer: a\x1b[2J\xc2\x9bb\r\n\r\nhello");
+    let (_, out, _) = run(&format!("-s 127.0.0.1 -p {port} -u / -v"));
+    server.join().expect("the server");
+    assert!(out.contains("Server: a [2J b\r\n"), "{out:?}");
+}

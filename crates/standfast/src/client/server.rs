@@ -63,7 +63,7 @@ pub(crate) fn order(api: &Api, order: &Order<'_>, out: &mut dyn Write) -> Result
     if !order.wait {
         return Ok(told);
     }
-    out.write_all(told.as_bytes())?;
+    out.write_all(crate::terminal::harmless(&told).as_bytes())?;
     wait_drained(api, order, out)
 }
 

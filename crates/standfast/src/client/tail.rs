@@ -41,7 +41,7 @@ pub(crate) fn tail(
                 "… {missed} more are not shown: they came faster than they could be printed\n"
             )),
         }
-        out.write_all(text.as_bytes())?;
+        out.write_all(crate::terminal::harmless(&text).as_bytes())?;
         Ok(out.flush()?)
     };
     let target = format!("/v1/requests?{}", parameters(choice));

@@ -52,6 +52,7 @@ pub(super) fn print(text: &str) {
         (_, true) => Duration::ZERO,
         _ => PATIENCE,
     };
+    let text = crate::terminal::harmless(text);
     let written = sys::logging::write_within(std::io::stderr(), text.as_bytes(), patience);
     STALLED.store(!written, Ordering::Relaxed);
 }

@@ -44,7 +44,7 @@ pub(crate) fn run(asked: Trying) -> u8 {
     match attempt(asked) {
         Ok(status) => status,
         Err(error) => {
-            eprintln!("{error}");
+            terminal::complain(&error);
             WRONG
         }
     }
