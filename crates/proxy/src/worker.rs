@@ -222,7 +222,8 @@ impl Work {
                 if !same {
                     task.end();
                 }
-                same
+                // A task that could not listen has ended, and has let go of its context.
+                same && Rc::strong_count(shared) > 1
             });
             let at_work = match before {
                 Some((task, shared)) => {
