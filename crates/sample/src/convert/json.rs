@@ -100,7 +100,10 @@ pub(super) fn query(
             number.as_i64().or_else(|| number.as_f64().map(|it| it as i64)).map(Value::Int)
         }
         serde_json::Value::Number(number) => {
-            Some(Value::Text(Cow::Owned(number.to_string().into_bytes())))
+            // `12.0` and `1.2e1` are 12 for servers, and so for lists and maps.
+            let text = number.to_string();
+            let text = text.strip_suffix(".0").unwrap_or(&text);
+            Some(Value::Text(Cow::Owned(text.as_bytes().to_vec())))
         }
         serde_json::Value::String(text) => Some(Value::Text(Cow::Owned(text.clone().into_bytes()))),
         // Rules look for a role or an audience in it. Older ones may rely on finding nothing.
