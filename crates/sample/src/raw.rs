@@ -41,9 +41,14 @@ pub fn show(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// The text with `\xE0` for such bytes, as regular expressions name them.
 pub fn escaped(text: &str) -> String {
-    let one = |character: char| match u32::from(character).checked_sub(FIRST) {
-        Some(byte @ 0x80..=0xff) => format!("\\x{byte:02x}"),
-        _ => character.to_string(),
+    let mut after_backslash = false;
+    let one = |character: char| {
+        let backslash = if after_backslash { "" } else { "\\" };
+        after_backslash = character == '\\' && !after_backslash;
+        match u32::from(character).checked_sub(FIRST) {
+            Some(byte @ 0x80..=0xff) => format!("{backslash}x{byte:02x}"),
+            _ => character.to_string(),
+        }
     };
     text.chars().map(one).collect()
 }
