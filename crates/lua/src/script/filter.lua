@@ -54,7 +54,10 @@ function HTTPMessage:rep_value(name, regex, replace)
     return call("replace header", self.channel.response, name, regex, replace, true)
 end
 for _, part in ipairs { "method", "path", "query", "uri", "status" } do
-    HTTPMessage["set_" .. part] = function(_, ...) return call("set " .. part, ...) end
+    HTTPMessage["set_" .. part] = function(_, ...)
+        call("set " .. part, ...)
+        return true
+    end
 end
 
 -- What happens to a stream --------------------------------------------------------------------------

@@ -127,7 +127,7 @@ local function edit(self, text, offset, length)
     -- A filter may be shown a whole buffer at once, and scripts count on room: it can double, and grow by another one.
     if #new > #old and call("is full", #new - 2 * window.came) then return -1 end
     window.text = new
-    return #text
+    return string.len(text)
 end
 
 -- What is sent overtakes what waits.
@@ -135,7 +135,7 @@ function Channel:send(text)
     local window = self.window
     if not window then return call("send", self.response, text) end
     window.sent[#window.sent + 1] = text
-    return #text
+    return string.len(text)
 end
 function Channel:forward(length)
     local text = part(waiting(self) or "", 0, length)
