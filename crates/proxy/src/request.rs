@@ -291,6 +291,13 @@ impl Session {
                     &limits,
                     lenient,
                 ) {
+                    Ok(Some(_))
+                        if lenient
+                            && h1::has_formless_target(&self.txn.request)
+                            && self.txn.world.config.global.written_for.is_at_least("3.0") =>
+                    {
+                        return Box::pin(self.refuse(b"PR", 400)).await;
+                    }
                     Ok(Some(parsed)) if self.has_odd_payload(&parsed) => {
                         return Box::pin(self.refuse(b"PR", 413)).await;
                     }

@@ -27,6 +27,13 @@ pub fn is_unequivocal(request: &Head) -> bool {
         && (target.starts_with(b"/") || target == b"*" || agrees())
 }
 
+/// Whether the target is neither a path nor a URL. Rules find no path in `admin`, but some servers do.
+pub fn has_formless_target(request: &Head) -> bool {
+    let target = request.target();
+    let has_form = target.starts_with(b"/") || target == b"*" || scheme(target).is_some();
+    !has_form && request.method() != b"CONNECT"
+}
+
 /// Whether rules and servers may take different parts of this for the host: it is a list, or has something that ends a name.
 pub(super) fn is_ambiguous(host: &[u8]) -> bool {
     host.iter()
