@@ -14,7 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
     ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
     ("an_ipv6_route_does_not_stay_in_a_tunnel", tunnel),
-    ("an_ipv6_route_stays_where_a_route_leads_to_its_gateway", routed_gateway),
+    ("an_ipv6_route_stays_where_a_route_leads_to_its_gateway", on_link_by_route),
     ("that_of_the_machines_subnet_comes_back_before_that_of_a_vmac", parent_first),
     ("a_static_one_leaves_the_vmac_of_a_backup", stranded),
     ("one_of_a_script_comes_back_while_the_direct_cable_is_dead", dead_cable),
@@ -189,7 +189,7 @@ fn tunnel(stage: &mut Stage) {
 }
 
 /// Only the default route leads to the second gateway: when that one has moved, the address has been noticed.
-fn routed_gateway(stage: &mut Stage) {
+fn on_link_by_route(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done; \
                 ip -6 route add 2001:db8:4::/64 dev wan1; ip -6 route add default dev wan1";
     stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
