@@ -129,9 +129,10 @@ mod tests {
 
     #[test]
     fn regular_expressions_give_their_groups() {
-        let args = ["needle (..)".into(), Datum::Bool(false), "a NEEDLE in".into()];
+        let new = |text: &str| call("new regex", &[text.into(), false.into()]).unwrap().unwrap();
+        let args = [new("needle (..)").remove(0), "a NEEDLE in".into()];
         let groups = Datum::list(["NEEDLE in".into(), "in".into()]);
         assert_eq!(call("match regex", &args).unwrap(), Ok(vec![groups]));
-        assert!(call("check regex", &["(".into()]).unwrap().unwrap() != [Datum::Nil]);
+        assert!(matches!(new("(")[..], [Datum::Nil, Datum::Nil, Datum::Text(_)]));
     }
 }

@@ -304,15 +304,14 @@ fn a_new_proxy_without_servers_moves_nothing(play: &mut Play) {
 /// The daemon of n1 has two connections to its proxy afterwards. On n3 a proxy runs alone, and loses the whole folder.
 fn a_deleted_socket_is_made_again(play: &Play) {
     let (lab, since) = (play.cluster.lab(), play.now());
-    let socket = format!("/run/standfast/proxy-{}.sock", play.pid("haproxy"));
-    lab.node(1).command(&format!("rm {socket}")).expect("it is there");
+    lab.node(1).feed(&["sh", "-c", "rm /run/standfast/proxy-*.sock"], "").expect("it is there");
     lab.node(3).command("mv /run/standfast /run/gone").expect("it is there");
     for number in [1, 3] {
         let proxy = play.cluster.program(number, "haproxy").expect("it runs");
         assert!(proxy.wait_line("is made again", since, LIMIT).is_some(), "n{number}");
     }
     parts_are_explained(play);
-    assert!(!play.has_moved(since), "the address moved");
+    assert!(!play.has_moved(since), "{}", play.cluster.late("the address stays"));
 }
 
 pub(crate) fn the_address_follows_the_proxy() {
@@ -320,8 +319,9 @@ pub(crate) fn the_address_follows_the_proxy() {
     parts_are_explained(&play);
     requests_are_told(&play);
     a_refused_reload_is_told(&play);
-    a_misspelt_section_is_refused(&play);
     a_deleted_socket_is_made_again(&play);
+    // These reloads make the daemon connect anew, so they need the new socket.
+    a_misspelt_section_is_refused(&play);
 
     // A planned stop: the address goes first. Only a request that is under way at that moment is cut.
     let since = play.now();
