@@ -7,6 +7,7 @@ use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::{Capture, ForwardedFor};
 use http::h1::{Body, Framing, write_chunk_size};
 use http::{Head, Version, list};
+use sample::pattern::Net;
 
 use crate::buffer::{Buffer, Text};
 use crate::h2::websocket;
@@ -82,11 +83,17 @@ pub(crate) fn lacks_key(request: &Head, response: &Head) -> bool {
 /// both count, and `if-none` only where both say it.
 pub(crate) fn forwarded(front: &Proxy, back: &Proxy, txn: &mut Transaction) {
     let Transaction { request, client, .. } = txn;
+    let is_mapped = client.mapped.zip(client.source).is_some_and(|(own, now)| now.ip() == own);
     let mut add = |both: [&Option<ForwardedFor>; 2], address: Option<std::net::SocketAddr>| {
         let both = both.into_iter().flatten();
         let (Some(settings), Some(address)) = (both.clone().next(), address) else { return };
         let name = settings.header.as_bytes();
-        let left_out = both.clone().flat_map(|it| &it.except).any(|net| net.contains(address.ip()));
+        // Unlike in ACLs, a network covers only its own family: the server believes what an excepted client says.
+        let mut excepted = both.clone().flat_map(|it| &it.except).filter(|net| match net {
+            Net::V4 { .. } => address.is_ipv4(),
+            Net::V6 { .. } => address.is_ipv6() || is_mapped,
+        });
+        let left_out = excepted.any(|net| net.contains(address.ip()));
         if !(left_out || both.clone().all(|it| it.if_none) && request.has(name)) {
             let mut text = Text::default();
             sample::ip(address.ip(), &mut text);
