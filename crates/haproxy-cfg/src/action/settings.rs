@@ -1,6 +1,6 @@
 //! Actions on how the proxy treats a connection or a request.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use sample::Expression;
 use sample::inputs::Overrides;
@@ -150,9 +150,9 @@ fn port(context: &mut Context<'_>, args: &mut Args<'_>, end: usize) -> Result<Ac
     edit(move |message| {
         if let Some(port) = message.number(&value) {
             let mut ends = ends(message);
-            if let Some(end) = &mut ends[end] {
-                end.set_port(port as u16);
-            }
+            // A client of a unix socket has no address, and the rule that gives it one may come later.
+            let unspecified = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+            ends[end].get_or_insert(unspecified).set_port(port as u16);
             message.set_addresses(ends);
         }
         Ok(())
