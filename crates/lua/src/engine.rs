@@ -22,6 +22,9 @@ use watch::Watch;
 
 /// How the name of a chunk of [`CLASSES`] begins. Of a frame of the stack nothing else tells whose code it runs.
 const CLASS: &str = "(HAProxy ";
+/// The globals that each chunk of [`CLASSES`] keeps as locals: scripts use such names for variables of their own.
+const STANDARD: &str = "assert, collectgarbage, coroutine, error, getmetatable, io, ipairs, math, next, \
+    package, pairs, select, setmetatable, string, table, tonumber, tostring, type";
 /// The classes that scripts see, in this order.
 const CLASSES: &[(&str, &str)] = &[
     ("base", include_str!("script/base.lua")),
@@ -428,7 +431,8 @@ impl State {
             let paths = settings.paths.iter().map(|(path, is_c)| [path.clone(), is_c.to_string()]);
             inner.raw_set("paths", paths.collect::<Vec<_>>())?;
             for (name, text) in CLASSES {
-                lua.load(*text).set_name(format!("={CLASS}{name})")).call::<()>(inner.clone())?;
+                let text = format!("local {STANDARD} = {STANDARD}; {text}");
+                lua.load(text).set_name(format!("={CLASS}{name})")).call::<()>(inner.clone())?;
             }
             Ok((lua, inner))
         };
