@@ -12,6 +12,7 @@ use lua::{Datum, Handle, Scripts};
 use tokio::sync::{Mutex as Turns, Notify, watch};
 
 use super::wait::{FOREVER, LARGEST, within};
+use crate::clock::Millis;
 use crate::flow::Side;
 use crate::state::lock;
 use crate::stream::Stream;
@@ -20,6 +21,10 @@ use crate::stream::Stream;
 /// least the first of these, and at most the second once [`MANY`] descriptors may be waiting for it.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 const MANY: u64 = 64;
+/// [`see_off`] gives up on a server that takes nothing for so long.
+const LAST_PAUSE: Millis = 5000;
+/// The system does not tell when all has arrived: it is asked at this interval.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// How many connections scripts have left open at their end.
 static LEFT_OPEN: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
@@ -45,10 +50,34 @@ pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Optio
             (read.is_ok() || !text.is_empty()).then(|| text.into())
         }
         _ => {
-            let _ = connection.end()?.stream.close().await;
+            let mut side = connection.end()?;
+            let _ = side.stream.close().await;
+            see_off(side);
             None
         }
     }
+}
+
+/// Keeps a connection open while the server takes what was sent. With an unread answer the system would reset it, and
+/// drop the rest.
+fn see_off(mut side: Side) {
+    fn is_sending(side: &Side) -> bool {
+        side.backlog().is_some_and(|it| it.has_data && it.pause < LAST_PAUSE)
+    }
+    if !is_sending(&side) {
+        return;
+    }
+    let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+    runtime.spawn(async move {
+        while is_sending(&side) {
+            side.input.clear();
+            let heard = tokio::time::timeout(LOOK_AGAIN, side.input.fill(&mut side.stream)).await;
+            if matches!(heard, Ok(Ok(0) | Err(_))) {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    });
 }
 
 /// Collects garbage whenever scripts may have forgotten connections, for ever.
@@ -74,8 +103,8 @@ pub(super) struct Opened(Vec<Weak<Connection>>);
 impl Opened {
     /// One more; returns what the script holds it by.
     pub(super) fn add(&mut self, stream: Stream) -> Datum {
-        let side = Mutex::new(Some(Side::new(stream)));
-        let connection = Arc::new(Connection { side, ..Connection::default() });
+        let connection = Arc::new(Connection::default());
+        *lock(&connection.side) = Some(Side::new(stream));
         self.0.push(Arc::downgrade(&connection));
         Datum::Handle(Handle(connection))
     }
@@ -251,6 +280,14 @@ impl Connection {
         let side = lock(&self.side).take();
         self.ended.notify_waiters();
         side
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if let Some(side) = self.end() {
+            see_off(side);
+        }
     }
 }
 
