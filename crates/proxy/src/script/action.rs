@@ -1,5 +1,7 @@
 //! `http-request lua.name` and its like.
 
+use std::future::poll_fn;
+use std::io;
 use std::ops::ControlFlow;
 use std::pin::pin;
 
@@ -43,8 +45,22 @@ pub(crate) struct Inspection<'s> {
 }
 
 impl Inspection<'_> {
+    /// Sends what the action has for the client. If this is given up, the rest stays in `text`.
+    async fn send(&mut self, text: &mut Vec<u8>) -> io::Result<()> {
+        let Some(stream) = self.stream.as_mut() else { return Ok(()) };
+        while !text.is_empty() {
+            let sent = poll_fn(|context| stream.poll_send(context, text.as_slice(), b"")).await?;
+            text.drain(..sent);
+        }
+        poll_fn(|context| stream.poll_flush(context)).await
+    }
+
     /// Adds what comes next to the bytes under inspection. `false`: there is nothing more.
     async fn more(&mut self, txn: &Transaction, received: Received<'_>, said: &mut Said) -> bool {
+        // The client may say no more until it has its answer.
+        if txn.trace.is_none() && self.send(&mut said.sent[1]).await.is_err() {
+            return false;
+        }
         let known = said.edited.as_deref().unwrap_or(received.payload.unwrap_or_default().data);
         let may_read = txn.trace.is_none() && known.len() < txn.world.config.global.tune.buffer;
         let Some(stream) = self.stream.as_mut().filter(|_| may_read) else { return false };
