@@ -1,7 +1,7 @@
 //! `core.httpclient`: a request to any server, and its answer.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -128,7 +128,10 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     let usual = if secured { 443 } else { 80 };
     let addresses = match text("dst") {
         Some(address) => {
-            let has_port = address.contains(['/', '@']) || address.parse::<SocketAddr>().is_ok();
+            // `Server:get_addr` writes IPv6 without brackets.
+            let has_port = address.contains(['/', '@'])
+                || address.parse::<SocketAddr>().is_ok()
+                || address.rsplit_once(':').is_some_and(|(ip, _)| ip.parse::<IpAddr>().is_ok());
             vec![(address, if has_port { None } else { port.or(Some(usual)) })]
         }
         None => {
