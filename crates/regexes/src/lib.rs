@@ -91,6 +91,8 @@ pub struct Expression {
     regex: fancy_regex::Regex,
     /// Then this one is for the other texts. It is compiled for the first of them: paths and fields are none.
     ended: Option<OnceLock<Option<fancy_regex::Regex>>>,
+    /// There is such a `$`, and whether a text matches can be told without that one: see [`is_dollar_last`].
+    is_dollar_last: bool,
     /// Made for the first text that takes too many steps.
     fallback: OnceLock<Box<Fallback>>,
     /// In the words of fancy-regex.
@@ -175,6 +177,7 @@ impl Expression {
         Ok(Self {
             regex,
             ended: only_dollar.then(OnceLock::new),
+            is_dollar_last: only_dollar && is_dollar_last(&pattern.text),
             fallback: OnceLock::new(),
             pattern: translated,
             options,
@@ -211,6 +214,12 @@ impl Expression {
             return Ok(run.is_in(text));
         }
         let text = &*self.readable(text);
+        if self.is_dollar_last
+            && let Some(line) = text.strip_suffix(b"\n")
+        {
+            let matches = |text: &[u8]| self.regex.is_match(text).map_err(|_| TooManySteps);
+            return Ok(matches(line)? || matches(text)?);
+        }
         self.engine(text).is_match(text).or_else(|_| Ok(self.find_again(text, 0)?.is_some()))
     }
 
@@ -356,6 +365,13 @@ impl Search<'_> {
                 .collect()
         }))
     }
+}
+
+/// Whether nothing follows `$`, and nothing else asks for the end. Then a text matches if it does so with or without
+/// its last line end.
+fn is_dollar_last(pattern: &str) -> bool {
+    let before = pattern.trim_end_matches(')').strip_suffix('$');
+    before.is_some_and(|it| !it.contains('$') && !it.contains(r"\z"))
 }
 
 /// What a match of `^/api/v[0-9]` begins with, and with it the text: `/api/v`.

@@ -256,6 +256,21 @@ fn the_end_of_a_text_without_a_line_end_is_no_step() {
     }
 }
 
+/// A client can send one (`%0a`), and a list may have thousands of such patterns.
+#[test]
+fn a_last_line_end_needs_no_backtracking_for_a_last_dollar() {
+    let cases =
+        [("^.*a$", true), ("a(/|$)", true), (r"a\s$", true), (r"a$\n$", false), (r"a\z|b$", false)];
+    for (pattern, is_linear) in cases {
+        let expression = Expression::for_requests(&regex(pattern, "")).expect("an expression");
+        for text in ["a\n", "a\n\n", "\n", "a/\n", "b\n"].map(str::as_bytes) {
+            let wanted = find(pattern, "", text).is_some();
+            assert_eq!(expression.matches(text), Ok(wanted), "{pattern}");
+        }
+        assert_eq!(expression.ended.is_some_and(|it| it.get().is_none()), is_linear, "{pattern}");
+    }
+}
+
 #[test]
 fn padding_hides_no_match() {
     for (pattern, hit, miss) in [
