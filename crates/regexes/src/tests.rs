@@ -95,6 +95,12 @@ fn as_pcre2_matches() {
         (r"\u0041\x\U", "alt_bsux", b"AxU", Some(0)),
         ("(a+)(a)", "ungreedy", b"aaa", Some(0)),
         ("a", "auto_callout no_start_optimize never_ucp use_offset_limit", b"ba", Some(1)),
+        // Settings end with their group.
+        ("^/((?i)api)/pub", "", b"/API/pub", Some(0)),
+        ("^/((?i)api)/pub", "", b"/API/PUB", None),
+        ("((?-i)a)+b", "caseless", b"AaB", Some(1)),
+        ("(?!(?i)x)a", "", b"A", None),
+        ("((?sx) a) .", "", b"a \na b", Some(3)),
         // Bytes and characters.
         (".", "", b"\xff", Some(0)),
         ("é", "", "café".as_bytes(), Some(3)),

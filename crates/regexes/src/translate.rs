@@ -88,6 +88,8 @@ pub(super) fn translate(pattern: &str, options: Options) -> Result<Translated, U
         slow: false,
         dollar: false,
         settings: vec![Settings {
+            caseless: options.caseless,
+            dotall: options.dotall,
             extended: options.extended,
             multiline: options.multiline,
             ungreedy: options.ungreedy,
@@ -137,6 +139,8 @@ struct Translator<'a> {
 /// What `(?x)` and its like change for the rest of a group.
 #[derive(Clone, Copy, Debug, Default)]
 struct Settings {
+    caseless: bool,
+    dotall: bool,
     extended: bool,
     multiline: bool,
     ungreedy: bool,
@@ -149,12 +153,7 @@ impl<'a> Translator<'a> {
                 '\\' => self.escape(false)?,
                 '[' => self.class()?,
                 '(' => self.group()?,
-                ')' => {
-                    if self.settings.len() > 1 {
-                        self.settings.pop();
-                    }
-                    self.pass(1);
-                }
+                ')' => self.close(),
                 '$' => self.dollar(),
                 '^' if self.now().multiline && !self.options.alt_circumflex => {
                     // Not after a line end that is the last character.
@@ -340,6 +339,22 @@ impl<'a> Translator<'a> {
         self.pass(count);
     }
 
+    /// Settings end with their group. fancy-regex would keep those of a capturing group or a look-around.
+    fn close(&mut self) {
+        let flags = |it: Settings| [it.caseless, it.dotall, it.extended, it.multiline];
+        let inner = flags(self.now());
+        if self.settings.len() > 1 {
+            self.settings.pop();
+        }
+        for ((letter, inner), outer) in "isxm".chars().zip(inner).zip(flags(self.now())) {
+            if inner != outer {
+                self.out.push_str(if outer { "(?" } else { "(?-" });
+                self.out.extend([letter, ')']);
+            }
+        }
+        self.pass(1);
+    }
+
     /// `(?i)`, `(?i-s:…)`.
     fn flags(&mut self, flags: &'a [char]) -> Result<(), Unusable> {
         let end = flags.iter().position(|c| matches!(c, ')' | ':'));
@@ -356,7 +371,8 @@ impl<'a> Translator<'a> {
                 'x' => now.extended = on,
                 'm' => now.multiline = on,
                 'U' => now.ungreedy = on,
-                'i' | 's' => {}
+                'i' => now.caseless = on,
+                's' => now.dotall = on,
                 other => return Err(Unusable::Syntax(format!("unknown setting `{other}`"))),
             }
         }
