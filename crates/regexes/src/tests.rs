@@ -125,6 +125,12 @@ fn as_pcre2_matches() {
         (r"[\P{L}x]", "", b"a1", Some(1)),
         (r"\pN", "", b"a1", Some(1)),
         (r"\p{^L}", "", b"a1", Some(1)),
+        // Repetitions that fancy-regex would join.
+        (r"^\d+\.?\d+$", "", b"7", None),
+        (r"^\d+\.?\d+$", "", b"77", Some(0)),
+        ("a{1,}-*a+(?!b)", "", b"a a-a", Some(2)),
+        (r"^(?:\w+\.?\w*)+$", "", b"a..", None),
+        (r"^(?:\w+(?:\.\w+)?)+$", "", b"a.b.c", None),
         // What needs steps.
         ("(?<=a|bc)d", "", b"bcd", Some(2)),
         ("(?!a)[ab]", "", b"ab", Some(1)),

@@ -238,6 +238,9 @@ impl<'a> Translator<'a> {
 
     /// What follows a quantifier: `?` makes it lazy (or greedy, if it is lazy), `+` possessive.
     fn greed(&mut self) {
+        while self.now().extended && self.rest.first().is_some_and(char::is_ascii_whitespace) {
+            self.rest = &self.rest[1..];
+        }
         match (self.rest.first(), self.now().ungreedy) {
             (Some('+'), _) => {
                 self.slow = true;
@@ -246,7 +249,16 @@ impl<'a> Translator<'a> {
             (Some('?'), true) => self.rest = &self.rest[1..],
             (Some('?'), false) => self.pass(1),
             (_, true) => self.out.push('?'),
-            (_, false) => {}
+            (_, false) => self.keep_apart(),
+        }
+    }
+
+    /// fancy-regex 0.20 turns `a+b?a+` into `a+(?:ba+)?` and `(?:a+b?a*)+` into `a+(?:ba*)*`, which match more.
+    /// A part without a length behind the first repetition keeps it from that.
+    fn keep_apart(&mut self) {
+        let later = self.rest.iter().filter(|c| matches!(c, '*' | '+' | '?' | '{'));
+        if (self.out.ends_with('+') || self.out.ends_with("{1,}")) && later.take(2).count() == 2 {
+            self.out.push_str("x{0}");
         }
     }
 
