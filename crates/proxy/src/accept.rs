@@ -215,10 +215,15 @@ impl ListenerContext {
             Some(probes) => stream::probe(&socket, probes),
             None => socket.set_keepalive(false),
         };
-        if let Some(size) = wanted.receive {
+        // A size that is meant for one client must not shrink a buffer that all share. The system doubles each size.
+        let is_shared = matches!(self.bound.listening.endpoint, Endpoint::Datagram(_));
+        let suits = |size: u32, now: io::Result<usize>| {
+            !is_shared || now.is_ok_and(|now| now / 2 < size as usize)
+        };
+        if let Some(size) = wanted.receive.filter(|&size| suits(size, socket.recv_buffer_size())) {
             let _ = socket.set_recv_buffer_size(size as usize);
         }
-        if let Some(size) = wanted.send {
+        if let Some(size) = wanted.send.filter(|&size| suits(size, socket.send_buffer_size())) {
             let _ = socket.set_send_buffer_size(size as usize);
         }
         let _ = sys::accept::set(&*self.bound.socket, Choice::DeferAccept(wanted.defer.into()));

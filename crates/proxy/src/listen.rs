@@ -18,6 +18,10 @@ use sys::readiness::Readiness;
 
 use crate::{datagrams, stream};
 
+/// Size of the send buffer that all clients of a UDP address share. Datagrams stay in it while they wait for a slow
+/// interface or an absent neighbour: with the usual size one download there would hold up everybody else.
+const SHARED_SEND_BUFFER: usize = 4 << 20;
+
 /// Sockets that listen, each with what it was bound for.
 #[derive(Clone, Debug, Default)]
 pub struct Listeners(VecDeque<Listener>);
@@ -496,6 +500,7 @@ fn open(
                 bound => bound?,
             }
             if is_datagram {
+                sys::accept::set_send_buffer(&socket, SHARED_SEND_BUFFER)?;
                 socket.set_nonblocking(true)?;
                 return Ok(socket);
             }

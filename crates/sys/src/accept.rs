@@ -36,6 +36,14 @@ pub fn stop_listening(listener: impl AsFd) -> io::Result<()> {
     socket2::SockRef::from(&listener).shutdown(std::net::Shutdown::Read)
 }
 
+/// Sets the size of the send buffer. With `CAP_NET_ADMIN` it may be beyond `net.core.wmem_max`.
+///
+/// # Errors
+/// It is no socket.
+pub fn set_send_buffer(socket: impl AsFd, bytes: usize) -> io::Result<()> {
+    ffi::set_buffer(socket.as_fd(), libc::SO_SNDBUFFORCE, libc::SO_SNDBUF, bytes)
+}
+
 /// TCP socket options that the standard library does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
