@@ -18,6 +18,18 @@ pub fn path_and_query(target: &[u8]) -> &[u8] {
     rest.iter().position(|&byte| matches!(byte, b'/' | b'?')).map_or(b"", |at| &rest[at..])
 }
 
+/// The target without scheme and host, for a server that gets them in another way.
+pub(crate) fn without_host(request: &Head) -> &[u8] {
+    let target = request.target();
+    match request.path_and_query() {
+        // `*`, or a path that a rule has left without its first slash. `/` in its place would name another resource.
+        b"" if !target.is_empty() && scheme_end(target).is_none() => target,
+        b"" if request.method() == b"OPTIONS" => b"*",
+        b"" => b"/",
+        path => path,
+    }
+}
+
 /// Scheme and authority of a target, as far as it has them. What is neither a path nor a URL goes when
 /// it gets a path.
 fn authority(request: &Head) -> Vec<u8> {

@@ -114,11 +114,11 @@ pub(crate) fn without_usual_port<'a>(scheme: &[u8], authority: &'a [u8]) -> &'a 
 
 /// The scheme, and where the authority begins.
 fn scheme(target: &[u8]) -> Option<(&[u8], usize)> {
-    let end = target.iter().position(|&byte| byte == b':')?;
+    let end = crate::url::scheme_end(target)?;
     let scheme = &target[..end];
     let fine = scheme.first()?.is_ascii_alphabetic()
         && scheme.iter().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte));
-    (fine && target[end..].starts_with(b"://")).then_some((scheme, end + 3))
+    fine.then_some((scheme, end + 3))
 }
 
 /// Name and port; the colons of an IPv6 address in brackets are none of a port.

@@ -62,13 +62,7 @@ fn target(head: &Head) -> &[u8] {
     if is_literal || head.method() == b"CONNECT" {
         return target;
     }
-    match head.path_and_query() {
-        // Without `:authority` the target is no URL. `/` in its place would name another resource.
-        b"" if !matches!(target, b"" | b"*") && crate::url::scheme_end(target).is_none() => target,
-        b"" if head.method() == b"OPTIONS" => b"*",
-        b"" => b"/",
-        path => path,
-    }
+    crate::url::without_host(head)
 }
 
 /// Writes the line that begins a chunk. After its data follows CR LF; a size of 0 ends the body and

@@ -305,15 +305,8 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     let method = if protocol.is_some() { b"CONNECT" } else { head.method() };
     put(b":method", method);
     if !tunnel {
-        let path = match head.path_and_query() {
-            // A rule has left a path without its first slash. `/` in its place would name another resource.
-            b"" if absolute.is_none() && !matches!(target, b"" | b"*") => target,
-            b"" if method == b"OPTIONS" => b"*",
-            b"" => b"/",
-            path => path,
-        };
         put(b":scheme", scheme);
-        put(b":path", path);
+        put(b":path", crate::url::without_host(head));
     }
     // As in HAProxy, `Host` stays a field where the client has named a path alone: servers may look for it, and another
     // proxy would show its rules a whole URL in the place of that path.
