@@ -40,6 +40,13 @@ fn authority(request: &Head) -> Vec<u8> {
     }
 }
 
+/// Whether the target is a URL that ends with its host, and so means `/`. For `OPTIONS` it means `*`.
+pub fn implies_root(request: &Head) -> bool {
+    request.path_and_query().is_empty()
+        && request.method() != b"OPTIONS"
+        && scheme_end(request.target()).is_some()
+}
+
 /// Sets the target. `Host` follows it, if both are there.
 pub fn set_uri(request: &mut Head, new: &[u8]) {
     request.set_whole_target(new);

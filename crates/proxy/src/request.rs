@@ -167,6 +167,11 @@ impl Session {
     /// The head of a request is there.
     fn begin(&mut self, parsed: &Parsed) -> Rest {
         let in_force = self.txn.renew();
+        let version = self.txn.world.config.global.written_for;
+        if http::url::implies_root(&self.txn.request) && version.is_at_least("3.0") {
+            let target = [self.txn.request.target(), b"/"].concat();
+            self.txn.request.set_target(&target);
+        }
         self.note_request();
         Rest {
             body: parsed.framing,

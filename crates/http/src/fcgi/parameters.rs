@@ -121,11 +121,8 @@ impl Told<'_> {
         split: impl Fn(&[u8]) -> Option<Script>,
         to: &mut Writer<'_>,
     ) -> Result<(), Refused> {
-        // A rule has taken all of the path from the URL of HTTP/2. For `OPTIONS` that stands for `*`.
-        let is_root = request.version() == Version::Http2
-            && request.method() != b"OPTIONS"
-            && request.path_and_query().is_empty()
-            && crate::url::scheme_end(request.target()).is_some();
+        // A rule has taken all of the path from the URL of HTTP/2.
+        let is_root = request.version() == Version::Http2 && crate::url::implies_root(request);
         let top = is_root.then_some(&b"/"[..]);
         let target = match request.version() {
             Version::Http2 => top.unwrap_or(request.path_and_query()),
