@@ -320,7 +320,9 @@ impl Session {
                     || matches!(&link.side.stream, Stream::Http2(it) if it.has_failed());
                 drop((link, slot));
                 let silent = closed && !self.txn.first && (idempotent || !is_taken);
-                rest.is_delivered = !silent;
+                // In HTTP/3 HAProxy does not claim that nothing was done with it.
+                let is_http3 = self.txn.request.version() == http::Version::Http3;
+                rest.is_delivered = !silent || is_http3 && !idempotent;
                 let end = self.failed(failed, silent, up.is_whole());
                 up.sieve.as_ref().and_then(|it| it.answer(&mut self.txn)).unwrap_or(end)
             };

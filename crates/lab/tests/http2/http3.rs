@@ -3,6 +3,7 @@
 
 mod admission;
 mod flow;
+mod repetition;
 mod resets;
 
 use std::collections::HashSet;

@@ -1,0 +1,27 @@
+//! Which requests a client is told that it may send again (RFC 9114, section 4.1.1).
+
+use std::io::{BufRead as _, BufReader, Write as _};
+
+use super::Said::Asks;
+use super::{CONFIG, POST, endpoint, fields, is_other, play, run, start_with};
+
+#[test]
+fn a_post_that_a_server_has_read_is_not_called_rejected() {
+    if is_other() {
+        return;
+    }
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("its address").port();
+    std::thread::spawn(move || {
+        let (mut socket, _) = listener.accept().expect("the proxy");
+        let reader = BufReader::new(socket.try_clone().expect("a socket"));
+        let mut heads = reader.lines().map_while(Result::ok).filter(String::is_empty);
+        heads.next();
+        socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").expect("it reads");
+        heads.next();
+    });
+    let subject = start_with("not-rejected", &CONFIG.replace(" proto h2", ""), port);
+    let post = Asks(fields(&[POST[0], POST[1], (":path", "/1"), POST[3]]), true);
+    let heard = run(async { play(&endpoint(), subject.port, &[post.clone(), post]).await });
+    assert_eq!(heard, "200 INTERNAL_ERROR alive");
+}
