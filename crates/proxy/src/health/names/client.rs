@@ -81,6 +81,10 @@ impl Client {
 
     /// An answer that has records of this kind for the name, or for the one whose alias it is.
     pub(super) async fn ask(&self, name: &str, kind: RecordType) -> Result<Message, Trouble> {
+        // The library would make `admin` of `\141dmin`, or of wide letters: another name than rules have judged.
+        if !name.is_ascii() || name.contains('\\') {
+            return Err(Trouble::Other);
+        }
         // The rules for domains would not allow the `_` that Docker and Consul put into names: `tasks.stack_web`.
         let mut name = Name::from_str_relaxed(name).map_err(|_| Trouble::Other)?;
         name.set_fqdn(true);
