@@ -559,3 +559,14 @@ fn srv_records_with_a_slow_host_count_although_another_name_server_has_none() {
         Stage::asking(lines, " server-template s 2 _half._tcp.example resolve-prefer ipv4\n");
     stage.expect(&["203.0.113.1:81", "203.0.113.2:81"]);
 }
+
+#[test]
+fn a_check_without_a_connection_has_the_name_asked_for_after_hold_valid() {
+    let times = "timeout resolve 1h\n hold valid 10ms";
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {times}");
+    let stage =
+        Stage::asking(lines, " server s a.example:80 check addr 127.0.0.1 port 1 inter 50ms\n");
+    stage.expect(&["203.0.113.1:80"]);
+    *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
+    stage.expect(&["203.0.113.2:80"]);
+}

@@ -7,6 +7,7 @@
 mod client;
 mod family;
 mod lookup;
+mod pause;
 mod secured;
 mod share;
 mod silent;
@@ -26,7 +27,7 @@ use sample::pattern::Net;
 use sample::xxh32;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::client::Client;
 use self::family::only_ipv4;
@@ -316,15 +317,6 @@ impl Group {
                 Err(_) => {}
             }
             self.pause(due, &servers, &changed).await;
-        }
-    }
-
-    /// Waits until the next question is due, or its servers are other ones than these: new ones need an address now.
-    async fn pause(&mut self, due: Instant, known: &[Arc<ServerState>], changed: &Notify) {
-        while timeout_at(due, changed.notified()).await.is_ok() {
-            if !self.servers().iter().map(Arc::as_ptr).eq(known.iter().map(Arc::as_ptr)) {
-                return;
-            }
         }
     }
 
