@@ -570,3 +570,16 @@ fn a_check_without_a_connection_has_the_name_asked_for_after_hold_valid() {
     *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
     stage.expect(&["203.0.113.2:80"]);
 }
+
+#[test]
+fn addresses_that_were_lost_with_their_name_do_not_come_back_with_it() {
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n hold obsolete 1h");
+    let stage = Stage::asking(lines, " server-template s 2 a.example:80\n");
+    stage.expect(&["203.0.113.1:80", "-"]);
+    for last in [2, 3] {
+        *stage.zone.lock().expect("not poisoned") = None;
+        stage.expect(&["-", "-"]);
+        *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
+        stage.expect(&[&format!("203.0.113.{last}:80"), "-"]);
+    }
+}

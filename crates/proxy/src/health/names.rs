@@ -312,6 +312,8 @@ impl Group {
                     if clock::tick() - good
                         >= clock::span(Some(trouble.hold(&self.section.hold))) =>
                 {
+                    // `hold obsolete` must not bring them back with the next answer.
+                    self.seen.clear();
                     servers.iter().for_each(|server| self.lose(server, trouble.text()));
                 }
                 Err(_) => {}
