@@ -26,6 +26,7 @@ type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
 /// `busy.example` are refused. The host of `_pods` is called by its address. `_pair` has a second host, `b.example`, at
 /// 203.0.113.2; where the zone has that address, at 203.0.113.1. `_apart` is known only where the zone has no address.
 /// The same goes for `_half`, which is like `_pair` there, with `dual.mute.example` as its first host.
+/// `_many` has 1,100 higher ports before port 81.
 fn name_server(zone: Zone) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -88,6 +89,14 @@ fn name_server(zone: Zone) -> u16 {
                     let service = RData::SRV(SRV::new(1, 1, 81, host.clone()));
                     message.add_answer(Record::from_rdata(owner.clone(), 1, service));
                     message.add_additional(Record::from_rdata(host, 1, RData::A(ip.into())));
+                }
+                Some("_many") => {
+                    for port in 1000..2100 {
+                        let service = RData::SRV(SRV::new(1, 1, port, node.clone()));
+                        message.add_answer(Record::from_rdata(owner.clone(), 1, service));
+                    }
+                    let told = RData::A(Ipv4Addr::new(203, 0, 113, 1).into());
+                    message.add_additional(Record::from_rdata(node.clone(), 1, told));
                 }
                 Some("_cut") => message.metadata.truncation = true,
                 Some("slow") => std::thread::sleep(Duration::from_millis(100)),
@@ -582,4 +591,10 @@ fn addresses_that_were_lost_with_their_name_do_not_come_back_with_it() {
         *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
         stage.expect(&[&format!("203.0.113.{last}:80"), "-"]);
     }
+}
+
+#[test]
+fn all_srv_records_of_a_long_answer_count() {
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n accepted_payload_size 65535");
+    Stage::asking(lines, " server-template s 1 _many._tcp.x\n").expect(&["203.0.113.1:81"]);
 }

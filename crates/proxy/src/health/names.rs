@@ -41,8 +41,7 @@ use crate::clock::{self, Millis};
 use crate::log::level;
 use crate::state::{ProxyState, ServerState, World, lock};
 
-/// Targets of SRV records that are looked up, and how many of them at the same time.
-const MOST_TARGETS: usize = 1024;
+/// Targets of SRV records that are looked up at the same time. An answer has room for about 3,000.
 const TARGETS_AT_ONCE: usize = 32;
 /// When a question is tried again for which there was no descriptor, if somebody waits for it.
 const PUT_OFF: Duration = Duration::from_millis(100);
@@ -483,7 +482,7 @@ impl Question {
         // A record that comes twice is one server.
         let mut known = BTreeSet::new();
         let services = services.filter(|service| known.insert((&service.target, service.port)));
-        let services: Vec<_> = services.take(MOST_TARGETS).collect();
+        let services: Vec<_> = services.collect();
         let weighs = services.iter().any(|service| service.weight > 0);
         let mut all = Vec::with_capacity(services.len());
         for some in services.chunks(TARGETS_AT_ONCE) {
