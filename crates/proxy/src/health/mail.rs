@@ -120,11 +120,11 @@ impl Letter {
 
 /// Reads an answer, which may have several lines.
 fn expect(answers: &mut impl io::BufRead, wanted: &str) -> io::Result<()> {
-    let mut line = String::new();
     loop {
-        line.clear();
-        // A line of SMTP has 512 bytes at most.
-        io::Read::take(&mut *answers, 512).read_line(&mut line)?;
+        // A line of SMTP should be ASCII and have 512 bytes at most, but greetings are written by hand.
+        let mut bytes = Vec::new();
+        io::Read::take(&mut *answers, 16384).read_until(b'\n', &mut bytes)?;
+        let line = String::from_utf8_lossy(&bytes);
         match line.strip_prefix(wanted) {
             Some(rest) if rest.starts_with('-') => {}
             Some(_) => return Ok(()),
