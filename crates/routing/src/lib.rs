@@ -19,3 +19,6 @@ pub use wire::Family;
 /// The default protocol number of our routes and rules: the one assigned to Keepalived
 /// (`ip route show proto keepalived`).
 pub const ROUTE_PROTO: u8 = 18;
+
+/// The protocol number of routes that the kernel adds itself (`RTPROT_KERNEL`).
+pub const KERNEL_PROTO: u8 = 2;

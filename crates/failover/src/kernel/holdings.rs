@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
-use netlink::{Family, Kernel, Link, LinkKind, Network};
+use netlink::{Family, KERNEL_PROTO, Kernel, Link, LinkKind, Network};
 use vrrp::Time;
 
 use super::addresses::Addresses;
@@ -15,9 +15,6 @@ use super::{KernelState, Owner};
 use crate::plan::Holding;
 use crate::report::What;
 use crate::text;
-
-/// The protocol of routes that the kernel adds itself.
-const RTPROT_KERNEL: u8 = 2;
 
 /// An address, route or rule of an owner.
 #[derive(Debug)]
@@ -101,7 +98,7 @@ impl Piece {
                 |hop: &netlink::NextHop| hop.ifindex == Some(way) && hop.gateway.is_none();
             // The kernel's own route of a subnet may outlast the notice that its address has gone.
             let stays = kernel.route_to(gateway, way).is_some_and(|it| {
-                it.protocol != RTPROT_KERNEL
+                it.protocol != KERNEL_PROTO
                     && it.destination.prefix >= near.prefix_len
                     && it.hops.iter().any(is_direct)
             });
