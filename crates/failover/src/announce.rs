@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv6Addr};
 
-use netlink::{Link, LinkFlags};
+use netlink::{Link, LinkFlags, LinkKind};
 use sys::arp::FrameSocket;
 use vrrp::{RouterId, Time};
 use wire::HardwareAddress;
@@ -40,7 +40,7 @@ pub(crate) struct Announcements {
     pub(crate) extra: ExtraAnnouncements,
     /// Addresses that a reload has added to a router and that are not announced yet.
     pub(crate) fresh: HashMap<RouterId, Vec<InterfaceAddress>>,
-    /// The hardware addresses of the interfaces on which something was announced, by their names.
+    /// The hardware addresses of the [`speakers`] for what was announced, by their names.
     macs: HashMap<String, Vec<u8>>,
 }
 
@@ -63,8 +63,10 @@ impl Announcements {
     ) {
         for &(ifindex, ip) in addresses {
             let Some(link) = kernel.link_at(ifindex) else { continue };
-            if !self.macs.contains_key(&link.name) {
-                self.macs.insert(link.name.clone(), link.hw_address.clone());
+            for speaker in speakers(link, kernel) {
+                if !self.macs.contains_key(&speaker.name) {
+                    self.macs.insert(speaker.name.clone(), speaker.hw_address.clone());
+                }
             }
             let routes_ipv6 = ip.is_ipv6() && forwarding.of(link);
             if let Some((kind, frame)) = frame(link, ip, routes_ipv6) {
@@ -107,6 +109,16 @@ impl Announcements {
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.pacer.poll_timeout().into_iter().chain(self.extra.poll_timeout()).min()
     }
+}
+
+/// The interfaces by whose hardware addresses neighbours may know the addresses of a link. Answers from a VMAC's address
+/// leave by the interface below, whose ARP requests name that address as their sender.
+pub(crate) fn speakers<'k>(
+    link: &'k Link,
+    kernel: &'k KernelState,
+) -> impl Iterator<Item = &'k Link> {
+    let below = link.parent.filter(|_| link.kind == LinkKind::Macvlan);
+    std::iter::once(link).chain(below.and_then(|index| kernel.link_at(index)))
 }
 
 /// The frame that announces an address on a link; `None` if the link has no ARP or hardware
@@ -165,7 +177,7 @@ mod tests {
             flags: LinkFlags::UP | LinkFlags::RUNNING,
             mtu: 1500,
             hw_address: vec![2, 0, 0, 0, 0, 9],
-            kind: netlink::LinkKind::Other,
+            kind: LinkKind::Other,
             parent: None,
             master: None,
             group: 0,

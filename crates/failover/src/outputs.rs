@@ -242,9 +242,14 @@ impl Role {
             return;
         }
         let now = self.now().mono;
+        let kernel = &self.kernel;
+        let is_concerned = |device: &str| {
+            let Some(link) = kernel.link(device) else { return false };
+            announce::speakers(link, kernel).any(|it| it.name == interface)
+        };
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
             if self.engine.holds(router)
-                && plan.holding.addresses.iter().any(|it| it.device() == Some(interface))
+                && plan.holding.addresses.iter().any(|it| it.device().is_some_and(is_concerned))
                 && let Some(config) = self.engine.config(router)
             {
                 let wait = config.advert_interval * u32::from(config.down_timer_adverts);

@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 55] = [
+    let tests: [(&str, fn()); 56] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -99,6 +99,7 @@ fn main() -> ExitCode {
         ("a_half_made_vmac_is_made_anew", kernel::a_half_made_vmac_is_made_anew),
         ("it_does_not_go_on_without_trackers", kernel::without_threads),
         ("a_new_mac_is_announced", kernel::a_new_mac_is_announced),
+        ("a_new_mac_below_a_vmac_is_announced", kernel::a_new_mac_below_a_vmac_is_announced),
         ("routes_of_scripts_come_back", kernel::routes_of_scripts_come_back),
         ("scripts_find_all_addresses", kernel::scripts_find_all_addresses),
         ("scripts_that_wait_outlive_the_role", kernel::scripts_that_wait_outlive_the_role),

@@ -144,6 +144,16 @@ pub(crate) fn a_new_mac_is_announced() {
     await_announcement("198.51.100.100", "02:00:00:00:00:03");
 }
 
+/// Neighbours have learnt the former one from ARP requests.
+pub(crate) fn a_new_mac_below_a_vmac_is_announced() {
+    let vips = "198.51.100.100/24\n }\n use_vmac\n garp_master_delay 0\n track_script {";
+    let _node = Node::start(&instance("A", 51, vips));
+    await_announcement("198.51.100.100", "00:00:5e:00:01:33");
+    ip("neighbour flush dev far");
+    ip("link set near address 02:00:00:00:00:02");
+    await_announcement("198.51.100.100", "00:00:5e:00:01:33");
+}
+
 /// Waits until `far`, which never asks, knows an address with this MAC.
 pub(crate) fn await_announcement(address: &str, mac: &str) {
     let deadline = Instant::now() + PATIENCE;
