@@ -17,6 +17,7 @@ use crate::author::name_by_netlink_port;
 use crate::handover;
 use crate::kernel::{KernelNotice, Owner};
 use crate::role::Role;
+use crate::vmac;
 
 /// How long `sysctl --system` may take to get from the distribution's value to the administrator's.
 const SYSCTL_RUN: Duration = Duration::from_millis(250);
@@ -183,6 +184,15 @@ impl Role {
         for name in changed {
             self.interface_news(name);
             self.follow_mac(name);
+        }
+        // Ours count as missing while the interface below has another name, and get no event when that ends.
+        let is_back = |parent: &str| {
+            changed.iter().any(|it| it == parent) && self.kernel.link(parent).is_some()
+        };
+        let above = vmac::wanted(&self.model).into_iter().filter(|it| is_back(it.parent));
+        let above: Vec<String> = above.map(|it| it.name.to_owned()).collect();
+        for name in &above {
+            self.interface_news(name);
         }
         self.feed_sources();
     }

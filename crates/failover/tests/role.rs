@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 56] = [
+    let tests: [(&str, fn()); 57] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -60,6 +60,7 @@ fn main() -> ExitCode {
         ("a_script_follows_its_predecessor", reload::a_script_follows_its_predecessor),
         ("a_renamed_script_may_get_more_time", reload::a_renamed_script_may_get_more_time),
         ("an_address_that_is_set_anew_is_told", reload::an_address_that_is_set_anew_is_told),
+        ("a_vmac_is_back_with_the_name_below", reload::a_vmac_is_back_with_the_name_below),
         ("what_is_no_configuration_is_refused", what_is_no_configuration_is_refused),
         ("an_address_that_is_removed_comes_back", an_address_that_is_removed_comes_back),
         ("without_a_supervisor_it_gives_up", without_a_supervisor_it_gives_up),
@@ -67,10 +68,7 @@ fn main() -> ExitCode {
         ("a_static_address_is_a_source", a_static_address_is_a_source),
         ("alerts_are_mailed_to_the_last", mail::alerts_are_mailed_to_the_last),
         ("what_stood_before_is_there_after", kernel::what_stood_before_is_there_after),
-        (
-            "ipv6_that_was_off_gets_its_address_back",
-            kernel::ipv6_that_was_off_gets_its_address_back,
-        ),
+        ("ipv6_gets_its_address_back", kernel::ipv6_that_was_off_gets_its_address_back),
         ("a_virtual_mac_keeps_ipv6", kernel::a_virtual_mac_keeps_ipv6),
         ("a_virtual_mac_leaves_others_their_rp_filter", kernel::others_keep_their_rp_filter),
         ("a_backups_virtual_mac_takes_no_default_rp_filter", kernel::backup_takes_no_default),

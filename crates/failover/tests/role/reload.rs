@@ -4,11 +4,12 @@ use std::fs::{File, OpenOptions};
 use std::io::Read as _;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::process::Command;
 use std::time::Instant;
 
 use status::control::ToRole;
 
-use super::{Node, PATIENCE, instance, passed, wait};
+use super::{Node, PATIENCE, instance, ip, passed, wait};
 
 struct Fifo {
     file: File,
@@ -140,4 +141,23 @@ pub(crate) fn an_address_that_is_set_anew_is_told() {
     fifo.told_until(&["MASTER"]);
     reload(&node, &text("noprefixroute"));
     assert_eq!(fifo.told_until(&["MASTER"]), "INSTANCE \"A\" MASTER 200\n");
+}
+
+/// The reload finds no VMAC on `near`, and nothing happens to the VMAC afterwards.
+pub(crate) fn a_vmac_is_back_with_the_name_below() {
+    let fifo = Fifo::new();
+    let vips = "198.51.100.100/24\n }\n use_vmac\n track_script {";
+    let text = fifo.setting.clone() + &instance("A", 51, vips);
+    let node = Node::start(&text);
+    fifo.told_until(&["MASTER"]);
+    let renamed = Command::new("ip").args(["link", "set", "near", "name", "away"]).status();
+    if !renamed.unwrap().success() {
+        eprintln!("NOT TESTED: this kernel renames no interface that is up");
+        return;
+    }
+    fifo.told_until(&["FAULT"]);
+    reload(&node, &(text + &instance("last", 52, "198.51.100.101/24")));
+    fifo.told_until(&["\"last\" FAULT"]);
+    ip("link set away name near");
+    fifo.told_until(&["\"A\" MASTER"]);
 }
