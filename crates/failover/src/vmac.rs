@@ -134,6 +134,10 @@ impl Devices {
         wanted: &[Device<'_>],
         kernel: &mut KernelState,
     ) -> Result<bool, String> {
+        // It may have gone with its parent. If we die while we make the next one, that must not pass for complete.
+        if kernel.link(device.name).is_none() {
+            self.created.remove(device.name);
+        }
         let Some(parent) = kernel.link(device.parent).cloned() else { return Ok(false) };
         let master = parent.master.and_then(|index| kernel.link_at(index));
         let vrf = master.filter(|it| it.vrf_table().is_some()).map(|it| it.index);
@@ -516,9 +520,23 @@ fn has_lost_ipv6(link: &Link, parent: &Link) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use keepalived_conf::lower::{BuiltinNames, lower};
     use netlink::FakeKernel;
 
     use super::*;
+
+    #[test]
+    fn an_interface_that_went_with_its_parent_is_forgotten() {
+        let text = "vrrp_instance A {\n interface gone\n virtual_router_id 51\n use_vmac v1
+ virtual_ipaddress {\n 198.51.100.100\n }\n}\n";
+        let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
+        let model = lower(&loaded.tree, &BuiltinNames).model;
+        let mut kernel = KernelState::new(Box::new(FakeKernel::with_links(1))).unwrap();
+        let mut devices = Devices::default();
+        devices.inherit(&["v1".to_owned()], Vec::new());
+        assert!(devices.create(&model, &mut kernel));
+        assert!(!devices.made("v1"));
+    }
 
     #[test]
     fn interfaces_are_retired_one_at_a_time() {
