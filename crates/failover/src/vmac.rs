@@ -183,7 +183,8 @@ impl Devices {
         for (request, answer) in requests.iter().zip(answers) {
             let Err(error) = answer else { continue };
             if matches!(request, Request::SetLinkUp { .. } | Request::SetMaster { .. }) {
-                // Unusable: it is created again at the next attempt.
+                // Unusable: it is created again at the next attempt, also if it cannot be removed now.
+                self.created.remove(device.name);
                 self.delete(kernel, device.name)?;
                 return Err(error.to_string());
             }
