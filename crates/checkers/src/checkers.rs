@@ -399,9 +399,9 @@ impl Inner {
         let Some(step) = running.schedule.handle_timeout(now) else { return };
         let CheckerKind::Tcp(target) = &running.check.kind else {
             let (check, shared) = (running.check.clone(), self.shared.clone());
-            let inner = self.this.clone();
+            let (inner, is_new) = (self.this.clone(), running.runs == 0);
             let probe = async move {
-                let result = run_probe(&check.kind, id, step as usize, &shared).await;
+                let result = run_probe(&check.kind, id, step as usize, is_new, &shared).await;
                 if let Some(inner) = inner.upgrade() {
                     inner.borrow_mut().finish(id, result, Instant::now());
                 }

@@ -36,11 +36,12 @@ pub enum Start {
     },
 }
 
-/// Runs one probe; `step` selects the url.
+/// Runs one probe; `step` selects the url. `is_new`: the check has had no result yet.
 pub(crate) async fn run_probe(
     kind: &CheckerKind,
     id: CheckId,
     step: usize,
+    is_new: bool,
     shared: &Shared,
 ) -> Result<Success, Failure> {
     type ProbeFuture<'a> = Pin<Box<dyn Future<Output = Result<Success, Failure>> + 'a>>;
@@ -54,7 +55,10 @@ pub(crate) async fn run_probe(
         CheckerKind::Misc(misc) => match &misc.script {
             Some(script) => {
                 let (timeout, dynamic) = (misc.timeout, misc.dynamic);
-                Box::pin(command::run(script, timeout, dynamic, id.0, &shared.processes))
+                Box::pin(async move {
+                    shared.processes.await_cancelled(id.0, &script.program, is_new).await;
+                    command::run(script, timeout, dynamic, id.0, &shared.processes).await
+                })
             }
             None => Box::pin(pending()),
         },

@@ -9,12 +9,13 @@ use std::time::Duration;
 use sys::process::Child;
 use sys::readiness::Readiness;
 use sys::script::{
-    self, GroupSignal, NotStarted, Obstacle, OnParentExit, Outcome, ScriptCommand, is_shortage,
+    self, Cancelled, GroupSignal, KILL_CHECK_AFTER, NotStarted, Obstacle, OnParentExit, Outcome,
+    ScriptCommand, is_shortage,
 };
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::spawn_local;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::deadline::Deadline;
 use crate::outcome::{Cause, Failure, Seconds, Success, Weight};
@@ -76,7 +77,6 @@ pub async fn run(
     owner: u64,
     reaper: &ChildReaper,
 ) -> Result<Success, Failure> {
-    reaper.living.cancelled_have_ended(&script.program).await;
     let began = Instant::now();
     let fail = |failure: ScriptFailure| Err(Failure::local(failure, began.elapsed()));
     // The duration of these is meaningless.
@@ -161,8 +161,7 @@ struct RunningScripts {
     count: Cell<usize>,
     fewer: Notify,
     unkillable: RefCell<HashMap<u64, Unkillable>>,
-    /// How many runs of each program were cancelled, by a reload for example, and are still ending.
-    cancelled: RefCell<HashMap<PathBuf, usize>>,
+    cancelled: RefCell<Cancelled<u64>>,
     fewer_cancelled: Notify,
 }
 
@@ -174,32 +173,13 @@ struct Unkillable {
     since: Instant,
 }
 
-/// From SIGTERM to SIGKILL, and from SIGKILL to giving up.
-const KILL_AFTER: Duration = Duration::from_secs(2);
+/// From SIGKILL to giving up.
+const DYING: Duration = Duration::from_secs(2);
 
 impl RunningScripts {
     fn one_less(&self) {
         self.count.set(self.count.get().saturating_sub(1));
         self.fewer.notify_one();
-    }
-
-    /// Waits for the cancelled runs of a program: they may hold the lock of the next one.
-    async fn cancelled_have_ended(&self, program: &Path) {
-        let is_ending = || self.cancelled.borrow().contains_key(program);
-        while is_ending() {
-            self.fewer_cancelled.notified().await;
-        }
-    }
-
-    fn one_cancelled_less(&self, program: &Path) {
-        let mut all = self.cancelled.borrow_mut();
-        match all.get_mut(program) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => {
-                all.remove(program);
-                self.fewer_cancelled.notify_waiters();
-            }
-        }
     }
 
     /// The number of unkillable processes of an owner, if it must not start another one yet. Each
@@ -240,6 +220,17 @@ impl ChildReaper {
             }
         });
         Self { orphans, living: Rc::default() }
+    }
+
+    /// Waits for the cancelled runs that may hold the lock of a check's next run. `is_new`: it has not run yet.
+    pub async fn await_cancelled(&self, owner: u64, program: &Path, is_new: bool) {
+        let awaited = || self.living.cancelled.borrow().awaited_until(&owner, program, is_new);
+        while let Some(until) = awaited() {
+            let fewer = self.living.fewer_cancelled.notified();
+            if timeout_at(Instant::from_std(until), fewer).await.is_err() {
+                break;
+            }
+        }
     }
 
     /// Waits until no script is running.
@@ -335,13 +326,14 @@ impl Process {
 
     /// Ends all processes of its group, which have got SIGTERM. A second one would interrupt their cleanup.
     async fn end(mut self) {
-        let _ = timeout(KILL_AFTER, self.cleaned_up()).await;
+        let _ = timeout(KILL_CHECK_AFTER, self.cleaned_up()).await;
         // Kill what ignored SIGTERM. The script is not reaped yet, so its process group id cannot
         // have been reused.
         self.signal(GroupSignal::Kill);
-        let hangs = timeout(KILL_AFTER, self.ended()).await.is_err();
+        let hangs = timeout(DYING, self.ended()).await.is_err();
         if !self.timed_out {
-            self.living.one_cancelled_less(&self.program);
+            self.living.cancelled.borrow_mut().ended(self.owner);
+            self.living.fewer_cancelled.notify_waiters();
         }
         if hangs {
             // Do not wait for it at shutdown either.
@@ -394,8 +386,9 @@ impl Drop for Script {
         } else {
             process.signal(GroupSignal::Terminate);
             if !process.timed_out {
+                let (owner, now) = (process.owner, Instant::now().into_std());
                 let mut cancelled = process.living.cancelled.borrow_mut();
-                *cancelled.entry(process.program.clone()).or_default() += 1;
+                cancelled.add(owner, owner, process.program.clone(), now);
             }
             // At shutdown the process is dropped here or in the channel.
             let _ = self.orphans.send(process);
@@ -514,6 +507,7 @@ mod tests {
             let script = reaper.start(&wrapped(&lock), ID, Kind::MiscCheck).unwrap();
             wait_for(async || lock.exists().then_some(())).await;
             drop(script);
+            reaper.await_cancelled(ID + 1, &next.program, true).await;
             run(&next, Duration::from_secs(60), false, ID + 1, &reaper).await.unwrap();
         };
         tokio::task::LocalSet::new().run_until(test).await;

@@ -2,6 +2,7 @@
 //!
 //! There is no timeout here: the caller limits the run time and signals the group.
 
+mod cancelled;
 mod guard;
 mod output;
 
@@ -13,6 +14,7 @@ use std::{fmt, io};
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
 
+pub use cancelled::{CHECK_ENDS_WITHIN, Cancelled, KILL_CHECK_AFTER};
 pub use guard::Weakness;
 pub use output::Output;
 

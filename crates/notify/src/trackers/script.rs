@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use sys::script::{NotStarted, Obstacle, OnParentExit};
+use sys::script::{Cancelled, KILL_CHECK_AFTER, NotStarted, Obstacle, OnParentExit};
 
 use crate::engine::{Outbox, Purpose};
 use crate::event::{
@@ -19,9 +19,6 @@ const SPREAD_FROM: usize = 8;
 
 /// Maximum number of scripts started per turn.
 const MAX_PER_TURN: usize = 32;
-
-/// Time between SIGTERM and SIGKILL for a run that timed out.
-const KILL_AFTER: Duration = Duration::from_secs(2);
 
 /// So long a script's file may be open for writing, or be replaced, before that counts as a failure.
 const REPLACEMENT: Duration = Duration::from_secs(10);
@@ -242,6 +239,8 @@ impl ScriptTracker {
 pub(crate) struct ScriptTrackers {
     slots: Vec<Slot>,
     next_serial: u64,
+    /// Runs of former definitions, by serial number and name.
+    cancelled: Cancelled<String>,
     /// The lack of processes or memory is in the log.
     told_shortage: bool,
 }
@@ -256,12 +255,17 @@ struct Slot {
     judged: bool,
     /// The role was told that it cannot be run.
     unrunnable: bool,
-    /// Serial numbers of former definitions whose runs are ending. The first run waits for them, as they may hold
-    /// its lock.
-    awaited: Vec<u64>,
 }
 
 impl Slot {
+    /// When its next run may start; `None` during a run.
+    fn next_start(&self, cancelled: &Cancelled<String>) -> Option<Instant> {
+        let (due, config) = (self.tracker.next_start()?, &self.tracker.config);
+        let is_new = self.tracker.last.is_none();
+        let awaited = cancelled.awaited_until(&config.name, &config.command.program, is_new);
+        Some(awaited.map_or(due, |until| due.max(until)))
+    }
+
     /// Tells when it begins or ceases to be unrunnable. `error`: why its last start has failed.
     fn tell_if_unrunnable(&mut self, error: Option<&NotStarted>, outbox: &mut Outbox) {
         let error = error.filter(|it| it.obstacle == Obstacle::Unrunnable);
@@ -283,16 +287,13 @@ impl ScriptTrackers {
         now: Instant,
     ) {
         let configs = &worker.scripts;
-        let last_old = self.next_serial;
         let mut old = std::mem::take(&mut self.slots);
         for (index, config) in configs.iter().enumerate() {
             let known = old.iter().position(|slot| slot.tracker.config.name == config.name);
             let known = known.map(|known| old.swap_remove(known));
             let slot = match known {
                 Some(mut slot) if slot.tracker.config == *config => {
-                    if slot.awaited.is_empty() {
-                        slot.tracker.try_again(now);
-                    }
+                    slot.tracker.try_again(now);
                     slot
                 }
                 known => {
@@ -310,37 +311,16 @@ impl ScriptTrackers {
                     let unrunnable = known.as_ref().is_some_and(|old| old.unrunnable);
                     old.extend(known);
                     self.next_serial += 1;
-                    Slot {
-                        serial: self.next_serial,
-                        tracker,
-                        job: None,
-                        judged: false,
-                        unrunnable,
-                        awaited: Vec::new(),
-                    }
+                    Slot { serial: self.next_serial, tracker, job: None, judged: false, unrunnable }
                 }
             };
             self.slots.push(slot);
         }
         for gone in old {
-            // One that has not run yet passes on what it was waiting for.
-            let mut awaited = gone.awaited;
             if let Some(job) = gone.job {
                 jobs.terminate(job, now);
-                awaited.push(gone.serial);
-            }
-            if awaited.is_empty() {
-                continue;
-            }
-            for slot in self.slots.iter_mut().filter(|slot| slot.serial > last_old) {
-                let (was, is) = (&gone.tracker.config, &slot.tracker.config);
-                if was.name == is.name || was.command.program == is.command.program {
-                    slot.awaited.extend_from_slice(&awaited);
-                    // Scripts of one program all pass on the same runs, at each reload.
-                    slot.awaited.sort_unstable();
-                    slot.awaited.dedup();
-                    slot.tracker.next_start = now + KILL_AFTER;
-                }
+                let config = gone.tracker.config;
+                self.cancelled.add(gone.serial, config.name, config.command.program, now);
             }
         }
     }
@@ -354,9 +334,13 @@ impl ScriptTrackers {
         outbox: &mut Outbox,
         now: Instant,
     ) {
-        let due = |slot: &&mut Slot| slot.tracker.next_start().is_some_and(|at| at <= now);
+        let cancelled = &self.cancelled;
+        let due = |slot: &&mut Slot| slot.next_start(cancelled).is_some_and(|at| at <= now);
         for slot in self.slots.iter_mut().filter(due).take(MAX_PER_TURN) {
-            slot.awaited.clear();
+            if slot.tracker.last.is_none() {
+                // A first run may have waited: the interval counts from now.
+                slot.tracker.next_start = now;
+            }
             if slot.tracker.config.liveness.is_some()
                 && let Some(run) = trackers.answer(&slot.tracker.config.name, outbox, now)
             {
@@ -373,7 +357,7 @@ impl ScriptTrackers {
             let limit = Some(config.timeout);
             let terms = Limits {
                 limit,
-                kill_after: KILL_AFTER,
+                kill_after: KILL_CHECK_AFTER,
                 on_parent_exit: OnParentExit::Terminate,
                 heard: true,
                 may_detach: false,
@@ -429,16 +413,11 @@ impl ScriptTrackers {
             slot.job = None;
             if timed_out { slot.tracker.timed_out(now) } else { slot.tracker.ended(now) }
         }
-        for slot in self.slots.iter_mut().filter(|slot| slot.awaited.contains(&serial)) {
-            slot.awaited.retain(|it| *it != serial);
-            if slot.awaited.is_empty() {
-                slot.tracker.next_start = now;
-            }
-        }
+        self.cancelled.ended(serial);
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.slots.iter().filter_map(|slot| slot.tracker.next_start()).min()
+        self.slots.iter().filter_map(|slot| slot.next_start(&self.cancelled)).min()
     }
 
     /// Terminates the runs without a result, and starts none for a moment. The end of our process would terminate
@@ -446,7 +425,6 @@ impl ScriptTrackers {
     pub(crate) fn interrupt(&mut self, jobs: &mut Jobs<Purpose>, now: Instant) {
         for slot in &mut self.slots {
             slot.tracker.next_start = slot.tracker.next_start.max(now + INTERRUPTION);
-            slot.awaited.clear();
             if let Some(job) = slot.job {
                 slot.judged = true;
                 jobs.terminate(job, now);
