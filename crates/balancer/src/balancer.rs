@@ -35,9 +35,6 @@ use crate::scripts::Scripts;
 use crate::store::Store;
 use crate::upkeep::Upkeep;
 
-/// Time for check scripts to exit when the role stops.
-const LAST_CHECKS: Duration = Duration::from_millis(300);
-
 /// Replaceable parts, for tests.
 #[derive(Default)]
 pub struct Replacements {
@@ -262,9 +259,7 @@ impl Balancer {
             }
             self.timers();
         }
-        // Scripts that run longer are killed.
-        let _ = tokio::time::timeout(LAST_CHECKS, self.checks.checkers.end()).await;
-        self.finish();
+        self.finish().await;
         self.store.put_backlog(&mut self.frame.backlog);
         Ok(())
     }

@@ -245,8 +245,11 @@ impl Balancer {
     }
 
     /// Completes a stop after the core has stopped.
-    pub(crate) fn finish(&mut self) {
+    pub(crate) async fn finish(&mut self) {
         self.clear_kernel();
+        // Check scripts may have a lock to remove. The other half of the time is for notifications.
+        let within = self.frame.time_for_last_words() / 2;
+        let _ = tokio::time::timeout(within, self.checks.checkers.end()).await;
         self.frame.end_threads();
     }
 

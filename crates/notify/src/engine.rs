@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::EventFd;
 use sys::queue::Sender;
-use sys::script::{Obstacle, OnParentExit};
+use sys::script::{KILL_CHECK_AFTER, Obstacle, OnParentExit};
 
 use crate::channels::Channels;
 use crate::delivery::Delivery;
@@ -116,9 +116,11 @@ struct Stop {
 }
 
 impl Stop {
-    /// When what has got SIGTERM gets SIGKILL.
-    fn kill_at(&self, terminated: Instant) -> Instant {
-        (terminated + LAST_GRACE).min(self.deadline + OVERTIME)
+    /// When what has got SIGTERM gets SIGKILL. Checks have as much time as at a reload: a lock that one leaves
+    /// lets it fail after the next start.
+    fn kill_at(&self, terminated: Instant, checks_run: bool) -> Instant {
+        let least = if checks_run { self.begun + KILL_CHECK_AFTER } else { self.begun };
+        (terminated + LAST_GRACE).max(least).min(self.deadline + OVERTIME)
     }
 }
 
@@ -276,6 +278,10 @@ impl Engine {
         self.advance_stop(now);
     }
 
+    fn checks_run(&self) -> bool {
+        self.jobs.purposes().any(|(_, it)| matches!(it, Purpose::Tracker(_)))
+    }
+
     /// When the youngest of the notification scripts that run was started.
     fn latest_notification(&self) -> Option<Instant> {
         let scripts = self.jobs.purposes().filter(|(_, it)| matches!(it, Purpose::Notify { .. }));
@@ -356,7 +362,9 @@ impl Engine {
         if stop.ended.is_none() && (now >= stop.deadline || self.has_notified()) {
             stop.ended = Some((now, self.end_jobs(now)));
         }
-        if !stop.killed && stop.ended.is_some_and(|(at, _)| stop.kill_at(at) <= now) {
+        if !stop.killed
+            && stop.ended.is_some_and(|(at, _)| stop.kill_at(at, self.checks_run()) <= now)
+        {
             self.jobs.kill_all();
             stop.killed = true;
         }
@@ -406,7 +414,7 @@ impl Engine {
     fn deadline(&self, now: Instant) -> Option<Instant> {
         let stop = self.stop.map(|stop| match stop.ended {
             None => stop.deadline,
-            Some((at, _)) if !stop.killed => stop.kill_at(at),
+            Some((at, _)) if !stop.killed => stop.kill_at(at, self.checks_run()),
             Some(_) => stop.deadline + 2 * LAST_GRACE,
         });
         let next = match self.short_until {

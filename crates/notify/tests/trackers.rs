@@ -344,7 +344,7 @@ fn a_changed_check_does_not_meet_the_lock_of_its_last_run() {
     }
 }
 
-/// Check scripts are of no use any more when a stop begins: a stubborn one does not delay it.
+/// Check scripts are of no use any more when a stop begins: a stubborn one is killed.
 #[test]
 fn a_stop_does_not_wait_for_check_scripts() {
     let dir = tempfile::tempdir().unwrap();

@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_directory_of_the_start_need_not_be_there", without_directory),
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
+    ("checks_may_clean_up_at_a_stop", locks_at_stop),
     ("the_delay_of_the_start_goes_on", delayed),
     ("the_delay_of_a_link_goes_on", delayed_link),
     ("a_fault_goes_on_whose_reason_has_changed", other_fault),
@@ -135,6 +136,38 @@ fn running_misc_check(stage: &mut Stage) {
     let child = stage.wait_pid("/run/child");
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     wait_gone(child);
+}
+
+/// Starts a `vrrp_script` and a `MISC_CHECK`. Their first runs hold these files, and need a while to remove them.
+fn start_with_locks(stage: &mut Stage) -> [&'static str; 2] {
+    const CHECK: &str = "#!/bin/bash
+mkdir $1.ran || exit 0
+trap 'sleep 0.8; rm $1' EXIT
+sh -c 'echo $$ > $0; exec sleep 60' $1 &
+wait
+";
+    stage.write("/run/check.sh", CHECK);
+    let script = "vrrp_script c {\n script \"/run/check.sh /run/a\"\n user root\n timeout 60\n}\n";
+    let instance = CONFIG.replace("priority", "track_script {\n c weight 1\n }\n priority");
+    let check =
+        "MISC_CHECK {\n misc_path \"/run/check.sh /run/b\"\n user root\n misc_timeout 60\n}";
+    let server = format!("real_server 198.51.100.10 80 {{\n {check}\n}}");
+    let service =
+        format!("virtual_server {VIP} 80 {{\n protocol TCP\n delay_loop 0.1\n {server}\n}}\n");
+    stage.launch(&format!("{script}{instance}{service}"), &[]);
+    stage.wait_line("Startup complete");
+    let locks = ["/run/a", "/run/b"];
+    for lock in locks {
+        stage.wait_pid(lock);
+    }
+    locks
+}
+
+/// A lock that stays lets each later run fail.
+fn locks_at_stop(stage: &mut Stage) {
+    let locks = start_with_locks(stage);
+    assert_eq!(stage.stop(), 0);
+    assert_eq!(locks.map(|lock| stage.exists(lock)), [false; 2]);
 }
 
 /// Until the switch forwards, a node that took part would be a second master.
