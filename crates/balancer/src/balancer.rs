@@ -17,6 +17,7 @@ use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
 use role::{Frame, Inherited, StartError, failed, timestamp};
 use status::Timestamp;
+use status::control::FromRole;
 use sys::caps::Capability;
 use sys::readiness::Readiness;
 use tokio::runtime::LocalOptions;
@@ -72,6 +73,8 @@ pub(crate) struct Balancer {
     pub(crate) begun: bool,
     /// The supervisor has closed the channel.
     pub(crate) orphaned: bool,
+    /// The supervisor waits for the end of the check scripts.
+    pub(crate) ends_checks: bool,
     pub(crate) stopped: bool,
 }
 
@@ -135,6 +138,7 @@ impl Balancer {
             store,
             begun: false,
             orphaned: false,
+            ends_checks: false,
             stopped: false,
             global,
         };
@@ -228,6 +232,7 @@ impl Balancer {
             };
             let wake = Arc::clone(&self.wake);
             let deadline = self.poll_timeout();
+            let scripts_ended = self.checks.checkers.scripts_ended();
             tokio::select! {
                 ready = orders.readable(), if !self.orphaned => {
                     ready?;
@@ -248,6 +253,10 @@ impl Balancer {
                 }
                 opened = self.ipvs.opened() => self.ipvs_opened(opened),
                 event = self.checks.event() => self.handle_check_events(event),
+                () = scripts_ended, if self.ends_checks => {
+                    self.ends_checks = false;
+                    self.frame.send(&FromRole::ChecksEnded);
+                }
                 answer = self.names.answer() => {
                     self.core.handle(answer, now());
                     self.apply_files();

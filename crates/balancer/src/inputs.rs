@@ -25,6 +25,10 @@ impl Balancer {
                     self.frame.reloaded(generation, outcome);
                 }
                 Order::ReloadRefused => {}
+                Order::EndChecks => {
+                    self.checks.checkers.interrupt_scripts();
+                    self.ends_checks = true;
+                }
                 Order::Replaced => self.checks.checkers.interrupt_scripts(),
                 Order::Dump(what) => self.dump(what),
                 Order::Session { name, up } => self.checks.checkers.bfd_state(&name, up),

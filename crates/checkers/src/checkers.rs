@@ -16,6 +16,7 @@ use keepalived_conf::model::checker::{Checker, CheckerKind, File};
 use probe::{Failure, Success, Weight, tcp};
 use rustc_hash::FxHashMap;
 use sys::readiness::{WritableSet, writable_now};
+use sys::script::CHECK_ENDS_WITHIN;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::{AbortHandle, spawn_local, yield_now};
@@ -43,7 +44,7 @@ const SLACK: Duration = Duration::from_millis(4);
 const SHARE: u32 = 500;
 
 /// How long no script starts after an interruption.
-const INTERRUPTION: Duration = Duration::from_secs(2);
+const INTERRUPTION: Duration = CHECK_ENDS_WITHIN.saturating_add(Duration::from_millis(300));
 
 /// All checks of a process. Dropping it ends them.
 pub struct Checkers {
@@ -156,6 +157,12 @@ impl Checkers {
     /// lock of a script from its next run.
     pub fn interrupt_scripts(&self) {
         self.inner.borrow_mut().interrupt_scripts();
+    }
+
+    /// Waits until no script runs.
+    pub fn scripts_ended(&self) -> impl Future<Output = ()> + use<> {
+        let shared = Rc::clone(&self.inner.borrow().shared);
+        async move { shared.processes.all_ended().await }
     }
 
     /// Has certificates and keys read again for the next probes.

@@ -116,8 +116,11 @@ async fn serve(mut frame: Frame, console: &Rc<Console>) -> io::Result<()> {
                     });
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
-                Order::ReloadRefused | Order::Replaced | Order::Dump(_) | Order::Session { .. } => {
-                }
+                Order::ReloadRefused
+                | Order::EndChecks
+                | Order::Replaced
+                | Order::Dump(_)
+                | Order::Session { .. } => {}
             }
         }
         for (id, with) in frame.answers.drain(..) {

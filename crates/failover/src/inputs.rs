@@ -58,6 +58,7 @@ impl Role {
                     self.frame.reloaded(generation, outcome);
                 }
                 Order::ReloadRefused => self.keep(),
+                Order::EndChecks => self.frame.interrupt_checks(),
                 Order::Replaced => {
                     self.frame.interrupt_checks();
                     self.dismiss_watchers();

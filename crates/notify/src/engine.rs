@@ -140,6 +140,8 @@ pub(crate) struct Engine {
     notified: Option<Instant>,
     /// The last process that a check has lost ended shortly after a notification.
     loss_followed: bool,
+    /// Checks were interrupted, and their end is not reported yet.
+    ends_checks: bool,
     stop: Option<Stop>,
 }
 
@@ -164,6 +166,7 @@ impl Engine {
             short_until: None,
             notified: None,
             loss_followed: false,
+            ends_checks: false,
             stop: None,
         };
         engine.configure(config, known, Instant::now());
@@ -176,6 +179,10 @@ impl Engine {
             self.take_commands();
             let now = Instant::now();
             self.handle_timeout(now);
+            if self.ends_checks && !self.checks_run() {
+                self.ends_checks = false;
+                self.outbox.put(Report::ChecksEnded);
+            }
             if self.is_done() {
                 break;
             }
@@ -212,6 +219,7 @@ impl Engine {
                 }
                 Ok(Command::InterruptChecks) => {
                     self.scripts.interrupt(&mut self.jobs, Instant::now());
+                    self.ends_checks = true;
                 }
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => {

@@ -305,6 +305,8 @@ pub enum Report {
         /// The reason and a hint; `None`: it is over.
         reason: Option<String>,
     },
+    /// No check runs any more, after [`Worker::interrupt_checks`](crate::Worker::interrupt_checks).
+    ChecksEnded,
     /// The oldest of this subject's scripts that waited does not wait any more: it was started, cannot
     /// be, or was dropped.
     ScriptDequeued(Subject),

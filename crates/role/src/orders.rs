@@ -33,6 +33,8 @@ pub enum Order {
     ReloadRefused,
     /// End as planned.
     Stop,
+    /// An upgrade waits until check scripts have ended, and for [`FromRole::ChecksEnded`].
+    EndChecks,
     /// This process is killed in a moment, and another one goes on: whoever would miss it meanwhile is to know.
     Replaced,
     /// The supervisor is gone, and nobody would restart the role or clean up after it. Treat this
@@ -83,6 +85,7 @@ impl Frame {
             match serde_json::from_slice(&bytes) {
                 Ok(ToRole::Because(reason)) => self.reason = reason,
                 Ok(ToRole::Stop) => return Some(Order::Stop),
+                Ok(ToRole::EndChecks) => return Some(Order::EndChecks),
                 Ok(ToRole::Replaced) => return Some(Order::Replaced),
                 Ok(ToRole::Reload { generation }) => {
                     log::info!("Reloading");

@@ -7,6 +7,7 @@ use notify::event::{FifoEvent, KnownTrackers, Notification, Report, Subject, Tra
 use notify::mail::{Mail, MailConfig, MailReport, Mailer};
 use notify::settings::{Occasion, WorkerConfig};
 use status::Severity;
+use status::control::FromRole;
 
 use crate::{Bell, Frame, StartError, failed};
 
@@ -124,7 +125,7 @@ impl Frame {
         }
     }
 
-    /// This process is about to be replaced: no run of a check may outlive it.
+    /// This process is about to be replaced: no run of a check may outlive it. The supervisor hears of their end.
     pub fn interrupt_checks(&self) {
         if let Some(worker) = &self.worker {
             worker.interrupt_checks();
@@ -137,6 +138,7 @@ impl Frame {
             | Report::CheckUnrunnable { .. }
             | Report::ProxyLeaves { .. }
             | Report::ProxyLeft => {}
+            Report::ChecksEnded => self.send(&FromRole::ChecksEnded),
             Report::ScriptDequeued(subject) => self.backlog.pop(&subject),
             Report::ScriptFinished { subject, program, outcome, took } => {
                 if outcome.is_success() {

@@ -89,8 +89,11 @@ async fn serve(mut frame: Frame, link: Rc<Link>, model: Rc<Model>) -> io::Result
                     });
                     frame.reloaded(generation, outcome.map_err(|error| error.to_string()));
                 }
-                Order::ReloadRefused | Order::Replaced | Order::Dump(_) | Order::Session { .. } => {
-                }
+                Order::ReloadRefused
+                | Order::EndChecks
+                | Order::Replaced
+                | Order::Dump(_)
+                | Order::Session { .. } => {}
             }
         }
         for (id, with) in frame.answers.drain(..) {

@@ -175,6 +175,8 @@ pub enum ToRole {
     Because(Reason),
     /// Hand over, remove everything from the kernel and exit with status 0.
     Stop,
+    /// Terminate the check scripts that run, and start none for a moment. The answer is [`FromRole::ChecksEnded`].
+    EndChecks,
     /// A process of another program takes this one's place in a moment, as after a crash.
     Replaced,
     /// Write a dump file.
@@ -286,6 +288,8 @@ pub enum FromRole {
     },
     /// It stops, and its addresses are gone: only its last scripts and FIFO lines are left.
     Withdrawn,
+    /// No check script runs any more, after [`ToRole::EndChecks`].
+    ChecksEnded,
     /// A question; the answer is [`ToRole::Answer`].
     Ask {
         /// A number for the answer.

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use sys::script::{Cancelled, KILL_CHECK_AFTER, NotStarted, Obstacle, OnParentExit};
+use sys::script::{
+    CHECK_ENDS_WITHIN, Cancelled, KILL_CHECK_AFTER, NotStarted, Obstacle, OnParentExit,
+};
 
 use crate::engine::{Outbox, Purpose};
 use crate::event::{
@@ -24,7 +26,7 @@ const MAX_PER_TURN: usize = 32;
 const REPLACEMENT: Duration = Duration::from_secs(10);
 
 /// How long no check starts after an interruption.
-const INTERRUPTION: Duration = Duration::from_secs(2);
+const INTERRUPTION: Duration = CHECK_ENDS_WITHIN.saturating_add(Duration::from_millis(300));
 
 /// So long after the end of a process a script that asks for it looks again. `systemctl restart` has started the
 /// next one by then: on all nodes at once, a failure would leave the addresses to nobody for an election.

@@ -246,6 +246,7 @@ impl Supervisor {
                         self.stop_in_turn();
                     }
                 }
+                FromRole::ChecksEnded => self.checks_ended(kind),
                 FromRole::Ask { id, question } => self.hear_question(kind, id, question),
                 FromRole::Fatal { reason } => self.cannot_work(kind, &reason),
             }

@@ -21,6 +21,7 @@ use status::daemon::Upgrade;
 use sys::event_loop::{EventLoop, Token};
 use sys::memfd::Mapped;
 use sys::process::{self, Child};
+use sys::script::CHECK_ENDS_WITHIN;
 
 use super::kind::Kind;
 use super::orders::Asker;
@@ -44,6 +45,9 @@ const TRIED: Token = Token(6);
 pub(super) enum Upgrading {
     /// The installed program is asked whether it could run. A client waits for what comes of it.
     Asked { trial: Trial, asker: Asker },
+    /// It could. The check scripts of these roles have got SIGTERM, and may have a lock to remove. The end of their
+    /// role would send them another one, which breaks that off.
+    EndingChecks { roles: Vec<Kind>, until: u64, program: PathBuf, asker: Asker },
     /// The client has its answer: at this time the program takes over.
     Decided { at: u64, program: PathBuf },
 }
@@ -53,6 +57,7 @@ impl Upgrading {
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         match self {
             Self::Asked { trial, .. } => trial.poll_timeout(),
+            Self::EndingChecks { until, .. } => Some(*until),
             Self::Decided { at, .. } => Some(*at),
         }
     }
@@ -160,6 +165,24 @@ impl Supervisor {
         self.answer(asker, &Upgrade { version: env!("CARGO_PKG_VERSION").to_owned(), refused });
     }
 
+    /// Has the roles with checks end their scripts.
+    fn end_checks(&mut self, program: PathBuf, asker: Asker, now: u64) {
+        let mut roles = Vec::new();
+        for role in self.roles.iter().filter(|role| role.kind.alone.is_some() && role.runs()) {
+            role.tell(&ToRole::EndChecks);
+            roles.push(role.kind);
+        }
+        let until = if roles.is_empty() { now } else { now + CHECK_ENDS_WITHIN.as_nanos() as u64 };
+        self.upgrading = Some(Upgrading::EndingChecks { roles, until, program, asker });
+    }
+
+    /// No check script of a role runs any more.
+    pub(super) fn checks_ended(&mut self, kind: Kind) {
+        if let Some(Upgrading::EndingChecks { roles, .. }) = &mut self.upgrading {
+            roles.retain(|it| *it != kind);
+        }
+    }
+
     /// Takes the next step of an upgrade, if it is due. The last one does not return.
     pub(super) fn go_on_with_upgrade(&mut self, now: u64) {
         match self.upgrading.take() {
@@ -168,8 +191,16 @@ impl Supervisor {
                     self.upgrading = Some(Upgrading::Asked { trial, asker });
                     return;
                 };
+                match verdict {
+                    Ok(program) => return self.end_checks(program, asker, now),
+                    Err(reason) => self.answer_upgrade(asker, Some(reason)),
+                }
+            }
+            Some(Upgrading::EndingChecks { roles, until, program, asker })
+                if roles.is_empty() || until <= now =>
+            {
                 // Much may have happened since it was asked.
-                let verdict = verdict.and_then(|program| self.can_be_replaced().map(|_| program));
+                let verdict = self.can_be_replaced().map(|_| program);
                 self.answer_upgrade(asker, verdict.as_ref().err().cloned());
                 if let Ok(program) = verdict {
                     self.roles.iter().for_each(|role| role.tell(&ToRole::Replaced));

@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
     ("checks_may_clean_up_at_a_stop", locks_at_stop),
+    ("checks_may_clean_up_at_an_upgrade", locks_at_upgrade),
     ("the_delay_of_the_start_goes_on", delayed),
     ("the_delay_of_a_link_goes_on", delayed_link),
     ("a_fault_goes_on_whose_reason_has_changed", other_fault),
@@ -167,6 +168,12 @@ wait
 fn locks_at_stop(stage: &mut Stage) {
     let locks = start_with_locks(stage);
     assert_eq!(stage.stop(), 0);
+    assert_eq!(locks.map(|lock| stage.exists(lock)), [false; 2]);
+}
+
+fn locks_at_upgrade(stage: &mut Stage) {
+    let locks = start_with_locks(stage);
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
     assert_eq!(locks.map(|lock| stage.exists(lock)), [false; 2]);
 }
 
