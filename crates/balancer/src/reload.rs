@@ -74,8 +74,9 @@ impl Balancer {
     /// per virtual server.
     pub(crate) fn adjust_limits(&mut self) {
         let servers = self.core.plans().flat_map(|plan| &plan.servers);
-        let checks: u64 = servers.map(|server| server.checks.len() as u64).sum();
-        let wanted = DESCRIPTORS + 2 * checks;
+        let checks = servers.flat_map(|server| server.checks.iter());
+        let each = checks.map(|check| if check.keyword() == "MISC_CHECK" { 4_u64 } else { 2 });
+        let wanted = DESCRIPTORS + each.sum::<u64>();
         match sys::limits::raise_descriptors(wanted) {
             Ok(limit) if limit < wanted => log::warn!(
                 "only {limit} open files are allowed, {wanted} would be needed should all checks \

@@ -18,7 +18,7 @@ pub use cancelled::{CHECK_ENDS_WITHIN, Cancelled, KILL_CHECK_AFTER};
 pub use guard::Weakness;
 pub use output::Output;
 
-use crate::process::{Child, Command, Credentials, SpawnError, Stdio, Step};
+use crate::process::{Child, Command, Credentials, Lifeline, SpawnError, Stdio, Step};
 
 /// A resolved command that can be started as it is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -178,10 +178,19 @@ impl ScriptCommand {
         if let Some([Ok(out), Ok(error)]) = pipe.map(|it| [it.try_clone(), it.try_clone()]) {
             start = start.stdout(Stdio::Descriptor(out)).stderr(Stdio::Descriptor(error));
         }
-        if on_parent_exit == OnParentExit::Terminate {
+        let ends_with_us = on_parent_exit == OnParentExit::Terminate;
+        let is_our_user = self.run_as.as_ref().is_none_or(|it| it.uid == crate::users::own_ids().0);
+        let lifeline = if ends_with_us && is_our_user { Lifeline::new().ok() } else { None };
+        if ends_with_us && lifeline.is_none() {
             start = start.die_with_parent(Signal::SIGTERM as i32);
         }
-        start.spawn_aside().or_else(|error| match &self.link {
+        let mut started = start.spawn_aside();
+        if let (Ok(child), Some(lifeline)) = (&mut started, lifeline)
+            && let Err(error) = lifeline.tie(child)
+        {
+            log::warn!("{} may outlive this process: {error}", self.program.display());
+        }
+        started.or_else(|error| match &self.link {
             Some(link) if error.source.kind() == io::ErrorKind::NotFound => {
                 if self.is_guarded && !guard::is_roots_alone(link) {
                     let link = link.display();

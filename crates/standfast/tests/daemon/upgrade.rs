@@ -19,6 +19,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
     ("checks_may_clean_up_at_a_stop", locks_at_stop),
     ("checks_may_clean_up_at_an_upgrade", locks_at_upgrade),
+    ("roots_reader_of_a_fifo_ends_with_its_role", reader),
     ("the_delay_of_the_start_goes_on", delayed),
     ("the_delay_of_a_link_goes_on", delayed_link),
     ("a_fault_goes_on_whose_reason_has_changed", other_fault),
@@ -175,6 +176,16 @@ fn locks_at_upgrade(stage: &mut Stage) {
     let locks = start_with_locks(stage);
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     assert_eq!(locks.map(|lock| stage.exists(lock)), [false; 2]);
+}
+
+/// Two readers would each get some of the bytes of a line.
+fn reader(stage: &mut Stage) {
+    stage.write("/run/reader.sh", "#!/bin/sh\necho $$ > /run/reader\nexec cat <> $1\n");
+    let fifo = "vrrp_notify_fifo /run/fifo\n vrrp_notify_fifo_script /run/reader.sh root";
+    stage.start(&format!("global_defs {{\n {fifo}\n}}\n{CONFIG}"));
+    let reader = stage.wait_pid("/run/reader");
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    wait_gone(reader);
 }
 
 /// Until the switch forwards, a node that took part would be a second master.

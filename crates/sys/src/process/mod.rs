@@ -7,11 +7,13 @@
 //! ([`crate::limits::remember`]).
 
 mod aside;
+mod lifeline;
 mod replace;
 mod sockets;
 mod spawn;
 mod stat;
 
+pub(crate) use lifeline::Lifeline;
 pub use replace::{installed, is_outdated, predecessor, remember_program, replace};
 pub use sockets::listening_sockets;
 
@@ -254,7 +256,8 @@ impl Command {
         self
     }
 
-    /// Sends it this signal when the thread that started it ends for any reason.
+    /// Sends it this signal when the thread that started it ends for any reason. The kernel forgets this if the
+    /// program gains capabilities.
     #[must_use]
     pub fn die_with_parent(mut self, signal: i32) -> Self {
         self.death_signal = Some(signal);
@@ -413,7 +416,7 @@ impl SpawnError {
 /// A process that we have started.
 ///
 /// Dropping it neither ends the process nor waits for it: an ended process then stays as a zombie
-/// until we exit.
+/// until we exit. Only a script that must not outlive us may get SIGTERM then.
 #[derive(Debug)]
 pub struct Child {
     pid: i32,
@@ -421,12 +424,13 @@ pub struct Child {
     status: Option<ExitStatus>,
     /// Open from the first [`Self::is_ending`] on.
     stat: Option<Stat>,
+    lifeline: Option<Lifeline>,
 }
 
 impl Child {
     /// A child that this process had before it became this program ([`replace`]).
     pub fn inherited(pid: u32, pidfd: OwnedFd) -> Self {
-        Self { pid: pid.cast_signed(), pidfd, status: None, stat: None }
+        Self { pid: pid.cast_signed(), pidfd, status: None, stat: None, lifeline: None }
     }
 
     /// Its pid, which is also its process group.

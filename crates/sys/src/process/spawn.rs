@@ -65,7 +65,7 @@ impl Birth {
         }
         // SAFETY: the kernel has made this descriptor for us, and only one caller gets here.
         let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
-        Some(Child { pid, pidfd, status: None, stat: None })
+        Some(Child { pid, pidfd, status: None, stat: None, lifeline: None })
     }
 }
 
