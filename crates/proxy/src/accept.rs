@@ -25,7 +25,7 @@ use crate::client_list::Served;
 use crate::clock;
 use crate::datagrams::Talk;
 use crate::h2::upstream;
-use crate::listen::Listeners;
+use crate::listen::{Listeners, persist};
 use crate::session::{self, Accepted, BindState};
 use crate::state::{Counted, NOBODY, Process, ProxyState, World, count, lock};
 use crate::stream::{self, Stream};
@@ -289,11 +289,17 @@ pub(crate) async fn accept(shared: SharedContext, closing: Rc<Notify>) {
     }
 }
 
-/// Returns only if the event loop cannot watch the socket.
+/// A descriptor of our own, for the event loop. Of `TcpStream` only the wait for readiness is used, which is the same
+/// for any socket.
+async fn register(shared: &SharedContext) -> TcpStream {
+    let endpoint = current(shared).bound.listening.endpoint.clone();
+    persist(&endpoint, || TcpStream::from_std(current(shared).bound.socket.try_clone()?.into()))
+        .await
+}
+
+/// Returns only if the event loop ends.
 async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
-    // A descriptor of our own, for the event loop. Of `TcpStream` only the wait for readiness is used,
-    // which is the same for any socket.
-    let mut socket = TcpStream::from_std(current(shared).bound.socket.try_clone()?.into())?;
+    let mut socket = register(shared).await;
     loop {
         for _ in 0..64 {
             let ready = socket.ready(Interest::READABLE).await?;
@@ -307,7 +313,10 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     // It was paused, and listens again. For the event loop what was closed once is ready for ever.
                     if ready.is_read_closed() {
-                        socket = TcpStream::from_std(socket.into_std()?)?;
+                        socket = match socket.into_std().and_then(TcpStream::from_std) {
+                            Ok(socket) => socket,
+                            Err(_) => register(shared).await,
+                        };
                     }
                 }
                 Err(error) if is_exhausted(&error) => {

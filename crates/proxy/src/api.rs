@@ -38,7 +38,7 @@ mod variable;
 mod wait;
 
 use std::io;
-use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};
+use std::os::unix::net::UnixStream as StdUnixStream;
 use std::sync::Arc;
 
 use haproxy_cfg::model::Config;
@@ -54,7 +54,7 @@ pub(crate) use show::states;
 pub use talk::{follows, is_http, split, with_payload};
 
 use crate::accept::Awaited;
-use crate::listen::{Listener, Listeners};
+use crate::listen::{Listener, Listeners, persist};
 use crate::state::World;
 
 /// Somebody waits until all copies of it are dropped.
@@ -138,29 +138,24 @@ pub async fn serve(
 ) -> io::Result<()> {
     let process = Arc::clone(&proxy.world().process);
     let _awaited = Awaited::begin(&process);
-    let socket = listener.socket.try_clone()?;
+    let socket = &listener.socket;
+    socket2::SockRef::from(socket).set_nonblocking(true)?;
     let bind = Arc::new(bind.clone());
     let is_unix = match &listener.endpoint {
         Endpoint::Unix(_) | Endpoint::Abstract(_) => true,
         Endpoint::Ip(_) | Endpoint::Datagram(_) => false,
-        Endpoint::Descriptor(_) => socket2::SockRef::from(&socket)
+        Endpoint::Descriptor(_) => socket2::SockRef::from(socket)
             .domain()
             .is_ok_and(|domain| domain == socket2::Domain::UNIX),
     };
-    let unix = if is_unix {
-        let socket = StdUnixListener::from(socket.try_clone()?);
-        socket.set_nonblocking(true)?;
-        Some(UnixListener::from_std(socket)?)
-    } else {
-        None
+    let begin = || {
+        let own = socket.try_clone()?;
+        io::Result::Ok(match is_unix {
+            true => (Some(UnixListener::from_std(own.into())?), None),
+            false => (None, Some(TcpListener::from_std(own.into())?)),
+        })
     };
-    let tcp = if is_unix {
-        None
-    } else {
-        let socket = std::net::TcpListener::from(socket);
-        socket.set_nonblocking(true)?;
-        Some(TcpListener::from_std(socket)?)
-    };
+    let (unix, tcp) = persist(&listener.endpoint, begin).await;
     loop {
         let (bind, proxy) = (Arc::clone(&bind), Arc::clone(&proxy));
         let accepted = match (&unix, &tcp) {

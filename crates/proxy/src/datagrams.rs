@@ -30,6 +30,7 @@ use crate::choose::Affinity;
 use crate::clock::{self, Millis, NEVER};
 use crate::connect_spec::{ConnectSpec, To};
 use crate::link;
+use crate::listen::persist;
 use crate::rules::would_ban;
 use crate::state::ProxyState;
 use crate::transaction::Transaction;
@@ -262,10 +263,8 @@ pub(crate) async fn receive(shared: SharedContext) {
         let waiting = tokio::net::UdpSocket::from_std(own.try_clone()?)?;
         io::Result::Ok((Arc::new(own), waiting))
     };
-    let (socket, waiting) = match begin() {
-        Ok(begun) => begun,
-        Err(error) => return log::error!("cannot listen: {error}"),
-    };
+    let endpoint = current(&shared).bound.listening.endpoint.clone();
+    let (socket, waiting) = persist(&endpoint, begin).await;
     let namespace = shared.borrow().bound.bind_state.bind.network.namespace.clone();
     let mut talks = Talks { socket, namespace, all: HashMap::new(), many: MANY };
     let mut room = vec![0; LONGEST];

@@ -8,6 +8,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
+use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint, Network, Permissions};
@@ -536,6 +537,22 @@ fn listening(socket: Socket, backlog: i32) -> io::Result<Socket> {
 
 fn os(bytes: &[u8]) -> &std::ffi::OsStr {
     std::os::unix::ffi::OsStrExt::from_bytes(bytes)
+}
+
+/// Tries until a listening socket is in the event loop of this thread. Descriptors and memory come back, and its clients
+/// wait in the system's queue meanwhile.
+pub(crate) async fn persist<T>(endpoint: &Endpoint, attempt: impl Fn() -> io::Result<T>) -> T {
+    const PAUSE: Duration = Duration::from_millis(100);
+    let mut is_told = false;
+    loop {
+        match attempt() {
+            Ok(begun) => return begun,
+            Err(_) if is_told => {}
+            Err(error) => log::error!("cannot listen on {} yet: {error}", address(endpoint)),
+        }
+        is_told = true;
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 #[cfg(test)]

@@ -222,8 +222,7 @@ impl Work {
                 if !same {
                     task.end();
                 }
-                // A task that could not listen has ended, and has let go of its context.
-                same && Rc::strong_count(shared) > 1
+                same
             });
             let at_work = match before {
                 Some((task, shared)) => {

@@ -15,7 +15,7 @@ use super::message::{Message, first, first_line};
 use super::{Logger, level};
 use crate::api::Running;
 use crate::buffer::Buffer;
-use crate::listen::Listener;
+use crate::listen::{Listener, persist};
 use crate::preface::skip_proxy_header;
 use crate::state::{Access, Process};
 use crate::stream::{Socket, Stream};
@@ -64,7 +64,8 @@ async fn serve(
     let process = Arc::clone(&running.world().process);
     let (generation, mut bind) = (running.world().generation, Arc::new(bind));
     if matches!(listener.endpoint, Endpoint::Datagram(_)) {
-        let socket = UdpSocket::from_std(listener.socket.try_clone()?.into())?;
+        let begin = || UdpSocket::from_std(listener.socket.try_clone()?.into());
+        let socket = persist(&listener.endpoint, begin).await;
         let mut room = vec![0; LONGEST];
         loop {
             // An error belongs to one datagram.
@@ -73,7 +74,7 @@ async fn serve(
             }
         }
     }
-    let listening = listener.readiness()?;
+    let listening = persist(&listener.endpoint, || listener.readiness()).await;
     let acceptor =
         |bind: &Bind| bind.tls.as_deref().map(|tls| Acceptor::new(tls).map(Arc::new)).transpose();
     let (mut tls, proxied) = (acceptor(&bind).map_err(io::Error::other)?, bind.accept_proxy);

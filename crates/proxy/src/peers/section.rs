@@ -20,6 +20,7 @@ use super::board::{self, Board};
 use super::link::{self, Ended, Role};
 use super::plan::{BoundSocket, Plan, same_table};
 use crate::connect_spec::To;
+use crate::listen::persist;
 use crate::preface::skip_proxy_header;
 use crate::state::lock;
 use crate::stream::{Socket, Stream};
@@ -120,12 +121,12 @@ impl Section {
     pub(super) fn begin(self: &Rc<Self>) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for bound in &*self.plan.bound_sockets.borrow() {
-            match bound.listener.readiness() {
-                Ok(listener) => {
-                    tasks.spawn_local(Rc::clone(self).accept(Rc::clone(bound), listener));
-                }
-                Err(error) => log::error!("peers '{}': {error}", self.plan.name),
-            }
+            let (section, bound) = (Rc::clone(self), Rc::clone(bound));
+            tasks.spawn_local(async move {
+                let listening =
+                    persist(&bound.listener.endpoint, || bound.listener.readiness()).await;
+                section.accept(bound, listening).await;
+            });
         }
         for (place, peer) in self.plan.peers.iter().enumerate() {
             if let Some(address) = peer.address.clone() {

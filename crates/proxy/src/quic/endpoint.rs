@@ -32,6 +32,7 @@ use crate::accept::{
     ListenerContext, SharedContext, admission, admit, current, free_places, is_privileged, refuse,
 };
 use crate::datagrams;
+use crate::listen::persist;
 use crate::stream::Secured;
 use crate::tls::quic::{Crypto, VERSION};
 
@@ -60,13 +61,17 @@ pub(crate) type Closing = Rc<Notify>;
 
 /// Takes datagrams from one socket until that is told to close, and then hears those who are being served.
 pub(crate) async fn receive(shared: SharedContext, closing: Closing) {
-    let context = current(&shared);
-    let begun = context.bound.socket.try_clone().and_then(|own| Gate::new(UdpSocket::from(own)));
-    let begun = begun.and_then(|gate| Ok((listen_at(&gate)?, Arc::new(gate))));
-    let (waiting, gate) = match begun {
-        Ok(begun) => begun,
-        Err(error) => return log::error!("cannot listen: {error}"),
+    let begin = || {
+        let gate = Gate::new(UdpSocket::from(current(&shared).bound.socket.try_clone()?))?;
+        io::Result::Ok((listen_at(&gate)?, Arc::new(gate)))
     };
+    let address = current(&shared).bound.listening.endpoint.clone();
+    let (waiting, gate) = tokio::select! {
+        biased;
+        begun = persist(&address, begin) => begun,
+        () = closing.notified() => return,
+    };
+    let context = current(&shared);
     let (sender, mut told) = mpsc::unbounded_channel();
     let mut socket = Socket::new(shared, &context, gate, sender);
     drop(context);
