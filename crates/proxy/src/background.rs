@@ -4,6 +4,7 @@ use std::io;
 use std::thread::JoinHandle;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
 
 use crate::worker::runtime;
 
@@ -25,6 +26,47 @@ pub(crate) fn spawn<F: Future<Output = ()>>(
     })?;
     begun.recv().unwrap_or(Ok(()))?;
     Ok(thread)
+}
+
+/// Adds a task to those of a thread.
+type Job = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
+
+/// Work that begins anew with each configuration. It gets a new thread, so that nothing of the earlier one holds it up or
+/// stays in memory. If the system has none, it shares the last one.
+#[derive(Debug, Default)]
+pub(crate) struct Succession(Option<UnboundedSender<Job>>);
+
+impl Succession {
+    /// Runs `work` to its end.
+    ///
+    /// # Errors
+    /// See [`spawn`]; only if there is no earlier thread.
+    pub(crate) fn run<F: Future<Output = ()> + 'static>(
+        &mut self,
+        name: &str,
+        work: impl FnOnce() -> F + Send + 'static,
+    ) -> io::Result<()> {
+        let (new, received) = unbounded_channel::<Job>();
+        let jobs = match (spawn(name.to_owned(), || run_all(received)), self.0.take()) {
+            (Ok(_), _) => new,
+            (Err(_), Some(last)) => last,
+            (Err(error), None) => return Err(error),
+        };
+        let job: Job = Box::new(move |tasks: &mut JoinSet<()>| {
+            tasks.spawn_local(work());
+        });
+        // The thread lives as long as the sender.
+        let _ = self.0.insert(jobs).send(job);
+        Ok(())
+    }
+}
+
+async fn run_all(mut jobs: UnboundedReceiver<Job>) {
+    let mut tasks = JoinSet::new();
+    while let Some(job) = jobs.recv().await {
+        job(&mut tasks);
+    }
+    while tasks.join_next().await.is_some() {}
 }
 
 /// A thread that gets orders. It ends when this is dropped.

@@ -1,5 +1,7 @@
 //! The running proxy: starts its threads, and gives them and all others each configuration.
 
+mod talk;
+
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -11,7 +13,6 @@ use std::time::Duration;
 use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
-use tokio::sync::watch;
 
 use crate::accept::SocketCounters;
 use crate::acme::{Authorities, Keeper, stapling};
@@ -24,8 +25,7 @@ use crate::session::BindState;
 use crate::state::{Access, Process, World, lock};
 use crate::worker::{self, BoundSocket, Order, Worker, runtime};
 use crate::{
-    accept, afresh, api, background, clock, guarded, health, peers, restore, script, tls, unheeded,
-    watchers,
+    accept, afresh, api, clock, guarded, health, peers, restore, script, tls, unheeded, watchers,
 };
 
 /// What the command line and the system say.
@@ -90,7 +90,7 @@ struct Shared {
     succeeds: bool,
     authorities: Mutex<Option<Authorities>>,
     keeper: Option<Arc<dyn Keeper>>,
-    api: Mutex<Option<watch::Sender<()>>>,
+    talkers: Mutex<talk::Talkers>,
     /// Wakes the thread of [`Proxy::keep_states`], which drops what it gets when it has told them.
     states: OnceLock<Sender<Sender<()>>>,
 }
@@ -143,7 +143,7 @@ impl Proxy {
             succeeds: options.succeeds,
             authorities: Mutex::default(),
             keeper: options.keeper,
-            api: Mutex::default(),
+            talkers: Mutex::default(),
             states: OnceLock::new(),
         });
         let _ = world.process.orders.0.set(Arc::new(Handle(Arc::clone(&shared))));
@@ -244,7 +244,7 @@ impl Proxy {
         }
         lock(&shared.checks).take();
         // Who takes our place answers there now.
-        lock(&shared.api).take();
+        *lock(&shared.talkers) = talk::Talkers::default();
         for worker in &*shared.workers {
             let _ = worker.orders.send(Order::Part);
         }
@@ -509,46 +509,6 @@ impl Shared {
                 bound_sockets,
                 Arc::clone(&self.workers),
             ));
-        }
-    }
-
-    /// Serves all `stats socket`s on one thread, and `log-forward` on another: datagrams would be lost while a long
-    /// answer is made.
-    fn talk(self: &Arc<Self>, world: &Arc<World>) {
-        let mut left = lock(&self.listeners).clone();
-        let binds =
-            world.config.global.api.iter().flat_map(|bind| {
-                bind.endpoints.iter().map(move |endpoint| (bind.clone(), endpoint))
-            });
-        let sockets: Vec<_> = binds
-            .filter_map(|(bind, endpoint)| Some((left.take(endpoint, &bind.network)?, bind)))
-            .collect();
-        let mut forwards = Vec::new();
-        for section in &world.config.forwards {
-            let section = Arc::new(section.clone());
-            for bind in &section.binds {
-                let taken = bind.endpoints.iter().filter_map(|endpoint| {
-                    Some((left.take(endpoint, &bind.network)?, Arc::clone(&section), bind.clone()))
-                });
-                forwards.extend(taken);
-            }
-        }
-        let (stop, stopped) = watch::channel(());
-        drop(lock(&self.api).replace(stop));
-        let running: Arc<dyn api::Running> = Arc::new(Handle(Arc::clone(self)));
-        if !sockets.is_empty() {
-            let clients = api::Clients::new(world.config.global.api_clients);
-            let (running, stopped) = (Arc::clone(&running), stopped.clone());
-            let talking = || api::serve_all(sockets, running, clients, stopped);
-            if let Err(error) = background::spawn("api".to_owned(), talking) {
-                log::error!("no runtime API: {error}");
-            }
-        }
-        if !forwards.is_empty() {
-            let forwarding = || forward::serve_all(forwards, running, stopped);
-            if let Err(error) = background::spawn("log-forward".to_owned(), forwarding) {
-                log::error!("no log-forward: {error}");
-            }
         }
     }
 }
