@@ -259,12 +259,12 @@ impl Proxy {
         self.0.process.clients.hard_stop(None);
     }
 
-    /// Answers those who depend on this proxy.
+    /// Answers those who depend on this proxy. A later socket takes the place of this one.
     ///
     /// # Errors
     /// Out of descriptors or threads.
     pub fn be_watched(&self, listener: UnixListener) -> io::Result<()> {
-        watchers::start(listener, Arc::new(Handle(Arc::clone(&self.0))))
+        watchers::listen(listener, Arc::new(Handle(Arc::clone(&self.0))))
     }
 
     /// From now on there is a journal.

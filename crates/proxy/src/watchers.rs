@@ -3,6 +3,7 @@
 //! ask for its state, or see requests as they pass. The messages are in `status::proxy`.
 
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::UnixListener as StdListener;
@@ -15,6 +16,7 @@ use balance::select::Usable;
 use findings::render::{shown, whole};
 use findings::source::SourceFile;
 use haproxy_cfg::diagnostics::HaProxy;
+use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::check::{CheckKind, HttpRequest, StepAction};
 use haproxy_cfg::model::proxy::Mode;
 use status::daemon::ConfigurationFile;
@@ -26,16 +28,17 @@ use status::requests::Batch;
 use sys::readiness::is_readable;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::api::{Running, revocation_lists};
-use crate::clock;
 use crate::events::served;
+use crate::listen::persist;
 use crate::state::{ServerState, World, lock};
 use crate::stats::object::{Kind, Object, Selection, objects};
 use crate::stats::view::HealthView;
 use crate::tail::Reader;
-use crate::worker::{here, runtime};
+use crate::worker::here;
+use crate::{background, clock};
 
 /// A thread that has had no turn while a client asked so many times, once a second, stands still.
 const STANDSTILL: u8 = 4;
@@ -50,6 +53,8 @@ pub struct Watchers {
     holding: AtomicUsize,
     /// When each thread that serves clients had its last turn: it has one a second.
     turns: Mutex<Vec<Instant>>,
+    /// Gives the thread that answers them another socket.
+    sockets: Mutex<Option<mpsc::UnboundedSender<StdListener>>>,
 }
 
 impl Default for Watchers {
@@ -58,6 +63,7 @@ impl Default for Watchers {
             news: watch::Sender::new(false),
             holding: AtomicUsize::new(0),
             turns: Mutex::default(),
+            sockets: Mutex::default(),
         }
     }
 }
@@ -99,43 +105,63 @@ impl Watchers {
     }
 }
 
-/// Answers on the socket, on a thread of its own, until the process ends.
-pub(crate) fn start(listener: StdListener, proxy: Arc<dyn Running>) -> io::Result<()> {
+/// Answers on this socket from now on, on a thread of its own. Clients of an earlier one stay.
+pub(crate) fn listen(listener: StdListener, proxy: Arc<dyn Running>) -> io::Result<()> {
     listener.set_nonblocking(true)?;
-    let serve = move || -> io::Result<()> {
-        runtime()?.block_on(async {
-            let listener = UnixListener::from_std(listener)?;
-            // People ask when the process is out of descriptors: one is kept for them.
-            let spare = Rc::new(RefCell::new(sys::null::open().ok()));
-            loop {
-                let Ok((mut client, _)) = listener.accept().await else {
-                    // That fails also when nobody calls, and the proxy's clients take any descriptor that stays free.
-                    if !is_readable(&listener) || spare.take().is_none() {
-                        tokio::time::sleep(Duration::from_millis(100)).await;
-                    }
-                    continue;
-                };
-                let (proxy, spare) = (Arc::clone(&proxy), Rc::clone(&spare));
-                tokio::task::spawn_local(async move {
-                    // A client that has gone needs no answer.
-                    let _ = talk(&mut client, &*proxy).await;
-                    if spare.borrow().is_none()
-                        && let Ok(client) = client.into_std()
-                    {
-                        // Its own descriptor is kept, and so is never free.
-                        let _ = client.shutdown(Shutdown::Both);
-                        spare.replace(Some(client.into()));
-                    }
-                });
-            }
-        })
-    };
-    std::thread::Builder::new().name("watchers".to_owned()).spawn(move || {
-        if let Err(error) = serve() {
-            log::error!("nobody can track this proxy any more: {error}");
+    let process = Arc::clone(&proxy.world().process);
+    let mut known = lock(&process.watchers.sockets);
+    let sockets = match known.take() {
+        Some(sockets) => sockets,
+        None => {
+            let (sockets, received) = mpsc::unbounded_channel();
+            background::spawn("watchers".to_owned(), || accept_on_latest(received, proxy))?;
+            sockets
         }
-    })?;
+    };
+    // The thread lives as long as the sender.
+    let _ = known.insert(sockets).send(listener);
     Ok(())
+}
+
+async fn accept_on_latest(
+    mut sockets: mpsc::UnboundedReceiver<StdListener>,
+    proxy: Arc<dyn Running>,
+) {
+    let mut latest = sockets.recv().await;
+    while let Some(listener) = latest {
+        latest = tokio::select! {
+            next = sockets.recv() => next,
+            never = accept(listener, &proxy) => match never {},
+        };
+    }
+}
+
+async fn accept(socket: StdListener, proxy: &Arc<dyn Running>) -> Infallible {
+    let place = Endpoint::Unix(status::proxy::DIRECTORY.into());
+    let listener = persist(&place, move || UnixListener::from_std(socket.try_clone()?)).await;
+    // People ask when the process is out of descriptors: one is kept for them.
+    let spare = Rc::new(RefCell::new(sys::null::open().ok()));
+    loop {
+        let Ok((mut client, _)) = listener.accept().await else {
+            // That fails also when nobody calls, and the proxy's clients take any descriptor that stays free.
+            if !is_readable(&listener) || spare.take().is_none() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            continue;
+        };
+        let (proxy, spare) = (Arc::clone(proxy), Rc::clone(&spare));
+        tokio::task::spawn_local(async move {
+            // A client that has gone needs no answer.
+            let _ = talk(&mut client, &*proxy).await;
+            if spare.borrow().is_none()
+                && let Ok(client) = client.into_std()
+            {
+                // Its own descriptor is kept, and so is never free.
+                let _ = client.shutdown(Shutdown::Both);
+                spare.replace(Some(client.into()));
+            }
+        });
+    }
 }
 
 /// A client that watches. It is waited for until this is dropped.

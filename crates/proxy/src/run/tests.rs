@@ -1,18 +1,43 @@
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::Instant;
 
 use haproxy_cfg::Memory;
 
 use super::*;
 
-#[test]
-fn a_change_that_is_under_way_does_not_undo_a_stop() {
-    let text = format!("global\n nbthread 1\nlisten l\n bind abns@stop-{}\n", std::process::id());
+fn start(name: &str) -> Proxy {
+    let text = format!("global\n nbthread 1\nlisten l\n bind abns@{name}-{}\n", std::process::id());
     let here = Memory::new().with("/cfg", text);
     let loaded = haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here);
     let config = loaded.config.unwrap();
     let listeners = crate::listen::bind(&config).unwrap();
     let options = Options { quiet: true, ..Options::default() };
-    let proxy = Proxy::start(config, options, listeners).unwrap();
+    Proxy::start(config, options, listeners).unwrap()
+}
+
+/// What the proxy says to a client that watches this part.
+fn watch(mut client: &UnixStream, part: &str) -> String {
+    writeln!(client, r#"{{"request":"watch","parts":["{part}"]}}"#).unwrap();
+    BufReader::new(client).lines().next().unwrap().unwrap()
+}
+
+#[test]
+fn a_new_socket_for_watchers_closes_the_old_one_but_not_its_connections() {
+    let (proxy, folder) = (start("watched"), tempfile::tempdir().unwrap());
+    let [old, _new] = ["old", "new"].map(|name| {
+        let path = folder.path().join(name);
+        proxy.be_watched(UnixListener::bind(&path).unwrap()).unwrap();
+        let client = UnixStream::connect(path).unwrap();
+        assert!(watch(&client, "haproxy").contains("serving"));
+        client
+    });
+    assert!(UnixStream::connect(folder.path().join("old")).is_err());
+    assert!(watch(&old, "haproxy").contains("serving"));
+}
+
+#[test]
+fn a_change_that_is_under_way_does_not_undo_a_stop() {
+    let proxy = start("stop");
     let (world, began) = (proxy.world(), Instant::now());
     let until = |holds: &dyn Fn() -> bool| {
         while !holds() {
