@@ -202,7 +202,8 @@ impl<'a> Watching<'a> {
         let parts: Vec<Part> = self.parts.iter().filter(serves).cloned().collect();
         let untried = parts.iter().filter(|part| is_untried(world, part)).cloned().collect();
         let leaving = *self.watchers.news.borrow();
-        let now = ProxyReply::Serving { parts, untried, leaving, stalled };
+        let now =
+            ProxyReply::Serving { watched: self.parts.clone(), parts, untried, leaving, stalled };
         (self.told.as_ref() != Some(&now)).then(|| {
             self.told = Some(now.clone());
             now
@@ -248,7 +249,11 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
                         Some(ProxyReply::Revocations(revocation_lists(&proxy.world().config)))
                     }
                     Ok(ProxyRequest::Watch { parts }) => {
-                        let stalled = seen.is_stalled(&lock(&process.watchers.turns));
+                        let stalled = match &watching {
+                            // A reload asks at any time: no second has passed.
+                            Some(before) if before.parts != parts => before.stalled,
+                            _ => seen.is_stalled(&lock(&process.watchers.turns)),
+                        };
                         let begun = Watching::begin(&process.watchers, parts, stalled);
                         watching.insert(begun).news(&proxy.world())
                     }

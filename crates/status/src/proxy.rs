@@ -134,6 +134,9 @@ pub enum ProxyReply {
     Status(ProxyStatus),
     /// To [`ProxyRequest::Watch`], now and after each change.
     Serving {
+        /// The parts that were asked for. Early versions do not say it.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        watched: Vec<Part>,
         /// Those of the watched parts that can serve.
         parts: Vec<Part>,
         /// Those of them that are backends whose usable servers all wait for their first check.
@@ -401,8 +404,13 @@ mod tests {
         let text = r#"{"request":"watch","parts":["haproxy","backend app"]}"#;
         assert_eq!(serde_json::to_string(&watch).unwrap(), text);
         assert_eq!(serde_json::from_str::<ProxyRequest>(text).unwrap(), watch);
-        let serving =
-            ProxyReply::Serving { parts, untried: Vec::new(), leaving: false, stalled: false };
+        let serving = ProxyReply::Serving {
+            watched: Vec::new(),
+            parts,
+            untried: Vec::new(),
+            leaving: false,
+            stalled: false,
+        };
         let text =
             r#"{"reply":"serving","value":{"parts":["haproxy","backend app"],"leaving":false}}"#;
         assert_eq!(serde_json::to_string(&serving).unwrap(), text);

@@ -70,10 +70,6 @@ impl Proxies {
         let same = self.config == *config;
         self.config = config.clone();
         if !same {
-            // They have to be told what is tracked now.
-            for connection in std::mem::take(&mut self.connections) {
-                self.trackers.closed(connection.peer);
-            }
             self.look(now);
         }
         self.settle(outbox, now);
@@ -253,12 +249,16 @@ impl Connection {
             while let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.received.drain(..=end).collect();
                 // What a later version says besides is ignored.
-                let Ok(ProxyReply::Serving { mut parts, untried, leaving, stalled }) =
+                let Ok(ProxyReply::Serving { watched, mut parts, untried, leaving, stalled }) =
                     serde_json::from_slice(&line)
                 else {
                     continue;
                 };
                 self.has_spoken = true;
+                // The answer to a question from before a reload: the next one follows.
+                if !watched.is_empty() && !trackers.tracks(&watched) {
+                    continue;
+                }
                 if stalled {
                     trackers.stalled(self.peer);
                 } else {
@@ -323,6 +323,36 @@ mod tests {
         std::os::unix::fs::symlink(&circle, &circle).unwrap();
         proxies.look(now);
         assert_eq!(proxies.deadline(), Some(now + RETRY));
+    }
+
+    #[test]
+    fn a_reload_keeps_the_connection_and_waits_for_the_answer_about_a_new_part() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(socket_name(7));
+        let listener = UnixListener::bind(&path).unwrap();
+        let directory = folder.path().to_owned();
+        let mut config = ProxyTrackerConfig { parts: vec![Part::Proxy], grace: RETRY, directory };
+        let (sender, reports) = sys::queue::channel();
+        let mut outbox = Outbox::new(sender, Box::new(|| ()));
+        let (mut proxies, now) = (Proxies::default(), Instant::now());
+        proxies.configure(&config, &KnownTrackers::new(), &mut outbox, now);
+        let (mut proxy, _) = listener.accept().unwrap();
+        let mut serve = |parts: &[Part]| {
+            let value = serde_json::json!({ "watched": parts, "parts": parts, "leaving": false });
+            writeln!(proxy, r#"{{"reply":"serving","value":{value}}}"#).unwrap();
+        };
+        serve(&config.parts);
+        proxies.serve(&mut outbox, now);
+        fs::remove_file(path).unwrap();
+        config.parts.push(Part::Backend("app".into()));
+        proxies.configure(&config, &KnownTrackers::new(), &mut outbox, now);
+        for parts in [&config.parts[..1], &config.parts[..]] {
+            serve(parts);
+            proxies.serve(&mut outbox, now);
+        }
+        let is_up = |it: Report| matches!(it, Report::Tracker(it) if it.state == TrackerState::Up);
+        let all: Vec<bool> = std::iter::from_fn(|| reports.try_recv().ok()).map(is_up).collect();
+        assert_eq!(all, [true, true]);
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! such scripts restart the proxy: each transition would cause the next one, and no node would stay MASTER.
 //! It has the grace too after a handover in which nobody took over: a FAULT would add an election to a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use status::proxy::Part;
@@ -64,6 +64,13 @@ enum State {
     Released { told: bool },
 }
 
+impl State {
+    /// It has said what it serves, and that counts.
+    fn speaks(&self) -> bool {
+        matches!(self, Self::Serving(_) | Self::Leaving { .. })
+    }
+}
+
 /// A connection to a proxy.
 #[derive(Debug)]
 struct Proxy {
@@ -90,6 +97,10 @@ pub(crate) struct ProxyTrackers {
     grace: Duration,
     tracked: Vec<Tracked>,
     peers: BTreeMap<Peer, Proxy>,
+    /// Those who have yet to be asked for the parts that are tracked since a reload.
+    unasked: Vec<Peer>,
+    /// Those who have not answered that yet.
+    outdated: BTreeSet<Peer>,
     next_beat: Option<Instant>,
     /// The VRRP role hands over.
     handing_over: bool,
@@ -103,6 +114,16 @@ impl ProxyTrackers {
     /// Tracks these parts; what is known of them stays. `grace`: how long a proxy may be silent.
     pub(crate) fn configure(&mut self, parts: &[Part], grace: Duration) {
         self.grace = grace;
+        if !self.tracks(parts) {
+            for (peer, Proxy { state, owes }) in &mut self.peers {
+                // Who watches it again would hold it up.
+                if !matches!(state, State::Released { .. }) {
+                    owes.get_or_insert(0);
+                    self.unasked.push(*peer);
+                    self.outdated.insert(*peer);
+                }
+            }
+        }
         let mut old = std::mem::take(&mut self.tracked);
         self.tracked = parts
             .iter()
@@ -117,6 +138,11 @@ impl ProxyTrackers {
                 },
             })
             .collect();
+    }
+
+    /// Whether exactly these parts are tracked.
+    pub(crate) fn tracks(&self, parts: &[Part]) -> bool {
+        self.tracked.iter().map(|it| &it.part).eq(parts)
     }
 
     /// Sets the state that an earlier process reported.
@@ -138,6 +164,7 @@ impl ProxyTrackers {
     pub(crate) fn told(&mut self, peer: Peer, parts: Vec<Part>, leaving: bool) {
         let Some(Proxy { state, owes }) = self.peers.get_mut(&peer) else { return };
         *owes = None;
+        self.outdated.remove(&peer);
         *state = match state {
             State::Released { told } => State::Released { told: *told },
             State::Leaving { asked, .. } => State::Leaving { parts, asked: *asked },
@@ -162,6 +189,7 @@ impl ProxyTrackers {
     /// A proxy has ended.
     pub(crate) fn closed(&mut self, peer: Peer) {
         self.peers.remove(&peer);
+        self.outdated.remove(&peer);
     }
 
     /// The VRRP role has handed over what it could. `in_vain`: nobody took anything.
@@ -233,14 +261,15 @@ impl ProxyTrackers {
 
     /// Decides, after anything has changed.
     pub(crate) fn settle(&mut self, now: Instant) -> Vec<Action> {
-        let mut actions = Vec::new();
+        let mut actions: Vec<Action> = self.unasked.drain(..).map(Action::Ask).collect();
         self.beat(now, &mut actions);
         for Proxy { state, .. } in self.peers.values_mut() {
             if matches!(state, State::Silent { until } if *until <= now) {
                 *state = State::Hanging;
             }
         }
-        let awaits = self.silent_until().is_some();
+        let mut outdated = self.outdated.iter().filter_map(|peer| self.peers.get(peer));
+        let awaits = self.silent_until().is_some() || outdated.any(|it| it.state.speaks());
         let stays = |part: &Part| {
             self.peers
                 .values()
@@ -300,10 +329,9 @@ impl ProxyTrackers {
             if !up && awaits {
                 continue;
             }
-            let speaks = |state| matches!(state, &State::Serving(_) | &State::Leaving { .. });
             let finding = match up {
                 true => ProxyFinding::Serves,
-                false if states().any(speaks) => ProxyFinding::CannotServe,
+                false if states().any(State::speaks) => ProxyFinding::CannotServe,
                 false if states().any(|state| *state == State::Hanging) => ProxyFinding::Hangs,
                 false if states().next().is_none() => ProxyFinding::NotRunning,
                 false => ProxyFinding::Stops,
@@ -526,6 +554,8 @@ mod tests {
         let now = Instant::now();
         let mut trackers = serving(now);
         trackers.configure(&[backend(), Part::Frontend("web".into())], GRACE);
+        assert_eq!(decide(&mut trackers, now), ["ask 1"]);
+        trackers.told(1, vec![backend()], false);
         assert_eq!(decide(&mut trackers, now), ["-frontend web"]);
         let mut resumed = self::trackers();
         resumed.recall(&Part::Proxy, true);

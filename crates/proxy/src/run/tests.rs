@@ -61,3 +61,12 @@ fn a_change_that_is_under_way_does_not_undo_a_stop() {
     assert!(lock(&proxy.0.listeners).iter().next().is_none());
     until(&|| proxy.is_idle());
 }
+
+#[test]
+fn quick_changes_of_what_is_watched_are_no_standstill() {
+    let (proxy, folder) = (start("changes"), tempfile::tempdir().unwrap());
+    let path = folder.path().join("socket");
+    proxy.be_watched(UnixListener::bind(&path).unwrap()).unwrap();
+    let client = UnixStream::connect(path).unwrap();
+    assert!((0..20).all(|it| !watch(&client, &format!("backend b{it}")).contains("stalled")));
+}

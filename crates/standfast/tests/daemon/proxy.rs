@@ -320,7 +320,6 @@ pub(crate) fn the_address_follows_the_proxy() {
     requests_are_told(&play);
     a_refused_reload_is_told(&play);
     a_deleted_socket_is_made_again(&play);
-    // These reloads make the daemon connect anew, so they need the new socket.
     a_misspelt_section_is_refused(&play);
 
     // A planned stop: the address goes first. Only a request that is under way at that moment is cut.
