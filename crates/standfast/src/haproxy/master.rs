@@ -98,6 +98,8 @@ pub(super) struct Master {
     pub(super) vault: Vault,
     /// Where others watch the worker. It stays when a worker dies.
     pub(super) watched: Option<WatchSocket>,
+    /// There was such a socket at the start, so others may depend on it. An ordinary user's proxy has none.
+    is_watchable: bool,
     /// What the worker knew of its servers last: the next one goes on with that.
     pub(super) states: Option<OwnedFd>,
     /// The journal.
@@ -153,6 +155,8 @@ pub(super) fn run(
             log::warn!("worker {}: {error}", worker.child.id());
         }
     }
+    // The worker of the program before answers on a socket of its own, and goes on if ours cannot serve.
+    let watched = if is_upgrade { WatchSocket::hidden() } else { WatchSocket::listen() };
     let mut master = Master {
         history: History::start(&options, is_upgrade),
         directory,
@@ -183,8 +187,8 @@ pub(super) fn run(
         failed: None,
         outlives_programs: false,
         vault: Vault::new(&config),
-        // The worker of the program before answers on a socket of its own, and goes on if ours cannot serve.
-        watched: if is_upgrade { WatchSocket::hidden() } else { WatchSocket::listen() },
+        is_watchable: watched.is_some() || WatchSocket::is_shown(),
+        watched,
         states,
     };
     master.generation.confinement = Confinement::of(&config);
@@ -230,7 +234,7 @@ impl Master {
             }
             let deadline = match (&self.worker, self.ending) {
                 (None, None) => Some(self.start_at),
-                (Some(_), None) => self.watched.is_some().then_some(now + SOCKET_LOOK),
+                (Some(_), None) => self.is_watchable.then_some(now + SOCKET_LOOK),
                 (_, Some((_, kill_at))) => kill_at,
             };
             let upgrade = self.upgrading.as_ref().and_then(Upgrading::poll_timeout);
@@ -294,8 +298,8 @@ impl Master {
             return;
         }
         if let Some(worker) = self.worker.as_ref().filter(|it| !it.is_loading)
-            && let Some(watched) = &mut self.watched
-            && let Err(error) = watched.restore(&worker.channel)
+            && self.is_watchable
+            && let Err(error) = WatchSocket::restore(&mut self.watched, &worker.channel)
         {
             // With `User=` we may not make the folder. `standfast doctor` tells of the socket.
             log::debug!("track_proxy: the socket cannot be made again: {error}");
@@ -521,6 +525,7 @@ impl Master {
             && let Err(error) = watched.show()
         {
             log::error!("nobody can track this proxy: {error}");
+            self.watched = None;
         }
         if !self.has_served {
             match start::write_pid(&self.options) {

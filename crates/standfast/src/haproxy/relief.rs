@@ -133,10 +133,11 @@ impl Master {
     /// The new worker serves: the old one ends its last requests.
     pub(super) fn complete_relief(&mut self) {
         let Some(Relief { pid, is_hard, watched }) = self.relief.take() else { return };
-        if let Some((old, new)) = self.watched.as_mut().zip(watched)
-            && let Err(error) = old.replace(new)
-        {
-            log::error!("nobody can track this proxy: {error}");
+        // The new worker does not answer on the old socket. If it has none, it gets one as soon as that can be made.
+        let old = self.watched.take();
+        match watched.map(|new| new.succeed(old)).transpose() {
+            Ok(shown) => self.watched = shown,
+            Err(error) => log::error!("nobody can track this proxy: {error}"),
         }
         // A stop has told it already.
         let old = self.former.first().filter(|it| it.child.id() == pid && self.ending.is_none());

@@ -33,25 +33,35 @@ impl WatchSocket {
         Self::hidden_in(Path::new(DIRECTORY)).ok()
     }
 
-    /// Makes a new one if the file was deleted, and passes it to the worker at the other end of this channel.
-    pub(super) fn restore(&mut self, worker: &Channel) -> io::Result<()> {
-        if self.path.try_exists()? {
+    /// Whether a socket has this process's name: after an upgrade that of the program before.
+    pub(super) fn is_shown() -> bool {
+        Path::new(DIRECTORY).join(socket_name(std::process::id())).exists()
+    }
+
+    /// Makes a new one if there is none or its file was deleted, and passes it to the worker at the other end of this
+    /// channel.
+    pub(super) fn restore(current: &mut Option<Self>, worker: &Channel) -> io::Result<()> {
+        if let Some(socket) = current.as_ref()
+            && socket.path.try_exists()?
+        {
             return Ok(());
         }
         let new = Self::hidden_in(Path::new(DIRECTORY))?;
         worker.send(WATCH_SOCKET, &[new.listener.as_fd()])?;
-        self.replace(new)?;
-        log::warn!("{} was deleted, and is made again", self.path.display());
+        let old = current.take();
+        let shown = current.insert(new.succeed(old)?);
+        log::warn!("{} was missing, and is made again", shown.path.display());
         Ok(())
     }
 
-    /// Becomes a hidden one, and shows that.
-    pub(super) fn replace(&mut self, mut hidden: Self) -> io::Result<()> {
-        hidden.show()?;
-        // The file is no longer ours to remove.
-        self.path.clear();
-        *self = hidden;
-        Ok(())
+    /// Shows this hidden one in the place of another.
+    pub(super) fn succeed(mut self, old: Option<Self>) -> io::Result<Self> {
+        self.show()?;
+        if let Some(mut old) = old {
+            // The file is no longer its to remove.
+            old.path.clear();
+        }
+        Ok(self)
     }
 
     /// Takes the name under which it is found, also from another socket.
