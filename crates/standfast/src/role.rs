@@ -30,7 +30,7 @@ pub(crate) fn run(kind: Kind) -> u8 {
         Ok(()) => exit::OK,
         Err(reason) => {
             log::error!("{reason}");
-            // A restart would not help: tell the supervisor not to try at once.
+            // The supervisor decides whether a restart may help.
             let last = FromRole::Fatal { reason };
             if let (Ok(channel), Ok(bytes)) = (farewell, serde_json::to_vec(&last)) {
                 let _ = channel.send(&bytes, &[]);

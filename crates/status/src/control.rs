@@ -297,7 +297,7 @@ pub enum FromRole {
         /// What it wants.
         question: Question,
     },
-    /// The role cannot work with this configuration on this machine, and a restart would not help.
+    /// The role cannot work with this configuration on this machine. A restart may help only if it has worked before.
     Fatal {
         /// Why, in one sentence.
         reason: String,

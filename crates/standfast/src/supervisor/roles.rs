@@ -265,12 +265,17 @@ impl Supervisor {
     /// A role reported that it cannot work here; it exits.
     fn cannot_work(&mut self, kind: Kind, reason: &str) {
         log::error!("the {} role cannot work here: {reason}", kind.word);
-        self.role_mut(kind).hopeless = true;
+        let needed = [Capability::NetAdmin, Capability::NetRaw];
+        let permitted = needed.into_iter().all(caps::has);
+        let role = self.role_mut(kind);
+        // It has worked here, so it probably lacks a thread or a descriptor for the moment: its end counts as a crash.
+        if permitted && (role.ready || role.continues) {
+            return;
+        }
+        role.hopeless = true;
         if !kind.is_essential {
             return;
         }
-        let needed = [Capability::NetAdmin, Capability::NetRaw];
-        let permitted = needed.into_iter().all(caps::has);
         self.exit = if permitted { exit::FATAL } else { exit::PERMISSION };
         self.stop_roles();
     }

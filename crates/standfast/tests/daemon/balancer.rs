@@ -3,13 +3,14 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
+use std::process::Command;
 
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("two_roles_start_and_stop", two_roles),
@@ -17,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_reader_of_their_fifo_holds_up_no_stop", one_reader),
     ("a_balancer_that_dies_touches_nothing_else", killed),
     ("a_balancer_that_dies_again_and_again_is_tried_again", often),
+    ("a_balancer_that_lacks_a_descriptor_is_soon_tried_again", short),
     ("a_failover_role_that_dies_leaves_the_balancer_alone", other_killed),
     ("without_respawn_the_other_role_goes_on", no_respawn),
     ("a_balancer_that_hangs_is_killed_and_cleaned_up_behind", hanging),
@@ -368,6 +370,25 @@ fn suspended(stage: &mut Stage) {
     ip(stage, "ip address del 198.51.100.99/32 dev lo");
     reload(stage, &config);
     stage.wait_line("Suspending healthcheckers for VS [198.51.100.99]");
+}
+
+/// Kills the balancer. The next ones fail at this call to the system, until the log has this line.
+fn restart_without(stage: &Stage, call: &str, line: &str) {
+    let daemon = stage.wait_pid("/run/keepalived.pid").to_string();
+    let fault = format!("inject={call}:error=ENFILE");
+    let words = ["-qf", "-o", "/dev/null", "-e", &fault, "-p", &daemon];
+    let _tracer = Reaped(Command::new("strace").args(words).spawn().expect("strace"));
+    let status = || std::fs::read_to_string(format!("/proc/{daemon}/status")).ok();
+    wait_until(LIMIT, || status().filter(|it| !it.contains("TracerPid:\t0"))).expect("a tracer");
+    send(stage.wait_pid(PID_FILE), Signal::SIGKILL);
+    stage.wait_line(line);
+}
+
+fn short(stage: &mut Stage) {
+    let (_, balancer) = start_both(stage);
+    restart_without(stage, "signalfd4", "the balancer role cannot work here");
+    stage.wait_line("the balancer role is started again in 1 s");
+    wait_answer(stage, Some(balancer));
 }
 
 fn bad_reload(stage: &mut Stage) {
