@@ -36,6 +36,10 @@ use crate::scripts::Scripts;
 use crate::store::Store;
 use crate::upkeep::Upkeep;
 
+/// Pauses between attempts to watch this host's addresses.
+const FIRST_WATCH: Duration = Duration::from_secs(1);
+const LONGEST_WATCH: Duration = Duration::from_secs(30);
+
 /// Replaceable parts, for tests.
 #[derive(Default)]
 pub struct Replacements {
@@ -63,6 +67,8 @@ pub(crate) struct Balancer {
     pub(crate) names: Names,
     /// This host's addresses, for `ha_suspend`.
     addresses: Option<Addresses>,
+    /// The next attempt to watch them.
+    addresses_retry: Retry,
     pub(crate) ipvs: IpvsAccess,
     pub(crate) kernel: Kernel,
     pub(crate) marking: MarkingRules,
@@ -130,6 +136,7 @@ impl Balancer {
             files: worker.files.clone(),
             names: Names::new(replacements.names.unwrap_or_else(dns::system)),
             addresses: None,
+            addresses_retry: Retry::new(FIRST_WATCH, LONGEST_WATCH),
             ipvs: IpvsAccess::new(replacements.ipvs.unwrap_or_else(|| opener(&global))),
             kernel: Kernel::new(found.kept.held()),
             marking: MarkingRules::default(),
@@ -178,10 +185,12 @@ impl Balancer {
         match Addresses::watch(role::receive_buffer(&self.global.buffers.lvs_monitor)) {
             Ok((addresses, changes)) => {
                 self.addresses = Some(addresses);
+                self.addresses_retry.reset();
                 self.addresses_changed(changes);
             }
             Err(error) => {
                 log::error!("ha_suspend: addresses of this host are not known: {error}");
+                self.addresses_retry.schedule();
             }
         }
     }
@@ -290,6 +299,7 @@ impl Balancer {
         [
             self.core.poll_timeout(),
             self.ipvs.retry.at(),
+            self.addresses_retry.at(),
             self.upkeep.poll_timeout(),
             self.status_requests.poll_timeout(),
         ]
@@ -305,6 +315,9 @@ impl Balancer {
         }
         if self.ipvs.retry.take_due(now.mono) {
             self.open_ipvs(false);
+        }
+        if self.addresses_retry.take_due(now.mono) {
+            self.watch_addresses();
         }
         self.keep_table();
         self.continue_status();
