@@ -15,7 +15,7 @@ use lua::Datum;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::host::headers;
-use super::wait::{CONNECT, FOREVER, LARGEST, connect};
+use super::wait::{CONNECT, FOREVER, LARGEST, connect, plain_host};
 use crate::ask;
 use crate::flow::Side;
 use crate::health::names::look_up_anywhere;
@@ -113,6 +113,10 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     };
     let url = text("url").ok_or(Failure::Unsent)?;
     let (scheme, rest) = url.split_once("://").ok_or(Failure::Unsent)?;
+    // Else ` https://…` would go in clear text, and `a.example/?http://b.example` to the second host.
+    if !scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte)) {
+        return Err(Failure::Unsent);
+    }
     let (host, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     // As in HAProxy, user and password are not used.
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
@@ -136,7 +140,8 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
         }
         None => {
             let name = host.strip_suffix(&format!(":{}", port.unwrap_or_default())).unwrap_or(host);
-            let found = look_up(name.trim_matches(['[', ']']), port.unwrap_or(usual)).await;
+            let name = plain_host(name).ok_or(Failure::Unsent)?;
+            let found = look_up(name, port.unwrap_or(usual)).await;
             found.iter().map(|address| (address.to_string(), None)).collect()
         }
     };

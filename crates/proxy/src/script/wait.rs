@@ -1,7 +1,7 @@
 //! What scripts wait for: time, sockets, answers of other servers.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -58,9 +58,13 @@ impl Waits {
                 let secured = args.get(2).is_some_and(Datum::is_true);
                 let address = args.first().and_then(Datum::text).unwrap_or_default();
                 let address = String::from_utf8_lossy(&address).into_owned();
-                let port = int(1).and_then(|port| u16::try_from(port).ok());
+                // What is no port leads nowhere.
+                let port = args
+                    .get(1)
+                    .filter(|it| **it != Datum::Nil)
+                    .map(|it| it.int().and_then(|port| u16::try_from(port).ok()).unwrap_or(0));
                 let name = address.split(':').next();
-                let name = name.filter(|name| name.parse::<std::net::IpAddr>().is_err());
+                let name = name.filter(|name| name.parse::<IpAddr>().is_err());
                 let tls =
                     if secured { client_tls().map(|tls| Some((tls, name))) } else { Ok(None) };
                 let connecting = async { connect(&address, port, tls?).await };
@@ -112,6 +116,8 @@ pub(super) async fn connect(
     };
     let path = path.or_else(|| address.starts_with('/').then(|| address.to_owned()));
     let socket = match path {
+        // A script that names a port means a host, which its client may have chosen.
+        Some(_) if port.is_some() => return Err(io::ErrorKind::InvalidInput.into()),
         Some(path) => Socket::from(UnixStream::connect(path).await?),
         None => {
             let host = match address.split_once('@') {
@@ -120,10 +126,10 @@ pub(super) async fn connect(
             };
             let stream = match (host.parse::<SocketAddr>(), port) {
                 (Ok(whole), None) => TcpStream::connect(whole).await?,
-                (_, Some(port)) => {
-                    TcpStream::connect((host.trim_matches(['[', ']']), port)).await?
+                _ => {
+                    let parts = host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
+                    TcpStream::connect(parts).await?
                 }
-                _ => TcpStream::connect(host).await?,
             };
             stream.set_nodelay(true)?;
             stream.into()
@@ -131,6 +137,29 @@ pub(super) async fn connect(
     };
     let Some((config, name)) = tls else { return Ok(Stream::Plain(socket)) };
     tls::connect(config, name, socket).await.map(|(stream, _)| stream)
+}
+
+/// The [`plain_host`] of an address, which ends with its port unless one is given.
+fn host_and_port(address: &str, port: Option<u16>) -> Option<(&str, u16)> {
+    if let Some(port) = port {
+        return Some((plain_host(address)?, port));
+    }
+    let (host, port) = address.rsplit_once(':')?;
+    Some((plain_host(host)?, port.parse().ok()?))
+}
+
+/// A name, or an address without its brackets. `None` for `0x7f.1`, `2130706433` and `::1%1`: the system would make an
+/// address of them that rules and scripts have not seen.
+pub(super) fn plain_host(host: &str) -> Option<&str> {
+    let bare = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
+    if bare.parse::<IpAddr>().is_ok() {
+        return Some(bare);
+    }
+    let is_number = |part: &str| match part.as_bytes() {
+        [b'0', b'x' | b'X', digits @ ..] => digits.iter().all(u8::is_ascii_hexdigit),
+        digits => digits.iter().all(u8::is_ascii_digit),
+    };
+    (!host.contains(['[', ']', ':']) && !host.split('.').all(is_number)).then_some(host)
 }
 
 /// As HAProxy: who opens a socket does not ask who the other side is.
