@@ -164,7 +164,8 @@ impl Splitter<'_> {
         if is_nothing && conditional::WrittenFor::named(self.variable).is_at_least("3.0") {
             return;
         }
-        let text = sample::raw::hide(&std::mem::take(&mut self.text));
+        // Bytes of the line are hidden already, those of escapes are not.
+        let text = sample::raw::hide(&sample::raw::show(&std::mem::take(&mut self.text)));
         let offset = self.line.get(start..at).and_then(|raw| raw.find(&text));
         self.words.push(Word { text, place: self.whole.part(start, at - start), offset });
     }

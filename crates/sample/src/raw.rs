@@ -6,14 +6,26 @@ use std::borrow::Cow;
 /// The character for byte 0: only those from 0x80 on are needed.
 const FIRST: u32 = 0xf700;
 
-/// The text for some bytes.
+/// The text for some bytes. No other bytes have the same one: where they spell one of these characters, as a client may
+/// do in the key of a map, they are hidden too.
 pub fn hide(bytes: &[u8]) -> String {
+    let hidden = |byte: u8| char::from_u32(FIRST + u32::from(byte));
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(
-            chunk.invalid().iter().filter_map(|byte| char::from_u32(FIRST + u32::from(*byte))),
-        );
+        let valid = chunk.valid();
+        if valid.as_bytes().contains(&0xef) {
+            for character in valid.chars() {
+                match u32::from(character).checked_sub(FIRST) {
+                    Some(0x80..=0xff) => {
+                        text.extend(character.to_string().bytes().filter_map(hidden))
+                    }
+                    _ => text.push(character),
+                }
+            }
+        } else {
+            text.push_str(valid);
+        }
+        text.extend(chunk.invalid().iter().copied().filter_map(hidden));
     }
     text
 }
@@ -59,7 +71,8 @@ mod tests {
 
     #[test]
     fn what_was_hidden_comes_back() {
-        let odd: Vec<u8> = (0..=255).chain(*b"\xc3\xa4\xef\xbf\xbd-\xe0-\xff").collect();
+        let odd: Vec<u8> =
+            (0..=255).chain(*b"\xc3\xa4\xef\xbf\xbd-\xe0-\xff\xef\x9f\x83").collect();
         assert_eq!(*show(hide(&odd).as_bytes()), odd);
         assert!(matches!(show("ä".as_bytes()), Cow::Borrowed(_)));
         assert_eq!(hide("ä\u{fffd}".as_bytes()), "ä\u{fffd}");

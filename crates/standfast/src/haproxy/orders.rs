@@ -542,7 +542,7 @@ fn pass_on(to: &str, order: &str, shared: &Shared) -> io::Result<Option<UnixStre
     };
     ours.set_read_timeout(Some(PATIENCE))?;
     ours.set_write_timeout(Some(PATIENCE))?;
-    (&ours).write_all(order.as_bytes())?;
+    (&ours).write_all(&sample::raw::show(order.as_bytes()))?;
     Ok(Some(ours))
 }
 
