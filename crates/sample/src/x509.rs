@@ -321,8 +321,8 @@ impl<'a> Certificate<'a> {
     /// The hosts that it is for: alternative names, and common names as HAProxy takes them too.
     pub fn hosts(&self) -> Vec<String> {
         let mut hosts = self.alternative_hosts();
-        let common = (1..).map_while(|place| self.subject.entry(b"CN", place));
-        hosts.extend(common.filter_map(|name| Some(std::str::from_utf8(name).ok()?.to_owned())));
+        let common = self.subject.common_names().into_iter();
+        hosts.extend(common.filter_map(|name| String::from_utf8(name.into_owned()).ok()));
         hosts
     }
 

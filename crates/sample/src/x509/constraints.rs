@@ -26,10 +26,13 @@ impl Certificate<'_> {
     pub fn allows(&self, below: &Certificate<'_>, is_leaf: bool) -> Result<(), Violation> {
         let Some(constraints) = self.extension(&[0x55, 0x1d, 0x1e]) else { return Ok(()) };
         let [permitted, excluded] = lists(constraints).ok_or(Violation::NotPermitted)?;
+        let common = below.subject.common_names();
         let mut names: Vec<_> = below.alternative_names().collect();
         let entries = |name| (1..).map_while(move |place| below.subject.entry(name, place));
         // Without alternative names the common name says which host it is.
         if is_leaf && !names.iter().any(|(kind, _)| *kind == HOST) {
+            // Servers are verified by its text; rules see its bytes.
+            names.extend(common.iter().filter(|name| is_host(name)).map(|name| (HOST, &**name)));
             names.extend(entries(b"CN").filter(|name| is_host(name)).map(|name| (HOST, name)));
         }
         names.extend(entries(b"emailAddress").map(|name| (MAIL, name)));

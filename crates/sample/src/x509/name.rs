@@ -104,6 +104,11 @@ impl<'a> Name<'a> {
         out
     }
 
+    /// Its common names in UTF-8, whatever kind of string they are.
+    pub(super) fn common_names(&self) -> Vec<Cow<'a, [u8]>> {
+        self.entries.iter().filter(|it| it.word() == "CN").map(Entry::text).collect()
+    }
+
     /// The entry of that name: 1 is the first, −1 the last.
     pub fn entry(&self, name: &[u8], place: i64) -> Option<&'a [u8]> {
         let mut all =
