@@ -119,6 +119,25 @@ fn passed(fields: &[Field<'_>], flags: u8) -> (String, Framing) {
 }
 
 #[test]
+fn cookies_count_as_the_one_field_that_they_become() {
+    let cookie = "a".repeat(97);
+    // HAProxy serves 153 of them.
+    for (count, is_served) in [(153, true), (156, false)] {
+        let head = http::h1::Limits { head: 15_360, fields: 202 };
+        let mut server =
+            Server(Connection::new(Role::Server, Settings { head, ..Settings::default() }));
+        server.says(&[&PREFACE[..], &frame(SETTINGS, 0, 0, b"")].concat());
+        server.says(&frame(HEADERS, END_STREAM, 1, &block(&GET)));
+        // The name is number 32 of the static table.
+        let field = [&[15, 17, 97][..], cookie.as_bytes()].concat();
+        server.says(&frame(CONTINUATION, END_HEADERS, 1, &field.repeat(count)));
+        assert_eq!(server.0.accept(), Some(1));
+        let (head, _) = server.0.take_head(1).unwrap();
+        assert_eq!(head.method() == b"GET", is_served, "{count} cookies");
+    }
+}
+
+#[test]
 fn a_request_goes_on_as_http_1() {
     let cookies = [("cookie", "a=1"), ("x", " b "), ("cookie", "b=2"), ("te", "trailers")];
     let (head, framing) = passed(&[&GET[..], &cookies].concat(), WHOLE);

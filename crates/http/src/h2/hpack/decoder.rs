@@ -17,6 +17,9 @@ const PATIENCE: usize = 8;
 const COLON: &[u8] = b": ";
 const END: &[u8] = b"\r\n";
 const AROUND: usize = COLON.len() + END.len();
+/// Fields of this name are joined into one, with the separator between their values.
+const COOKIE: &[u8] = b"cookie";
+const SEPARATOR: &[u8] = b"; ";
 
 /// Fields that were read: places in one text, which has them as lines of HTTP/1. So a head can take all of them in
 /// one piece.
@@ -28,6 +31,8 @@ pub(crate) struct Fields {
     most: (usize, usize),
     /// There were more.
     pub overflow: bool,
+    /// How many of the fields are cookies.
+    cookies: usize,
     /// So many bytes were copied for nothing: a short block can name long fields again and again.
     wasted: usize,
 }
@@ -38,7 +43,7 @@ impl Fields {
         self.text.clear();
         self.places.clear();
         self.most = (bytes, count);
-        (self.overflow, self.wasted) = (false, 0);
+        (self.overflow, self.cookies, self.wasted) = (false, 0, 0);
     }
 
     /// Names and values in order.
@@ -72,13 +77,17 @@ impl Fields {
     /// The text from `start` on is the line of a field whose name ends at `middle`.
     fn end_field(&mut self, start: usize, middle: usize) {
         let around = (self.places.len() + 1) * AROUND;
-        if self.places.len() >= self.most.1 || self.text.len() - around > self.most.0 {
+        // Cookies count as the one field that they become.
+        let cookies = self.cookies + usize::from(&self.text[start..middle] == COOKIE);
+        let saved = cookies.saturating_sub(1) * (COOKIE.len() - SEPARATOR.len());
+        if self.places.len() >= self.most.1 || self.text.len() - around - saved > self.most.0 {
             self.overflow = true;
             self.wasted += self.text.len() - start;
             self.text.truncate(start);
         } else {
             let value = middle + COLON.len()..self.text.len() - END.len();
             self.places.push((start..middle, value));
+            self.cookies = cookies;
         }
     }
 }
