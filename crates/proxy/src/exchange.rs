@@ -325,6 +325,8 @@ impl Session {
             let silence = self.txn.client_timeout();
             rest.keep_alive = Box::pin(up.skip(&mut self.client, &mut self.timer, silence)).await;
             rest.unread = !rest.keep_alive;
+            // It has had its time.
+            rest.is_upload = false;
         }
         Ok(())
     }

@@ -58,6 +58,8 @@ pub(crate) struct Rest {
     pub websocket_key: Option<websocket::Key>,
     /// The client may still be sending what nobody wants to read.
     pub unread: bool,
+    /// It has a body, whose end is waited for if the answer comes early.
+    pub is_upload: bool,
     /// The client closed its connection before the body was complete.
     pub gone: bool,
     /// It wants only the head of the answer, whatever the server is asked.
@@ -143,10 +145,7 @@ impl Session {
             served.goes_nowhere();
         }
         if !rest.keep_alive {
-            self.part(rest.unread).await;
-            if was_served && rest.unread {
-                self.see_off().await;
-            }
+            self.after_last(&rest, was_served).await;
             return false;
         }
         true
@@ -180,6 +179,7 @@ impl Session {
             upgrade: parsed.upgrade,
             websocket_key: if parsed.upgrade { websocket::key_of(&self.txn.request) } else { None },
             unread: false,
+            is_upload: !matches!(parsed.framing, Framing::None | Framing::Length(0)),
             gone: false,
             head_only: self.txn.request.method() == b"HEAD",
             is_delivered: false,

@@ -32,8 +32,8 @@ use crate::transaction::{Transaction, size};
 /// How long an unread rest of a request is thrown away, so that the client can read our answer.
 const LINGER: Millis = 1000;
 /// The same at most for the client of a WebSocket that goes on talking: the end of what its server said may still be
-/// on its way, and a reset would destroy it.
-const LINGER_OF_TUNNELS: Millis = 30_000;
+/// on its way, and a reset would destroy it. And for an upload that goes on: many clients read only after it.
+const LONGEST_LINGER: Millis = 30_000;
 /// How long a client may pause at most while it takes the rest of a connection that has ended.
 const LAST_PAUSE: Millis = 30_000;
 
@@ -402,9 +402,22 @@ impl Session {
         }
     }
 
+    /// Ends the connection after its last request.
+    pub(crate) async fn after_last(&mut self, rest: &Rest, was_served: bool) {
+        self.part_after(rest.unread, rest.is_upload).await;
+        if was_served && rest.unread {
+            self.see_off().await;
+        }
+    }
+
     /// Closes the connection so that the client can read all that we said. What it still sends is
     /// thrown away for a moment, or a reset would overtake our words.
-    pub(crate) async fn part(&mut self, unread: bool) {
+    pub(crate) fn part(&mut self, unread: bool) -> impl Future<Output = ()> {
+        self.part_after(unread, false)
+    }
+
+    /// As [`Self::part`]. `is_upload`: what is unread may be the body of the request.
+    async fn part_after(&mut self, unread: bool, is_upload: bool) {
         if let Stream::Http2(stream) = &mut self.client.stream {
             return stream.close();
         }
@@ -418,8 +431,13 @@ impl Session {
         let _ = self.timer.within(patience, sent).await;
         // A client that reads nothing more is not waited for.
         let mut deadline = clock::now() + LINGER;
-        let was_tunnel = self.txn.record.status == 101;
-        let latest = if was_tunnel { clock::now() + LINGER_OF_TUNNELS } else { deadline };
+        let may_go_on = match self.txn.record.status {
+            101 => true,
+            // There is no answer, or the client has used up its time.
+            0 | 408 => false,
+            _ => is_upload && self.timer.cut().is_none(),
+        };
+        let latest = if may_go_on { clock::now() + LONGEST_LINGER } else { deadline };
         let closed = self.timer.within(deadline, self.client.stream.close()).await;
         if !matches!(closed, Ok(Ok(()))) || !unread {
             return;
@@ -429,6 +447,11 @@ impl Session {
             self.timer.within(deadline, self.client.input.fill(&mut self.client.stream)).await
         {
             self.client.input.clear();
+            // A fast client must not keep the thread.
+            tokio::task::yield_now().await;
+            if clock::now() >= latest {
+                return;
+            }
             deadline = latest.min(clock::now() + LINGER);
         }
     }
