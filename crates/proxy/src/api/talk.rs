@@ -149,7 +149,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     bind: &Bind,
     proxy: &dyn Running,
 ) -> io::Result<()> {
-    while let Some(line) = next.take().filter(|line| !is_http(line)) {
+    'lines: while let Some(line) = next.take().filter(|line| !is_http(line)) {
         // A prompt outlasts reloads, and its orders count for the new configuration.
         if session.interactive {
             let Some(level) = level_now(bind, proxy) else { break };
@@ -193,7 +193,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 answer = wait.end(&mut session, proxy).await;
             }
             if session.over {
-                return stream.shutdown().await;
+                break 'lines;
             }
             if !answer.is_empty() && !answer.ends_with('\n') {
                 answer.push('\n');
