@@ -1,7 +1,6 @@
 //! Log lines for a syslog server that takes them by TCP or a unix socket, with or without TLS. They wait until it takes them.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::path::PathBuf;
@@ -31,6 +30,8 @@ const REPEATS: u8 = 2;
 const AGAIN: Duration = Duration::from_secs(1);
 /// A server that no configuration names any more gets so many further attempts.
 const LAST_ATTEMPTS: u32 = 30;
+/// Reads before each write, at most: a server may talk without end.
+const MOST_READS: usize = 64;
 
 /// Where the connections of this process to servers come from.
 pub(super) static OWN: LazyLock<Ends> = LazyLock::new(Ends::default);
@@ -232,16 +233,19 @@ impl Connection {
         state.is_some_and(|it| it.tcpi_retransmits.max(it.tcpi_probes) >= REPEATS)
     }
 
-    /// The server has closed the connection: what is written now would be lost. It says nothing else, but for
-    /// tickets of TLS.
+    /// The server has closed the connection: what is written now would be lost. What it has said is thrown away:
+    /// unread, it would hide that end, and turn our own into a reset that drops unsent lines.
     fn has_ended(&mut self) -> bool {
         let _ = self.socket.set_nonblocking(true);
-        let heard = match &mut self.tls {
-            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(&mut [0; 512]),
-            None => self.socket.peek(&mut [MaybeUninit::uninit()]),
-        };
+        let mut unwanted = [0; 512];
+        let last = std::iter::repeat_with(|| match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(&mut unwanted),
+            None => self.socket.read(&mut unwanted),
+        })
+        .take(MOST_READS)
+        .find(|heard| !matches!(heard, Ok(1..)));
         let _ = self.socket.set_nonblocking(false);
-        heard.map_or_else(|error| error.kind() != ErrorKind::WouldBlock, |length| length == 0)
+        last.is_some_and(|heard| heard.err().is_none_or(|it| it.kind() != ErrorKind::WouldBlock))
     }
 }
 
@@ -251,6 +255,17 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
+
+    #[test]
+    fn the_end_is_seen_behind_a_greeting() {
+        let (socket, mut server) = Socket::pair(socket2::Domain::UNIX, Type::STREAM, None).unwrap();
+        let mut open = Connection { socket, tls: None, _own: None };
+        server.write_all(b"hello").unwrap();
+        assert!(!open.has_ended());
+        server.write_all(b"bye").unwrap();
+        server.shutdown(std::net::Shutdown::Write).unwrap();
+        assert!(open.has_ended());
+    }
 
     #[test]
     fn a_server_that_stalls_gets_each_line_once_and_whole() {
