@@ -4,7 +4,7 @@
 //! The resolver is created for each lookup from the system's configuration, so that changes to
 //! `/etc/resolv.conf` or `/etc/hosts` apply at once. Nothing is cached.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::pending;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -31,6 +31,8 @@ const RETRY_FIRST: Duration = Duration::from_secs(5);
 const RETRY_LAST: Duration = Duration::from_secs(60);
 /// Timeout for a lookup with all retries and all targets of an SRV record.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// SRV targets without an answer by then have failed; the others still count.
+const TARGETS_PATIENCE: Duration = Duration::from_secs(29);
 /// Maximum number of addresses; more are a mistake or an attack.
 const MOST_ANSWERS: usize = 512;
 /// Maximum number of SRV targets that are looked up at the same time.
@@ -73,10 +75,11 @@ impl Names {
         }
     }
 
-    /// Starts looking a name up, now and repeatedly. Needs a `LocalRuntime`.
-    pub(crate) fn start(&mut self, lookup: Lookup) {
+    /// Starts looking a name up, now and repeatedly. Needs a `LocalRuntime`. `known`: what an earlier process found.
+    pub(crate) fn start(&mut self, lookup: Lookup, known: &[Answer]) {
+        let known = known.iter().map(|answer| (*answer, None)).collect();
         let (source, again) = (Rc::clone(&self.source), self.again.subscribe());
-        let task = follow(lookup.clone(), source, self.sender.clone(), again);
+        let task = follow(lookup.clone(), known, source, self.sender.clone(), again);
         let handle = tokio::task::spawn_local(task).abort_handle();
         if let Some(before) = self.running.insert(lookup, handle) {
             before.abort();
@@ -102,8 +105,21 @@ impl Drop for Names {
     }
 }
 
+/// Servers, each with its SRV target if that is known.
+type Servers = BTreeSet<(Answer, Option<Name>)>;
+
+/// The result of a lookup.
+struct Found {
+    servers: Servers,
+    /// The earliest expiry of a record.
+    until: Instant,
+    /// An SRV target that could not be looked up, and why.
+    failure: Option<(Name, LookupError)>,
+}
+
 async fn follow(
     lookup: Lookup,
+    mut known: Servers,
     source: Source,
     answers: UnboundedSender<Input>,
     mut again: watch::Receiver<()>,
@@ -111,12 +127,22 @@ async fn follow(
     let mut failures = 0;
     loop {
         let hosts = Hosts::from_system().unwrap_or_default();
-        let asked = tokio::time::timeout(PATIENCE, ask(&lookup, hosts, &source)).await;
+        let asked = tokio::time::timeout(PATIENCE, ask(&lookup, &known, hosts, &source)).await;
         let lookup = lookup.clone();
         let (answer, pause) = match asked.unwrap_or(Err(LookupError::TooSlow)) {
-            Ok((answers, until)) => {
-                failures = 0;
-                let live = until.saturating_duration_since(Instant::now());
+            Ok(Found { servers, until, failure }) => {
+                let mut live = until.saturating_duration_since(Instant::now());
+                if let Some((target, why)) = failure {
+                    if failures == 0 || known != servers {
+                        log::warn!("No address for {target} of {}: {why}", lookup.name);
+                    }
+                    failures += 1;
+                    live = live.min(retry_after(failures));
+                } else {
+                    failures = 0;
+                }
+                known = servers;
+                let answers = known.iter().map(|(answer, _)| *answer).collect();
                 (Input::Resolved { lookup, answers }, live.clamp(SOONEST, LATEST))
             }
             Err(trouble) => {
@@ -171,38 +197,41 @@ impl From<NetError> for LookupError {
 
 async fn ask(
     lookup: &Lookup,
+    known: &Servers,
     hosts: Hosts,
     source: &Source,
-) -> Result<(Vec<Answer>, Instant), LookupError> {
+) -> Result<Found, LookupError> {
+    let deadline = Instant::now() + TARGETS_PATIENCE;
     // The resolver would ask for the name with each search domain first, and needs a name server.
     let name = parse(&lookup.name)?;
     let listed = listed(&hosts, &name, lookup);
     if !listed.is_empty() {
-        return Ok((listed, Instant::now() + LATEST));
+        let servers = listed.into_iter().map(|answer| (answer, None)).collect();
+        return Ok(Found { servers, until: Instant::now() + LATEST, failure: None });
     }
     let resolver = source()?;
     let mut all = Collected::default();
+    let mut failure = None;
     if lookup.is_srv() {
         let services = services(&resolver, lookup, &mut all).await?;
-        for some in services.chunks(TARGETS_AT_ONCE) {
-            let mut targets = JoinSet::new();
-            for service in some {
-                targets.spawn_local(target(resolver.clone(), service.clone(), lookup.clone()));
-            }
-            for found in targets.join_all().await {
-                all.add(found?);
-            }
+        let mut failed = targets(&resolver, services, lookup, deadline, &mut all).await;
+        if all.answers.is_empty()
+            && let Some((_, error)) = failed.pop_first()
+        {
+            return Err(error);
         }
+        all.keep(known, &failed);
+        failure = failed.pop_first();
     } else {
         for ip in addresses(&resolver, &name, lookup, &mut all).await? {
-            all.answers.insert(Answer::address(ip));
+            all.answers.insert((Answer::address(ip), None));
         }
     }
     match (all.answers.len(), all.until) {
         (0, _) | (_, None) if all.no_name => Err(LookupError::NoName),
         (0, _) | (_, None) => Err(LookupError::None("address")),
         (many, _) if many > MOST_ANSWERS => Err(LookupError::TooMany(many)),
-        (_, Some(until)) => Ok((all.answers.into_iter().collect(), until)),
+        (_, Some(until)) => Ok(Found { servers: all.answers, until, failure }),
     }
 }
 
@@ -217,7 +246,7 @@ fn listed(hosts: &Hosts, name: &Name, lookup: &Lookup) -> Vec<Answer> {
 /// The results so far.
 #[derive(Default)]
 struct Collected {
-    answers: BTreeSet<Answer>,
+    answers: Servers,
     /// The earliest expiry of a record.
     until: Option<Instant>,
     /// A server answered that a name does not exist.
@@ -229,6 +258,16 @@ impl Collected {
         self.answers.extend(other.answers);
         self.until = self.until.into_iter().chain(other.until).min();
         self.no_name |= other.no_name;
+    }
+
+    /// Keeps the known servers that may be those of failed targets: a DNS error must not remove them.
+    fn keep(&mut self, known: &Servers, failed: &BTreeMap<Name, LookupError>) {
+        let found: BTreeSet<_> = self.answers.iter().map(|(it, _)| (it.ip, it.port)).collect();
+        let kept = known.iter().filter(|(answer, target)| match target {
+            Some(target) => failed.contains_key(target),
+            None => !failed.is_empty() && !found.contains(&(answer.ip, answer.port)),
+        });
+        self.answers.extend(kept.cloned());
     }
 
     fn note(&mut self, lookup: &lookup::Lookup) {
@@ -298,6 +337,34 @@ fn limited(mut services: Vec<SRV>) -> Vec<SRV> {
     services
 }
 
+/// Adds the servers of these records, and returns the targets that failed.
+async fn targets(
+    resolver: &TokioResolver,
+    services: Vec<SRV>,
+    lookup: &Lookup,
+    deadline: Instant,
+    all: &mut Collected,
+) -> BTreeMap<Name, LookupError> {
+    let mut waiting = services.into_iter();
+    let mut running = JoinSet::new();
+    let mut failed = BTreeMap::new();
+    loop {
+        for service in waiting.by_ref().take(TARGETS_AT_ONCE - running.len()) {
+            let name = service.target.clone();
+            let asked = target(resolver.clone(), service, lookup.clone());
+            let asked = tokio::time::timeout_at(deadline.into(), asked);
+            running.spawn_local(async move { (name, asked.await) });
+        }
+        let Some(Ok((name, result))) = running.join_next().await else { return failed };
+        match result.unwrap_or(Err(LookupError::TooSlow)) {
+            Ok(found) => all.add(found),
+            Err(error) => {
+                failed.insert(name, error);
+            }
+        }
+    }
+}
+
 /// The servers of one SRV record.
 async fn target(
     resolver: TokioResolver,
@@ -308,7 +375,8 @@ async fn target(
     // Weight 0 means "a very small chance" in RFC 2782, but no connections in IPVS.
     let weight = Some(service.weight.max(1));
     for ip in addresses(&resolver, &service.target, &lookup, &mut all).await? {
-        all.answers.insert(Answer { ip, port: Some(service.port), weight });
+        let answer = Answer { ip, port: Some(service.port), weight };
+        all.answers.insert((answer, Some(service.target.clone())));
     }
     Ok(all)
 }
@@ -363,7 +431,22 @@ mod tests {
         hosts.read_hosts_conf(&b"203.0.113.5 web1\n"[..]).unwrap();
         let source: Source = Rc::new(|| Err(std::io::Error::other("no name server").into()));
         let lookup = Lookup { name: "web1".to_owned(), ipv4: true, ipv6: true };
-        let (answers, _) = ask(&lookup, hosts, &source).await.unwrap();
-        assert_eq!(answers, [Answer::address([203, 0, 113, 5].into())]);
+        let found = ask(&lookup, &Servers::new(), hosts, &source).await.unwrap();
+        assert_eq!(
+            found.servers,
+            Servers::from([(Answer::address([203, 0, 113, 5].into()), None)])
+        );
+    }
+
+    #[test]
+    fn servers_of_an_earlier_process_stay_while_a_target_fails() {
+        let [one, two] = [1, 2].map(|n: u8| Answer::address([203, 0, 113, n].into()));
+        let known = Servers::from([(one, None), (two, None)]);
+        let found = (one, parse("a.example.").ok());
+        let mut all = Collected { answers: Servers::from([found.clone()]), ..Collected::default() };
+        all.keep(&known, &BTreeMap::new());
+        assert_eq!(all.answers.len(), 1);
+        all.keep(&known, &BTreeMap::from([(parse("b.example.").unwrap(), LookupError::TooSlow)]));
+        assert_eq!(all.answers, Servers::from([found, (two, None)]));
     }
 }

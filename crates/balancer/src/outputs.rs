@@ -26,7 +26,10 @@ impl Balancer {
                 Output::StopCheck(id) => self.checks.stop(id),
                 Output::SuspendCheck(id) => self.checks.checkers.suspend(id),
                 Output::ResumeCheck(id) => self.checks.checkers.resume(id),
-                Output::StartLookup(lookup) => self.names.start(lookup),
+                Output::StartLookup(lookup) => {
+                    let known = self.core.last_answer(&lookup);
+                    self.names.start(lookup, known);
+                }
                 Output::StopLookup(lookup) => self.names.stop(&lookup),
                 Output::Event(event) => self.tell(&event),
                 Output::Stopped => self.stopped = true,

@@ -29,6 +29,8 @@ struct Answers {
     records: HashMap<(String, RecordType), Vec<RData>>,
     /// It answers nothing but SERVFAIL.
     sick: bool,
+    /// It answers SERVFAIL for these names.
+    broken: Vec<&'static str>,
     /// Its answers hold for an hour, as those of `/etc/hosts` do, and not for a second.
     lasting: bool,
 }
@@ -55,11 +57,11 @@ impl Zone {
         reply.metadata.recursion_available = true;
         let Some(query) = question.queries.first() else { return reply };
         reply.add_query(query.clone());
-        if zone.sick {
+        let name = query.name().to_ascii().to_lowercase();
+        if zone.sick || zone.broken.contains(&name.as_str()) {
             reply.metadata.response_code = ResponseCode::ServFail;
             return reply;
         }
-        let name = query.name().to_ascii().to_lowercase();
         let known = zone.records.keys().any(|(known, _)| *known == name);
         if !known {
             reply.metadata.response_code = ResponseCode::NXDomain;
@@ -380,4 +382,27 @@ fn a_name_without_an_answer_has_no_servers_and_says_so() {
     });
     assert_eq!(stage.table(VIP), Some(Vec::new()));
     assert_eq!(stage.status().virtual_servers[0].real_servers[0].name, "web.example.com:80");
+}
+
+#[test]
+fn an_srv_target_that_fails_keeps_its_server_and_holds_up_no_other() {
+    let zone = Zone::default();
+    let host = |n: u8| format!("h{n}.example.com.");
+    let offer = |hosts: [u8; 3]| {
+        let record = |n| RData::SRV(SRV::new(1, 1, 80, Name::from_ascii(host(n)).unwrap()));
+        zone.set("_web._tcp.example.com.", RecordType::SRV, hosts.map(record).to_vec());
+    };
+    let server = |n: u8| (at(&format!("203.0.113.{n}:80")), 1);
+    for n in 1..=4 {
+        zone.addresses(&host(n), &[&format!("203.0.113.{n}")]);
+    }
+    offer([1, 2, 3]);
+    zone.0.lock().unwrap().broken.push("h1.example.com.");
+    let stage = scene(&zone, "4", "real_server _web._tcp.example.com {\n }");
+    stage.await_table(VIP, &[2, 3].map(server));
+    zone.0.lock().unwrap().broken.push("h2.example.com.");
+    offer([1, 2, 4]);
+    stage.await_table(VIP, &[2, 4].map(server));
+    zone.0.lock().unwrap().broken.clear();
+    stage.await_table(VIP, &[1, 2, 4].map(server));
 }

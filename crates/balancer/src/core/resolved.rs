@@ -48,6 +48,11 @@ impl Core {
         self.lookups.values().any(|known| !known.tried)
     }
 
+    /// The last good answer for a name.
+    pub(crate) fn last_answer(&self, lookup: &Lookup) -> &[Answer] {
+        self.lookups.get(lookup).map(|known| known.answers.as_slice()).unwrap_or_default()
+    }
+
     /// Starts the lookups of a virtual server.
     pub(super) fn start_lookups(&mut self, v: usize) {
         let plan = self.virtual_servers[v].plan.clone();
