@@ -44,6 +44,7 @@ impl Role {
             return;
         }
         let all: Vec<_> = self.plan.interfaces.iter().map(|(name, _)| name.clone()).collect();
+        self.adverts.sockets.check_groups();
         self.links_changed(&all);
         self.check_path_filters_soon();
     }

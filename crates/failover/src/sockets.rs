@@ -226,6 +226,15 @@ impl Sockets {
         }
     }
 
+    /// The same for all that the kernel does not list, after events were lost. Other sockets stay: adverts may wait in them.
+    pub(crate) fn check_groups(&mut self) {
+        let joined = sys::memberships::all();
+        for open in self.open.values_mut() {
+            let Some(index) = open.ifindex else { continue };
+            open.is_deaf |= open.wanted.groups.iter().any(|it| !joined.contains(&(index, *it)));
+        }
+    }
+
     fn add(
         &mut self,
         place: &ReceiverKey,

@@ -42,6 +42,7 @@ pub mod init;
 pub mod limits;
 pub mod link_state;
 pub mod logging;
+pub mod memberships;
 pub mod memfd;
 pub mod memory;
 mod mmsg;

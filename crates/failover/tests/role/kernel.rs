@@ -1,6 +1,9 @@
 //! What others and the kernel itself do to addresses, routes and rules: what is wanted comes back, what
 //! stood there before stays.
 
+#[path = "overrun.rs"]
+pub(crate) mod overrun;
+
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -1,0 +1,39 @@
+//! What lost netlink events hide.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::Pid;
+
+use crate::{Node, PATIENCE, instance, ip};
+
+/// An interface comes back with its index, but without its groups. Who hears nobody becomes a second MASTER.
+pub(crate) fn no_deaf_socket() {
+    let groups = ["224.0.0.18", "ff02::12"].map(|it| (50, it.parse::<IpAddr>().unwrap()));
+    let await_groups = || {
+        let deadline = Instant::now() + PATIENCE;
+        while !groups.iter().all(|it| sys::memberships::all().contains(it)) {
+            assert!(Instant::now() < deadline, "the groups are not joined");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    };
+    let make_anew = || {
+        ip("link del near");
+        ip("link add near index 50 up type veth peer name far");
+    };
+    make_anew();
+    let node =
+        Node::start(&(instance("A", 51, "198.51.100.100") + &instance("B", 52, "2001:db8::7")));
+    await_groups();
+    let role = Pid::from_raw(node.role.id().try_into().unwrap());
+    kill(role, Signal::SIGSTOP).unwrap();
+    waitpid(role, Some(WaitPidFlag::WUNTRACED)).unwrap();
+    for level in ["1", "0"].repeat(30_000) {
+        sys::sysctl::write("net/ipv4/conf/far/rp_filter", level).unwrap();
+    }
+    make_anew();
+    kill(role, Signal::SIGCONT).unwrap();
+    await_groups();
+}
