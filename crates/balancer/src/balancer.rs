@@ -314,7 +314,7 @@ impl Balancer {
             self.core.handle_timeout(now);
         }
         if self.ipvs.retry.take_due(now.mono) {
-            self.open_ipvs(false);
+            self.open_ipvs(self.ipvs.loads_again());
         }
         if self.addresses_retry.take_due(now.mono) {
             self.watch_addresses();
@@ -371,6 +371,11 @@ impl Retry {
     /// The last attempt succeeded.
     pub(crate) fn reset(&mut self) {
         (self.at, self.pause) = (None, self.first);
+    }
+
+    /// Whether the pause has reached its maximum.
+    pub(crate) fn is_slowest(&self) -> bool {
+        self.pause == self.longest
     }
 
     /// When the next attempt is due.

@@ -16,7 +16,7 @@ use crate::balancer::{Balancer, Retry, now, stamp};
 
 /// How often IPVS is tried while the kernel has none.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(30);
-/// Initial backoff before IPVS is reopened after an error.
+/// Initial backoff before IPVS is tried again after an error.
 const FIRST_REOPEN: Duration = Duration::from_secs(1);
 
 /// An IPVS handle that can be opened on another thread.
@@ -66,7 +66,7 @@ pub(crate) struct IpvsAccess {
     results: UnboundedReceiver<Opened>,
     /// A thread is opening IPVS.
     opening: bool,
-    /// The attempt is the first one or was requested: a failure is logged.
+    /// The attempt is one of the first or was requested: a failure is logged.
     requested: bool,
     /// IPVS has been open since this process started.
     pub(crate) was_open: bool,
@@ -93,8 +93,13 @@ impl IpvsAccess {
             problem: None,
             since: stamp(),
             waiting: Vec::new(),
-            retry: Retry::new(REOPEN_INTERVAL, REOPEN_INTERVAL),
+            retry: Retry::new(FIRST_REOPEN, REOPEN_INTERVAL),
         }
+    }
+
+    /// Whether an automatic attempt loads the module. The first few do: nobody else may, and a busy machine recovers.
+    pub(crate) fn loads_again(&self) -> bool {
+        !self.was_open && !self.retry.is_slowest()
     }
 
     /// Waits for the end of an attempt.
@@ -185,13 +190,9 @@ impl Balancer {
     /// Brings a newly opened table to the desired state.
     fn use_ipvs(&mut self) {
         let first = !std::mem::replace(&mut self.ipvs.was_open, true);
-        if first {
-            // From now on a failure is probably short.
-            self.ipvs.retry = Retry::new(FIRST_REOPEN, REOPEN_INTERVAL);
-            if !self.store.resumed && self.global.lvs.flush && self.may_flush() {
-                let outcome = self.kernel.flush();
-                self.tell_outcome(outcome);
-            }
+        if first && !self.store.resumed && self.global.lvs.flush && self.may_flush() {
+            let outcome = self.kernel.flush();
+            self.tell_outcome(outcome);
         }
         self.set_timeouts();
         let outcome = self.kernel.bring_all(self.core.desired());

@@ -291,3 +291,10 @@ fn orders_outlive_a_reload_and_a_conflict_is_told() {
     stage.await_table(VIP, &[(server, 4)]);
     assert!(matches!(stage.server(order, "all", "all"), Reply::Done(_)));
 }
+
+#[test]
+fn a_module_that_failed_to_load_is_soon_tried_again() {
+    let mut scene = Scene::new(&web("198.51.100.1", "", ""));
+    scene.loads_needed = 2;
+    scene.start().await_table(VIP, &[(at("203.0.113.2:80"), 10)]);
+}

@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -62,6 +62,8 @@ pub(crate) struct Scene {
     pub(crate) kernel: Shared,
     /// Whether the kernel has IPVS.
     pub(crate) ipvs: Arc<AtomicBool>,
+    /// Attempts that it takes to load its module.
+    pub(crate) loads_needed: u32,
     pub(crate) keep_services: bool,
     pub(crate) restarts: u32,
     /// It only cleans up after another process.
@@ -76,6 +78,7 @@ impl Scene {
             text: text.to_owned(),
             kernel: Shared::default(),
             ipvs: Arc::new(AtomicBool::new(true)),
+            loads_needed: 0,
             keep_services: false,
             restarts: 0,
             release: false,
@@ -125,7 +128,12 @@ impl Scene {
         };
         let configuration = passed(&self.text);
         let (kernel, there) = (self.kernel.clone(), Arc::clone(&self.ipvs));
-        let opener: Opener = Arc::new(move |_| match there.load(Ordering::SeqCst) {
+        let (needed, loads) = (self.loads_needed, AtomicU32::new(0));
+        let is_loaded = move |load: bool| {
+            loads.fetch_add(u32::from(load), Ordering::SeqCst);
+            there.load(Ordering::SeqCst) && loads.load(Ordering::SeqCst) >= needed
+        };
+        let opener: Opener = Arc::new(move |load| match is_loaded(load) {
             true => Ok(Box::new(kernel.clone()) as BoxedIpvs),
             false => Err(Unavailable {
                 problem: "the kernel has no IPVS".to_owned(),
