@@ -80,7 +80,7 @@ enum Message {
     Finish,
 }
 
-/// The handle to the thread. Its methods do not wait, except [`Webhooks::end`]. Dropping it ends the
+/// The handle to the thread. Its methods do not wait, except at its start and end. Dropping it ends the
 /// thread at once.
 pub struct Webhooks {
     messages: UnboundedSender<Message>,
@@ -93,10 +93,11 @@ impl Webhooks {
     /// an earlier process did not deliver them.
     ///
     /// # Errors
-    /// The thread cannot be created.
+    /// Out of threads or descriptors.
     pub fn start(config: WebhookConfig, state: PathBuf, last: u64) -> io::Result<(Self, u64)> {
         let (messages, inbox) = unbounded_channel();
         let (end, ended) = sync_channel(0);
+        let (begin, begun) = sync_channel::<io::Result<()>>(1);
         let mut progress = Progress::open(state);
         progress.begin(&config.settings.urls, last);
         let delivered = progress.least().unwrap_or(last);
@@ -105,14 +106,16 @@ impl Webhooks {
             builder.enable_all().max_blocking_threads(2).thread_name("webhook-names");
             match builder.build_local(LocalOptions::default()) {
                 Ok(runtime) => {
+                    drop(begin.send(Ok(())));
                     runtime.block_on(dispatch(config, progress, last, inbox));
                     // Do not wait for a hanging DNS lookup.
                     runtime.shutdown_background();
                 }
-                Err(error) => log::error!("webhooks cannot be called: {error}"),
+                Err(error) => drop(begin.send(Err(error))),
             }
             drop(end);
         })?;
+        begun.recv().map_err(io::Error::other)??;
         Ok((Self { messages, ended }, delivered))
     }
 

@@ -5,9 +5,12 @@ mod support;
 use std::fs;
 use std::process::Command;
 
+use keepalived_conf::model::webhook::Webhooks as Settings;
 use keepalived_conf::model::{TrackFile, TrackProcess};
+use standfast_notify::Pace;
 use standfast_notify::event::{NotifyKind, Report, TrackKind, TrackerState};
 use standfast_notify::settings::{ScriptCommand, WorkerConfig};
+use standfast_notify::webhook::{WebhookConfig, Webhooks};
 use support::{Harness, entered, instance, script};
 
 #[test]
@@ -29,6 +32,9 @@ fn trackers_outlast_a_want_of_descriptors() {
     harness.worker.notify(entered(&instance("a"), NotifyKind::Master, scripts));
     let report = harness.report();
     assert!(matches!(report, Report::ScriptDropped { .. }), "{report:?}");
+    // Who starts webhooks must learn of it, to try again.
+    let webhooks = WebhookConfig { settings: Settings::default(), pace: Pace::default() };
+    assert!(Webhooks::start(webhooks, file.path().join("progress"), 0).is_err());
 
     sys::limits::raise_descriptors(u64::MAX).unwrap();
     assert_eq!(harness.tracker().id.kind, TrackKind::File);

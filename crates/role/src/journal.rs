@@ -44,7 +44,7 @@ const BATCH: usize = 256 << 10;
 const STACK: usize = 256 << 10;
 /// Maximum time for the last lines at the end.
 const LAST_LINES: Duration = Duration::from_secs(1);
-/// How soon webhooks that the daemon has dropped get no more retries of a proxy's.
+/// How soon webhooks that the daemon has dropped get no more retries of a proxy's, and those that did not start are tried again.
 const FOLLOW: Duration = Duration::from_secs(5);
 
 /// The routers that an event is about.
@@ -308,6 +308,8 @@ struct Writer {
     /// The text has the whole state of the virtual routers.
     has_state: bool,
     webhooks: Option<Webhooks>,
+    /// The settings of webhooks that could not be started.
+    unstarted: Option<WebhookConfig>,
     published: Option<Published>,
     lost: Arc<AtomicU64>,
     is_new_file: Arc<AtomicBool>,
@@ -324,6 +326,7 @@ impl Writer {
             text: Vec::new(),
             has_state: false,
             webhooks: None,
+            unstarted: None,
             published: None,
             lost,
             is_new_file,
@@ -366,7 +369,8 @@ impl Writer {
 
     fn run(mut self, items: &Receiver<Item>) {
         loop {
-            let look = (self.published.is_some() && self.webhooks.is_some()).then_some(FOLLOW);
+            let follows = self.published.is_some() && self.webhooks.is_some();
+            let look = (follows || self.unstarted.is_some()).then_some(FOLLOW);
             let first = match self.keeper.retry_in(Instant::now()).or(look) {
                 None => items.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(pause) => items.recv_timeout(pause),
@@ -376,6 +380,9 @@ impl Writer {
             {
                 let config = published.config();
                 self.set_webhooks(config);
+            }
+            if let Some(config) = self.unstarted.clone() {
+                self.start_webhooks(config);
             }
             match first {
                 Ok(item) => self.take(item),
@@ -456,7 +463,7 @@ impl Writer {
             (Ok(Some(config)), Some(webhooks)) => webhooks.reload(config),
             (Ok(Some(config)), None) => self.start_webhooks(config),
             (Ok(None), _) => {
-                self.webhooks = None;
+                (self.webhooks, self.unstarted) = (None, None);
                 // A URL that comes back is a new one. Mostly there is no such file.
                 let _ = std::fs::remove_file(self.progress());
             }
@@ -470,14 +477,18 @@ impl Writer {
         self.flush();
         // Where this fails, so does the writing of the journal, which says why.
         let _ = file::make_directory(&self.origin.path);
-        match Webhooks::start(config, self.progress(), self.number) {
+        match Webhooks::start(config.clone(), self.progress(), self.number) {
             Ok((webhooks, delivered)) => {
                 let unsent = file::events_after(&self.origin.path, delivered);
                 let posts = unsent.iter().filter_map(|entry| self.post(entry));
                 posts.for_each(|post| webhooks.post(post));
-                self.webhooks = Some(webhooks);
+                (self.webhooks, self.unstarted) = (Some(webhooks), None);
             }
-            Err(error) => log::error!("webhooks cannot be called: {error}"),
+            Err(error) => {
+                if self.unstarted.replace(config).is_none() {
+                    log::error!("webhooks cannot be called yet: {error}");
+                }
+            }
         }
     }
 
