@@ -43,7 +43,7 @@ use std::time::Duration;
 
 use notify::Worker;
 use notify::event::Report;
-use notify::mail::Mailer;
+use notify::mail::{MailConfig, Mailer};
 use status::control::{Address, Launch, Reason};
 use status::{Record, Records, Timestamp};
 use sys::channel::Channel;
@@ -89,10 +89,14 @@ pub struct Frame {
     /// Reports of the worker for [`Self::failover_reports`].
     failover_reports: Vec<Report>,
     mailer: Option<Mailer>,
+    /// The settings of a mailer that could not be started: the next alert tries again.
+    unstarted_mail: Option<MailConfig>,
     journal: Option<Journal>,
     /// Why the next stop or reload comes.
     reason: Reason,
     clients: Option<Clients>,
+    /// The thread for clients could not be started: the next client tries again.
+    lacks_clients: bool,
     started_at: Timestamp,
     config_time: Timestamp,
     /// When the supervisor will kill this process during a stop, since boot.
@@ -125,9 +129,11 @@ impl Frame {
             worker: None,
             failover_reports: Vec::new(),
             mailer: None,
+            unstarted_mail: None,
             journal: None,
             reason: Reason::default(),
             clients: None,
+            lacks_clients: false,
             started_at: now,
             config_time: now,
             killed_at: None,

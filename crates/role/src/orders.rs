@@ -114,6 +114,9 @@ impl Frame {
                 Ok(ToRole::Dump { what }) => return Some(Order::Dump(what)),
                 Ok(ToRole::Session { name, up }) => return Some(Order::Session { name, up }),
                 Ok(ToRole::Client) => {
+                    if self.lacks_clients {
+                        self.listen();
+                    }
                     let stream = descriptors.into_iter().next().map(UnixStream::from);
                     if let (Some(clients), Some(stream)) = (&self.clients, stream) {
                         clients.add(stream);

@@ -106,6 +106,7 @@ impl Frame {
             Ok(clients) => self.clients = Some(clients),
             Err(error) => log::warn!("status and orders are not available: {error}"),
         }
+        self.lacks_clients = self.clients.is_none();
     }
 
     /// The next request of a client: a common one, or one of the role's own.

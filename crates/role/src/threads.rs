@@ -77,11 +77,16 @@ impl Frame {
     /// Applies the mail settings. The thread is started once it is `wanted`; without settings
     /// queued mail is dropped.
     pub fn set_up_mail(&mut self, config: Option<MailConfig>, wanted: bool) {
+        self.unstarted_mail = None;
         match (config, &self.mailer) {
             (Some(config), Some(mailer)) => mailer.reload(config),
-            (Some(config), None) if wanted => match Mailer::start(config, ring(&self.bell)) {
+            (Some(config), None) if wanted => match Mailer::start(config.clone(), ring(&self.bell))
+            {
                 Ok(mailer) => self.mailer = Some(mailer),
-                Err(error) => log::error!("no alerts can be mailed: {error}"),
+                Err(error) => {
+                    log::error!("no alerts can be mailed: {error}");
+                    self.unstarted_mail = Some(config);
+                }
             },
             (Some(_), None) => {}
             (None, _) => self.mailer = None,
@@ -89,7 +94,10 @@ impl Frame {
     }
 
     /// Sends an alert, if mail is configured.
-    pub fn mail(&self, mail: Mail) {
+    pub fn mail(&mut self, mail: Mail) {
+        if let Some(config) = self.unstarted_mail.take() {
+            self.set_up_mail(Some(config), true);
+        }
         if let Some(mailer) = &self.mailer {
             mailer.send(mail);
         }

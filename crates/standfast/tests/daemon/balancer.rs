@@ -19,6 +19,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_balancer_that_dies_touches_nothing_else", killed),
     ("a_balancer_that_dies_again_and_again_is_tried_again", often),
     ("a_balancer_that_lacks_a_descriptor_is_soon_tried_again", short),
+    ("the_thread_for_clients_is_tried_again", few_threads),
     ("a_failover_role_that_dies_leaves_the_balancer_alone", other_killed),
     ("without_respawn_the_other_role_goes_on", no_respawn),
     ("a_balancer_that_hangs_is_killed_and_cleaned_up_behind", hanging),
@@ -393,6 +394,13 @@ fn short(stage: &mut Stage) {
     restart_without(stage, "signalfd4", "the balancer role cannot work here");
     stage.wait_line("the balancer role is started again in 1 s");
     wait_answer(stage, Some(balancer));
+}
+
+fn few_threads(stage: &mut Stage) {
+    let (_, before) = start_both(stage);
+    // The first two are for the journal and for scripts.
+    restart_without(stage, "clone3:when=3+", "status and orders are not available");
+    wait_answer(stage, Some(before));
 }
 
 fn bad_reload(stage: &mut Stage) {
