@@ -58,10 +58,10 @@ impl Waits {
                 let secured = args.get(2).is_some_and(Datum::is_true);
                 let address = args.first().and_then(Datum::text).unwrap_or_default();
                 let address = String::from_utf8_lossy(&address).into_owned();
-                // What is no port leads nowhere.
+                // 0 means that the address is complete. What is no port leads nowhere.
                 let port = args
                     .get(1)
-                    .filter(|it| **it != Datum::Nil)
+                    .filter(|it| **it != Datum::Nil && it.int() != Some(0))
                     .map(|it| it.int().and_then(|port| u16::try_from(port).ok()).unwrap_or(0));
                 let name = address.split(':').next();
                 let name = name.filter(|name| name.parse::<IpAddr>().is_err());
