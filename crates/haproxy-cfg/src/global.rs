@@ -118,6 +118,10 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         });
         Ok(())
     }),
+    key("nogetaddrinfo", "", ANY, |context, _, _| {
+        context.overlay.ipv4_first.set(true);
+        Ok(())
+    }),
     field("noreuseport", ON, |it| &mut it.own_ports),
     key("dns-accept-family", "ipv4|ipv6|auto[,…]", ANY, |_, it, args| {
         let word = args.need("'ipv4', 'ipv6' or 'auto'")?;

@@ -125,6 +125,8 @@ pub struct Options {
     pub trusts_servers: bool,
     /// `-dR`: as `noreuseport`.
     pub own_ports: bool,
+    /// `-dG`: as `nogetaddrinfo`.
+    pub ipv4_first: bool,
     /// `-4`: as `dns-accept-family ipv4` behind the last line.
     pub only_ipv4: bool,
     /// For a line that is added to a configuration: the version of that. `None`: the text says it.

@@ -1,7 +1,7 @@
 //! The environment as the configuration changes it: `setenv` and its siblings set variables for the lines below
 //! them, and `default-path` says where relative paths begin.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -38,6 +38,8 @@ pub(crate) struct Overlay<'a> {
     variables: RefCell<Variables>,
     /// The command line has named this node: `localpeer` does not count.
     pub(crate) has_local_peer: bool,
+    /// `nogetaddrinfo`: HAProxy calls `gethostbyname` then, which knows IPv4 alone.
+    pub(crate) ipv4_first: Cell<bool>,
     origin: RefCell<Origin>,
     /// The folder of the file that is read.
     folder: RefCell<PathBuf>,
@@ -52,6 +54,7 @@ impl<'a> Overlay<'a> {
             outer,
             variables: RefCell::new(variables),
             has_local_peer: false,
+            ipv4_first: Cell::new(false),
             origin: RefCell::default(),
             folder: RefCell::default(),
         }
@@ -195,7 +198,11 @@ impl Environment for Overlay<'_> {
     }
 
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        self.outer.addresses(host)
+        let mut found = self.outer.addresses(host);
+        if self.ipv4_first.get() {
+            found.sort_by_key(IpAddr::is_ipv6);
+        }
+        found
     }
 
     fn host_name(&self) -> String {

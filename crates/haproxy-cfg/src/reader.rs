@@ -168,6 +168,7 @@ impl<'a> Reader<'a> {
             is_masked: false,
         };
         reader.environment.has_local_peer = options.local_peer.is_some();
+        reader.environment.ipv4_first.set(options.ipv4_first);
         for socket in &options.master_api {
             let address = socket.split(',').next().unwrap_or_default();
             reader.environment.list_socket("HAPROXY_MASTER_CLI", address);

@@ -32,7 +32,6 @@ pub(super) const MOOT: &[&str] = &[
     "expose-experimental-directives",
     "expose-deprecated-directives",
     "busy-polling",
-    "nogetaddrinfo",
     "numa-cpu-mapping",
     "ssl-mode-async",
     "max-threads-per-group",

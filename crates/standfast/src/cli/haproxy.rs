@@ -73,6 +73,8 @@ pub(crate) struct Options {
     pub(crate) trusts_servers: bool,
     /// `-dR`: as `noreuseport`.
     pub(crate) own_ports: bool,
+    /// `-dG`: as `nogetaddrinfo`.
+    pub(crate) ipv4_first: bool,
     /// `-4`: as `dns-accept-family ipv4`.
     pub(crate) only_ipv4: bool,
 }
@@ -107,6 +109,7 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
             "dW" => options.zero_warning = true,
             "dV" => options.trusts_servers = true,
             "dR" => options.own_ports = true,
+            "dG" => options.ipv4_first = true,
             "4" => options.only_ipv4 = true,
             "sf" | "st" => {
                 let pids = if word == "sf" { &mut options.finish } else { &mut options.terminate };
@@ -121,7 +124,7 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
             _ if word.starts_with("dK") => return Ok(Action::Keywords),
             // Traces are HAProxy's own. The next word may say which.
             "dt" => _ = args.next_if(|next| !next.starts_with('-')),
-            // Switches for HAProxy's implementation: memory, pollers, splicing, resolver, traces.
+            // Switches for HAProxy's implementation: memory, pollers, splicing, traces.
             _ if has_no_effect(word) => {}
             // With a letter that HAProxy does not know, as in `-ds`, it is `-d`.
             _ if word.starts_with('d') => (options.foreground, options.debug) = (true, true),
@@ -161,7 +164,7 @@ fn number<T: std::str::FromStr>(word: &str) -> Result<T, Usage> {
 /// `-dM…`, `-de` and similar.
 fn has_no_effect(word: &str) -> bool {
     let letter = word.strip_prefix('d').and_then(|rest| rest.chars().next());
-    letter.is_some_and(|letter| "MepkSGDLFIZctCA".contains(letter))
+    letter.is_some_and(|letter| "MepkSDLFIZctCA".contains(letter))
 }
 
 #[cfg(test)]

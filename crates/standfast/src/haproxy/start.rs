@@ -157,6 +157,7 @@ pub(super) fn load(options: &Options, world: &dyn Environment, size: usize) -> h
         proxy_maxconn: options.proxy_maxconn,
         trusts_servers: options.trusts_servers,
         own_ports: options.own_ports,
+        ipv4_first: options.ipv4_first,
         only_ipv4: options.only_ipv4,
         written_for: None,
         checks_name_ports: false,

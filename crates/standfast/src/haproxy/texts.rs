@@ -20,7 +20,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
         -m limits it to what fits into so many megabytes
         -N limits the clients of proxies without 'maxconn'
         -4 asks name servers for IPv4 only
-        -dR is 'noreuseport' ; -dV is 'ssl-server-verify none'
+        -dR is 'noreuseport' ; -dG is 'nogetaddrinfo' ; -dV is 'ssl-server-verify none'
         -L names this node among its peers, in place of the host's name
         -p writes the pid of the process to this file
         -dr starts although a server's name has no address
@@ -30,7 +30,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
         -S <bind>[,<bind options>...] is where the master takes orders
         --keepalived-conf <file> virtual IPs that can be bound before they are here
                                  (default: /etc/keepalived/keepalived.conf)
-        -de -dp -dS -dG -dL -dM -dD are accepted and change nothing.
+        -de -dp -dS -dL -dM -dD are accepted and change nothing.
 
 ";
 
