@@ -13,13 +13,13 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::xfer::FirstAnswer as _;
 use hickory_resolver::net::{DnsError, DnsHandle as _, NetError, RetryDnsHandle};
 use hickory_resolver::proto::op::{
-    DnsRequest, DnsRequestOptions, Edns, Message, MessageType, Query, ResponseCode,
+    DnsRequest, DnsRequestOptions, DnsResponse, Edns, Message, MessageType, Query, ResponseCode,
 };
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
 use tokio::net::UdpSocket;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Trouble;
 use super::secured::Secured;
@@ -61,11 +61,11 @@ impl Client {
         let source = line.source.map(|from| SocketAddr::new(from, 0));
         connection.bind_addr = source;
         let server = NameServerConfig::new(address.ip(), true, vec![connection]);
-        let mut options = ResolverOpts::default();
-        options.timeout = section.timeout;
-        let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
         // `resolve_retries` counts the first question too.
         let tries = section.retries.max(1);
+        let mut options = ResolverOpts::default();
+        options.timeout = section.timeout.saturating_mul(tries);
+        let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
         Ok(Self {
             by_tls: line.tls.as_ref().map(|tls| Secured::new(address, tls, source)).transpose()?,
             by_udp: (!line.by_tcp).then_some(address),
@@ -148,15 +148,23 @@ impl Client {
         let permit = timeout(self.patience, self.free.acquire()).await;
         let keeps = permit.is_ok() && self.by_udp.is_none();
         let mut kept = self.kept.iter().filter(|_| keeps).find_map(|it| it.try_lock().ok());
-        let mut own = None;
-        let connection = kept.as_deref_mut().unwrap_or(&mut own).get_or_insert_with(|| {
-            let (server, context) = (self.by_tcp.clone(), Arc::clone(&self.context));
-            let pool =
-                NameServerPool::from_config([server], context, TokioRuntimeProvider::default());
-            RetryDnsHandle::new(pool, self.tries as usize - 1)
-        });
-        let request = DnsRequest::new(question, DnsRequestOptions::default());
-        Ok(connection.send(request).first_answer().await?.into_message())
+        let connection = match kept.as_deref_mut() {
+            Some(kept) => kept.get_or_insert_with(|| self.connection()).clone(),
+            None => self.connection(),
+        };
+        let first = ask_over(connection, &question);
+        let second = || ask_over(self.connection(), &question);
+        let (answer, connection) = sooner(first, second, self.tries, self.patience).await.unzip();
+        if let Some(kept) = kept.as_deref_mut() {
+            *kept = connection;
+        }
+        answer.unwrap_or(Err(NetError::Timeout))
+    }
+
+    fn connection(&self) -> Connection {
+        let (server, context) = (self.by_tcp.clone(), Arc::clone(&self.context));
+        let pool = NameServerPool::from_config([server], context, TokioRuntimeProvider::default());
+        RetryDnsHandle::new(pool, self.tries as usize - 1)
     }
 
     /// Sends the question until it is answered; a late answer to an earlier try counts. `None`: the answer cannot be
@@ -182,6 +190,35 @@ impl Client {
             }
         }
         last
+    }
+}
+
+async fn ask_over(
+    connection: Connection,
+    question: &Message,
+) -> (Result<Message, NetError>, Connection) {
+    let request = DnsRequest::new(question.clone(), DnsRequestOptions::default());
+    let answer = connection.send(request).first_answer().await;
+    (answer.map(DnsResponse::into_message), connection)
+}
+
+/// Waits for an answer over a connection for the time of all tries: as by UDP, a late one counts. The connection may be
+/// dead, so after one try a `second` one is asked too. `None`: both were silent.
+pub(super) async fn sooner<F: Future>(
+    first: F,
+    second: impl FnOnce() -> F,
+    tries: u32,
+    patience: Duration,
+) -> Option<F::Output> {
+    let second = async move {
+        sleep(patience).await;
+        Box::pin(second()).await
+    };
+    tokio::select! {
+        biased;
+        answer = first => Some(answer),
+        () = sleep(patience.saturating_mul(tries)) => None,
+        answer = second, if tries > 1 => Some(answer),
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::client::KEPT;
+use super::client::{KEPT, sooner};
 use crate::state::lock;
 use crate::tls;
 
@@ -79,18 +79,33 @@ impl Secured {
     ) -> io::Result<Message> {
         // If slow names hold all connections, this one gets another that ends with the answer.
         let permit = timeout(patience, self.free.acquire()).await;
-        let mut kept = lock(&self.idle).pop_if(|_| permit.is_ok());
-        let mut failure = ErrorKind::TimedOut.into();
+        let kept = lock(&self.idle).pop_if(|_| permit.is_ok());
         // The name server may have closed the one that was kept.
-        for _ in 0..tries.saturating_add(kept.is_some().into()) {
+        let tries = tries.saturating_add(kept.is_some().into());
+        let first = Box::pin(self.ask_over(kept, question, tries));
+        let second = || Box::pin(self.ask_over(None, question, 1));
+        let (answer, connection) =
+            sooner(first, second, tries, patience).await.ok_or(ErrorKind::TimedOut)??;
+        lock(&self.idle).extend(permit.is_ok().then_some(connection));
+        Ok(answer)
+    }
+
+    /// A connection that fails is replaced. Returns the one that has answered.
+    async fn ask_over(
+        &self,
+        mut kept: Option<Connection>,
+        question: &Message,
+        tries: u32,
+    ) -> io::Result<(Message, Connection)> {
+        let mut failure = ErrorKind::TimedOut.into();
+        for _ in 0..tries {
             let asking = async {
                 let mut connection = match kept.take() {
                     Some(connection) => connection,
-                    None => timeout(patience, self.connect()).await??,
+                    None => self.connect().await?,
                 };
-                let answer = timeout(patience, exchange(&mut connection, question)).await??;
-                lock(&self.idle).extend(permit.is_ok().then_some(connection));
-                io::Result::Ok(answer)
+                let answer = exchange(&mut connection, question).await?;
+                io::Result::Ok((answer, connection))
             };
             match asking.await {
                 Ok(answer) => return Ok(answer),
