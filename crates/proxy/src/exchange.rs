@@ -9,7 +9,7 @@ use http::h1::{self, Framing};
 use crate::ask::Asked;
 use crate::compress::{self, BodyCompressor};
 use crate::connect_spec::Protocol;
-use crate::flow::{Exchange, Flow, Remainder};
+use crate::flow::{Exchange, Flow, Halt, Remainder};
 use crate::h2::websocket;
 use crate::headers;
 use crate::link::{self, Held};
@@ -309,8 +309,12 @@ impl Session {
         self.txn.record.active = self.since_request();
         self.txn.counted = (up.told(), down.told());
         self.conclude(up.data, counted + down.data);
-        if (hides_cut || unchunks) && !down.is_done() {
-            // After an orderly end it would take the part for the whole.
+        // `option nolinger`: the system shall not keep megabytes for a client that takes nothing.
+        let is_dropped = ended == Err(Halt::ClientTimeout)
+            && !is_http2
+            && self.txn.front.config.options.no_linger;
+        // After an orderly end a client would take the part for the whole.
+        if is_dropped || (hides_cut || unchunks) && !down.is_done() {
             self.client.stream.reset_on_drop();
             self.client.stream = Stream::nowhere();
             rest.unread = false;
