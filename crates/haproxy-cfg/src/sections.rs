@@ -255,10 +255,14 @@ fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config
             config.rings.push(made);
         }
         "log-forward" => {
-            let mut made =
+            let usual =
                 LogForward { name: name.to_owned(), connections: 10, ..LogForward::default() };
+            let mut made = small_sections::Forward { section: usual, log_global: false };
             small_sections::lines(small_sections::LOG_FORWARD, section, context, &mut made);
-            config.forwards.push(made);
+            if made.log_global {
+                made.section.targets.extend(context.global.logs.iter().cloned());
+            }
+            config.forwards.push(made.section);
         }
         "acme" => acme::section(section, context, config),
         "global" | "defaults" | "frontend" | "backend" | "listen" | "fcgi-app" | "crt-store"

@@ -277,10 +277,16 @@ fn plain_server(
     Ok(server)
 }
 
+/// `log-forward` while it is read.
+pub(crate) struct Forward {
+    pub(crate) section: LogForward,
+    pub(crate) log_global: bool,
+}
+
 /// `log-forward`
-pub(crate) static LOG_FORWARD: &[&[Keyword<LogForward>]] = &[&[
+pub(crate) static LOG_FORWARD: &[&[Keyword<Forward>]] = &[&[
     key("bind", "<address>[,…] [<option>…]", ANY, |context, it, args| {
-        it.binds.push(bind::line(context, args)?);
+        it.section.binds.push(bind::line(context, args)?);
         Ok(())
     }),
     key("dgram-bind", "<address>[,…] [<option>…]", ANY, |context, it, args| {
@@ -290,25 +296,21 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<LogForward>]] = &[&[
                 *endpoint = Endpoint::Datagram(*address);
             }
         }
-        it.binds.push(bind);
+        it.section.binds.push(bind);
         Ok(())
     }),
-    key("log", log::ARGUMENTS, ANY, |context, it, args| {
-        if args.flag("global") {
-            it.targets.extend(context.global.logs.iter().cloned());
-        } else {
-            it.targets.push(log::target(context, args)?);
-        }
-        Ok(())
-    }),
-    field("maxconn", AMOUNT, |it| &mut it.connections),
-    field("timeout client", TIMEOUT, |it| &mut it.timeout),
-    field("option assume-rfc6587-ntf", SWITCH, |it| &mut it.only_lines),
-    field("option dont-parse-log", SWITCH, |it| &mut it.unparsed),
+    key("log", log::ARGUMENTS, ANY, |context, it: &mut Forward, args| {
+        log::line(context, args, &mut it.section.targets, &mut it.log_global)
+    })
+    .negatable(),
+    field("maxconn", AMOUNT, |it| &mut it.section.connections),
+    field("timeout client", TIMEOUT, |it| &mut it.section.timeout),
+    field("option assume-rfc6587-ntf", SWITCH, |it| &mut it.section.only_lines),
+    field("option dont-parse-log", SWITCH, |it| &mut it.section.unparsed),
     key("option host", "replace|fill|keep|append", ANY, |_, it, args| {
         use SenderAsHost::{Append, Fill, Keep, Replace};
         let ways = [("replace", Replace), ("fill", Fill), ("keep", Keep), ("append", Append)];
-        put(&mut it.host, args.choice(&ways)?)
+        put(&mut it.section.host, args.choice(&ways)?)
     }),
     ignored(&["backlog"], ANY),
 ]];
