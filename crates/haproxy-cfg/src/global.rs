@@ -425,6 +425,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("tune.vars.txn-max-size", SIZE.or_none(), |it| &mut it.tune.variables.transaction),
     field("tune.vars.reqres-max-size", SIZE.or_none(), |it| &mut it.tune.variables.message),
     field("tune.vars.check-max-size", SIZE.or_none(), |it| &mut it.tune.variables.check),
+    field("tune.rcvbuf.frontend", SIZE.or_none(), |it| &mut it.tune.datagrams_receive),
     field("tune.rcvbuf.client", SIZE.or_none(), |it| &mut it.tune.client_receive),
     field("tune.sndbuf.client", SIZE.or_none(), |it| &mut it.tune.client_send),
     field("tune.rcvbuf.server", SIZE.or_none(), |it| &mut it.tune.server_receive),

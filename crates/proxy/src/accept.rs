@@ -186,7 +186,10 @@ impl ListenerContext {
         let tune = &self.world.config.global.tune;
         Wanted {
             probes: options.keep_alive_client.then_some(&options.probes_client),
-            receive: tune.client_receive,
+            receive: match self.bound.listening.endpoint {
+                Endpoint::Datagram(_) => tune.datagrams_receive.or(tune.client_receive),
+                _ => tune.client_receive,
+            },
             send: tune.client_send,
             defer: bind.defer_accept,
             fast_open: bind.fast_open,

@@ -161,7 +161,6 @@ pub(super) const IDLE: &[&str] = &[
     "tune.quic.reorder-ratio",
     "tune.quic.zero-copy-fwd-send",
     "tune.rcvbuf.backend",
-    "tune.rcvbuf.frontend",
     "tune.renice.runtime",
     "tune.renice.startup",
     "tune.ring.queues",

@@ -212,6 +212,8 @@ pub struct Tune {
     pub quic: Quic,
     /// `tune.vars.…-max-size`
     pub variables: sample::variables::Room,
+    /// `tune.rcvbuf.frontend`: for sockets of UDP, which all clients share.
+    pub datagrams_receive: Option<u32>,
     /// `tune.rcvbuf.client` and so on.
     pub client_receive: Option<u32>,
     /// See [`Self::client_receive`].
@@ -243,6 +245,7 @@ impl Default for Tune {
             h2_no_websockets: false,
             quic: Quic::default(),
             variables: sample::variables::Room::default(),
+            datagrams_receive: None,
             client_receive: None,
             client_send: None,
             server_receive: None,

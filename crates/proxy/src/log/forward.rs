@@ -64,6 +64,9 @@ async fn serve(
     let process = Arc::clone(&running.world().process);
     let (generation, mut bind) = (running.world().generation, Arc::new(bind));
     if matches!(listener.endpoint, Endpoint::Datagram(_)) {
+        if let Some(size) = running.world().config.global.tune.datagrams_receive {
+            let _ = socket2::SockRef::from(&*listener.socket).set_recv_buffer_size(size as usize);
+        }
         let begin = || UdpSocket::from_std(listener.socket.try_clone()?.into());
         let socket = persist(&listener.endpoint, begin).await;
         let mut room = vec![0; LONGEST];
