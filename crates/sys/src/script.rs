@@ -178,18 +178,13 @@ impl ScriptCommand {
         if let Some([Ok(out), Ok(error)]) = pipe.map(|it| [it.try_clone(), it.try_clone()]) {
             start = start.stdout(Stdio::Descriptor(out)).stderr(Stdio::Descriptor(error));
         }
-        let ends_with_us = on_parent_exit == OnParentExit::Terminate;
-        let is_our_user = self.run_as.as_ref().is_none_or(|it| it.uid == crate::users::own_ids().0);
-        let lifeline = if ends_with_us && is_our_user { Lifeline::new().ok() } else { None };
-        if ends_with_us && lifeline.is_none() {
-            start = start.die_with_parent(Signal::SIGTERM as i32);
-        }
-        let mut started = start.spawn_aside();
-        if let (Ok(child), Some(lifeline)) = (&mut started, lifeline)
-            && let Err(error) = lifeline.tie(child)
-        {
-            log::warn!("{} may outlive this process: {error}", self.program.display());
-        }
+        let started = match on_parent_exit {
+            OnParentExit::Continue => start.spawn_aside(),
+            OnParentExit::Terminate => match Lifeline::new() {
+                Ok(lifeline) => lifeline.spawn_aside(start),
+                Err(_) => start.die_with_parent(Signal::SIGTERM as i32).spawn_aside(),
+            },
+        };
         started.or_else(|error| match &self.link {
             Some(link) if error.source.kind() == io::ErrorKind::NotFound => {
                 if self.is_guarded && !guard::is_roots_alone(link) {

@@ -1,7 +1,9 @@
 //! `standfast upgrade`: the installed program takes the place of the running one. Here both are the same
 //! version; `make packages` does it with another one.
 
+use std::fs::Permissions;
 use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use crate::Test;
@@ -20,6 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("checks_may_clean_up_at_a_stop", locks_at_stop),
     ("checks_may_clean_up_at_an_upgrade", locks_at_upgrade),
     ("roots_reader_of_a_fifo_ends_with_its_role", reader),
+    ("another_users_reader_of_a_fifo_may_clean_up", lock_of_reader),
     ("the_delay_of_the_start_goes_on", delayed),
     ("the_delay_of_a_link_goes_on", delayed_link),
     ("a_fault_goes_on_whose_reason_has_changed", other_fault),
@@ -186,6 +189,26 @@ fn reader(stage: &mut Stage) {
     let reader = stage.wait_pid("/run/reader");
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     wait_gone(reader);
+}
+
+/// A second SIGTERM would break off its trap.
+fn lock_of_reader(stage: &mut Stage) {
+    const READER: &str = "#!/bin/bash
+mkdir /run/all/lock || exit
+trap 'sleep 0.3; echo $$ > /run/all/cleaned' EXIT
+echo $$ > /run/all/reader
+while read line; do :; done <> $1
+";
+    let folder = stage.lab.node(1).outside("/run/all");
+    std::fs::create_dir(&folder).expect("it is new");
+    std::fs::set_permissions(&folder, Permissions::from_mode(0o777)).expect("it is ours");
+    stage.write("/run/reader.sh", READER);
+    let fifo = "vrrp_notify_fifo /run/fifo nobody\n vrrp_notify_fifo_script /run/reader.sh nobody";
+    stage.start(&format!("global_defs {{\n {fifo}\n}}\n{CONFIG}"));
+    let reader = stage.wait_pid("/run/all/reader");
+    assert!(!stage.exists("/run/all/cleaned"));
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
+    assert_eq!(stage.wait_pid("/run/all/cleaned"), reader);
 }
 
 /// Until the switch forwards, a node that took part would be a second master.

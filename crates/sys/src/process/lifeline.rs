@@ -1,17 +1,18 @@
-//! SIGTERM for a child when this process ends.
+//! One SIGTERM for a child when this process ends.
 //!
-//! The kernel forgets `PR_SET_PDEATHSIG` when a program gains capabilities. Each script of root does so, because the
-//! roles have dropped theirs. But a pipe can send a signal too, when the first of its ends is closed. We hold both.
+//! `PR_SET_PDEATHSIG` does not do for scripts. It sends a signal for each of our threads, and the second one breaks off
+//! a shell's clean-up. And the kernel forgets it when a program gains capabilities, as each script of root does.
+//! But a pipe can send a signal too, when the first of its ends is closed. We hold both.
 
 use std::ffi::c_int;
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 use nix::fcntl::OFlag;
 use nix::unistd::pipe2;
 
-use super::Child;
-use crate::ffi::check;
+use super::spawn::errno;
+use super::{Child, Command, SpawnError};
 
 /// Chooses the signal of `O_ASYNC`.
 const F_SETSIG: c_int = 10;
@@ -28,23 +29,60 @@ impl Lifeline {
         Ok(Self([reading, writing]))
     }
 
-    /// The child gets SIGTERM when we end or drop it; a later process with its number does not. It must run as our
-    /// user, since `CAP_KILL` does not count for this signal.
+    /// Starts a child that gets SIGTERM when we end or drop it; a later process with its number does not.
+    /// The command must pass no descriptors above 2: they might take the numbers of the pipe.
     ///
     /// # Errors
-    /// Cannot fail for a child that is not reaped.
-    pub(crate) fn tie(self, child: &mut Child) -> io::Result<()> {
-        let settings = [
-            (libc::F_SETOWN, child.pid),
-            (F_SETSIG, libc::SIGTERM),
-            (libc::F_SETFL, libc::O_ASYNC),
-        ];
-        for end in &child.lifeline.insert(self).0 {
-            for (command, value) in settings {
-                // SAFETY: our own descriptor, and no pointers.
-                check(unsafe { libc::fcntl(end.as_raw_fd(), command, value) })?;
-            }
+    /// As [`Command::spawn_aside`].
+    pub(crate) fn spawn_aside(self, mut command: Command) -> Result<Child, SpawnError> {
+        debug_assert!(command.descriptors.is_empty());
+        command.lifeline = Some(self.0.each_ref().map(AsRawFd::as_raw_fd));
+        let mut child = command.spawn_aside()?;
+        child.lifeline = Some(self);
+        Ok(child)
+    }
+}
+
+/// Runs in the new process, once it has its user: the signal is sent with the rights of the one who asks for it.
+///
+/// # Safety
+/// Closes both descriptors.
+pub(super) unsafe fn tie(ends: [RawFd; 2], pid: c_int) -> Result<(), c_int> {
+    let settings =
+        [(libc::F_SETOWN, pid), (F_SETSIG, libc::SIGTERM), (libc::F_SETFL, libc::O_ASYNC)];
+    for end in ends {
+        for (command, value) in settings {
+            // SAFETY: no pointers.
+            errno(unsafe { libc::fcntl(end, command, value) })?;
         }
-        Ok(())
+    }
+    // `execve` may hang. The process would then keep itself alive, and with it all our sockets.
+    for end in ends {
+        // SAFETY: the caller gives them up.
+        unsafe { libc::close(end) };
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::os::unix::process::ExitStatusExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_child_that_waits_for_its_program_is_terminated_too() {
+        let program = tempfile::NamedTempFile::new().unwrap();
+        program.as_file().set_permissions(Permissions::from_mode(0o700)).unwrap();
+        // Others who open a file with a lease wait. Its holder gets a signal: one that is ignored.
+        for (command, value) in [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK)] {
+            // SAFETY: our own descriptor, and no pointers.
+            errno(unsafe { libc::fcntl(program.as_raw_fd(), command, value) }).unwrap();
+        }
+        let mut child = Lifeline::new().unwrap().spawn_aside(Command::new(program.path())).unwrap();
+        child.lifeline = None;
+        assert_eq!(child.wait().unwrap().signal(), Some(libc::SIGTERM));
     }
 }

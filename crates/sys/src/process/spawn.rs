@@ -13,7 +13,7 @@ use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd, RawFd};
 use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 
-use super::{Child, Command, Credentials, Group, SpawnError, Stdio, Step};
+use super::{Child, Command, Credentials, Group, SpawnError, Stdio, Step, lifeline};
 use crate::ffi::{check, zeroed};
 use crate::limits::{self, Remembered};
 use crate::signals::set_of;
@@ -89,6 +89,7 @@ struct Plan<'a> {
     gives_way: bool,
     group: Group,
     death_signal: Option<c_int>,
+    lifeline: Option<[RawFd; 2]>,
     /// The signals that stay blocked; `None`: all.
     mask: Option<libc::sigset_t>,
     parent: c_int,
@@ -135,6 +136,7 @@ fn try_spawn(command: &Command, birth: &Birth) -> Result<Option<Child>, SpawnErr
         gives_way: command.gives_way && limits::remembered().is_some_and(|it| it.is_spared),
         group: command.group,
         death_signal: command.death_signal,
+        lifeline: command.lifeline,
         mask: (!command.is_deaf).then(|| set_of(command.blocked.iter().map(|it| it.number()))),
         parent: std::process::id().cast_signed(),
         birth,
@@ -234,7 +236,8 @@ extern "C" fn child(plan: *mut c_void) -> c_int {
 fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
     // SAFETY: no pointers. The C library's function might return the number of our process.
     let own = unsafe { libc::syscall(libc::SYS_getpid) };
-    plan.birth.pid.store(c_int::try_from(own).unwrap_or(0), Ordering::Release);
+    let own = c_int::try_from(own).unwrap_or(0);
+    plan.birth.pid.store(own, Ordering::Release);
     macro_rules! try_step {
         ($step:expr, $call:expr) => {
             if let Err(errno) = $call {
@@ -258,6 +261,11 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
     if let Some(credentials) = plan.credentials {
         try_step!(Step::Groups, change_groups(credentials));
         try_step!(Step::User, change_user(credentials.uid));
+    }
+    if let Some(ends) = plan.lifeline {
+        // SAFETY: this process has copies of its own, and does not use them again.
+        let tied = unsafe { lifeline::tie(ends, own) };
+        try_step!(Step::Parent, tied);
     }
     if let Some(signal) = plan.death_signal {
         // After changing the user, which would reset it. SAFETY: no pointers.
@@ -372,7 +380,7 @@ fn change_user(uid: u32) -> Result<(), c_int> {
     call_errno(unsafe { libc::syscall(number::SETRESUID, uid, uid, uid) })
 }
 
-fn errno(result: c_int) -> Result<(), c_int> {
+pub(super) fn errno(result: c_int) -> Result<(), c_int> {
     if result < 0 { Err(last_errno()) } else { Ok(()) }
 }
 
