@@ -131,6 +131,11 @@ fn as_pcre2_matches() {
         ("a{1,}-*a+(?!b)", "", b"a a-a", Some(2)),
         (r"^(?:\w+\.?\w*)+$", "", b"a..", None),
         (r"^(?:\w+(?:\.\w+)?)+$", "", b"a.b.c", None),
+        (r"(?U)^\d+?\.??\d+?$", "", b"7", None),
+        // A comment within a quantifier.
+        ("a+(?#c)+ab?", "", b"aaa", None),
+        (r"a+\E\Q\E+ab?", "", b"aaa", None),
+        ("(?x)a+ #c\n +ab?", "", b"aaa", None),
         // What needs steps.
         ("(?<=a|bc)d", "", b"bcd", Some(2)),
         ("(?!a)[ab]", "", b"ab", Some(1)),

@@ -238,18 +238,37 @@ impl<'a> Translator<'a> {
 
     /// What follows a quantifier: `?` makes it lazy (or greedy, if it is lazy), `+` possessive.
     fn greed(&mut self) {
-        while self.now().extended && self.rest.first().is_some_and(char::is_ascii_whitespace) {
-            self.rest = &self.rest[1..];
-        }
+        self.skip_comments();
         match (self.rest.first(), self.now().ungreedy) {
             (Some('+'), _) => {
                 self.slow = true;
                 self.pass(1);
             }
-            (Some('?'), true) => self.rest = &self.rest[1..],
+            (Some('?'), true) => {
+                self.rest = &self.rest[1..];
+                self.keep_apart();
+            }
             (Some('?'), false) => self.pass(1),
             (_, true) => self.out.push('?'),
             (_, false) => self.keep_apart(),
+        }
+    }
+
+    /// Skips comments and whatever else has no meaning.
+    fn skip_comments(&mut self) {
+        let extended = self.now().extended;
+        loop {
+            let through = |end: char| self.rest.iter().position(|c| *c == end).map(|at| at + 1);
+            let length = match self.rest {
+                ['(', '?', '#', ..] => through(')'),
+                ['#', ..] if extended => through('\n'),
+                [c, ..] if extended && c.is_ascii_whitespace() => Some(1),
+                ['\\', 'E', ..] => Some(2),
+                ['\\', 'Q', '\\', 'E', ..] => Some(4),
+                _ => None,
+            };
+            let Some(length) = length else { return };
+            self.rest = &self.rest[length..];
         }
     }
 
