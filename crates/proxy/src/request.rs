@@ -612,7 +612,7 @@ impl Session {
         }
     }
 
-    /// Lets the client wait, then refuses. With `option abortonclose` one that has gone keeps no place.
+    /// Lets the client wait, then refuses.
     async fn tarpit(&mut self, proxy: &ProxyState, reply: &Reply) -> End {
         let began = clock::now();
         self.denied(proxy);
@@ -621,7 +621,7 @@ impl Session {
         let time = self.txn.tarpit_timeout(&proxy.config);
         let over = self.timer.until(began.saturating_add(time));
         let client =
-            proxy.config.options.abort_on_close.then_some((&mut self.client, Gone::Anyhow));
+            self.txn.may_leave_tarpit(&proxy.config).then_some((&mut self.client, Gone::Anyhow));
         unless_gone(client, over).await;
         self.txn.record.request = -1;
         self.txn.record.queue = (clock::now() - began) as i64;

@@ -336,6 +336,13 @@ impl Transaction {
         own.unwrap_or(usual.as_millis() as Millis)
     }
 
+    /// Whether a client that closes its connection ends that wait, and so frees its place of `maxconn`.
+    pub(crate) fn may_leave_tarpit(&self, proxy: &Proxy) -> bool {
+        proxy.options.abort_on_close
+            || self.request.version() == http::Version::Http2
+            || self.world.config.global.written_for.is_at_least("3.2")
+    }
+
     /// A rule denied the response: everybody counts that.
     pub(crate) fn denied_response(&self) {
         self.count_front(|counters| &counters.denied_responses);
