@@ -112,7 +112,7 @@ fn check(options: &Options) -> u8 {
         _ if read.has_warnings => "Warnings were found.\nConfiguration file is valid\n",
         _ => "Configuration file is valid\n",
     };
-    if !options.quiet || options.verbose {
+    if !start::is_quiet(options, &read.config) {
         let _ = crate::print(text);
     }
     read.verdict.exit_code()

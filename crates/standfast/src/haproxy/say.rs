@@ -67,11 +67,16 @@ pub(super) fn record_anew() {
     *SAID.lock().unwrap_or_else(PoisonError::into_inner) = Some(String::new());
 }
 
-/// Writes a message, and records it for `show startup-logs`.
-fn write(text: &str) {
+/// Records a message for `show startup-logs`.
+pub(super) fn record(text: &str) {
     if let Some(said) = &mut *SAID.lock().unwrap_or_else(PoisonError::into_inner) {
         said.push_str(text);
     }
+}
+
+/// Writes a message, and records it.
+fn write(text: &str) {
+    record(text);
     if log::max_level() != LevelFilter::Off {
         print(text);
     }

@@ -96,7 +96,12 @@ impl Drop for Paused {
     }
 }
 
-/// Reads the configuration and prints all messages.
+/// `-q` or `quiet`: nothing is said about a valid configuration.
+pub(super) fn is_quiet(options: &Options, config: &Config) -> bool {
+    (options.quiet || config.global.quiet) && !options.verbose
+}
+
+/// Reads the configuration and prints its messages.
 ///
 /// # Errors
 /// The first one that it has.
@@ -104,7 +109,12 @@ pub(super) fn read(options: &Options, world: &dyn Environment) -> Result<Read, S
     let sizes = options.files.iter().filter_map(|file| std::fs::metadata(file).ok());
     let loaded = load(options, world, sizes.map(|file| file.len() as usize).sum());
     let lines = loaded.lines(std::process::id());
-    say::raw(&lines);
+    let is_quiet = loaded.config.as_ref().is_some_and(|it| is_quiet(options, it));
+    if is_quiet && loaded.verdict() != Verdict::Wrong {
+        say::record(&lines);
+    } else {
+        say::raw(&lines);
+    }
     let has_master =
         options.master || loaded.config.as_ref().is_some_and(|it| it.global.master_worker);
     let verdict = match loaded.verdict() {
