@@ -7,8 +7,8 @@ use std::path::Path;
 
 use nix::cmsg_space;
 use nix::sys::socket::{
-    AddressFamily, ControlMessage, ControlMessageOwned, MsgFlags, RecvMsg, SockFlag, SockType,
-    recvmsg, sendmsg, socketpair, sockopt,
+    AddressFamily, ControlMessage, ControlMessageOwned, MsgFlags, RecvMsg, Shutdown, SockFlag,
+    SockType, recvmsg, sendmsg, shutdown, socketpair, sockopt,
 };
 use socket2::{Domain, SockAddr, Socket, Type};
 
@@ -86,6 +86,14 @@ impl Channel {
     /// Out of descriptors.
     pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self { fd: self.fd.try_clone()? })
+    }
+
+    /// The other end receives [`Incoming::Closed`] after what was sent.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn hang_up(&self) -> io::Result<()> {
+        Ok(shutdown(self.fd.as_raw_fd(), Shutdown::Write)?)
     }
 
     /// Sends a message of 1 to [`MAX_MESSAGE`] bytes with up to [`MAX_DESCRIPTORS`] descriptors,

@@ -175,6 +175,8 @@ impl Process {
         }
         if let Err(error) = self.child.signal(SIGKILL) {
             log::error!("cannot kill the {} role: {error}", self.kind.word);
+            // It has become nobody, and we lack `CAP_KILL`. But a role ends when its supervisor seems gone.
+            let _ = self.channel.hang_up();
         }
     }
 

@@ -27,6 +27,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_missing_permission_has_its_status", no_permission),
     ("scripts_get_the_capabilities_that_the_daemon_was_given", capabilities),
     ("a_check_whose_user_cannot_be_taken_keeps_no_address_away", other_user),
+    ("an_upgrade_replaces_a_console_that_may_not_be_killed", no_kill),
     ("an_interface_that_is_missing_is_taken_up_later", missing_interface),
     ("an_interface_back_from_another_namespace_leaves_arp_to_its_vmac", returned_interface),
     ("a_restarted_network_keeps_the_machines_address", restarted_network),
@@ -262,6 +263,14 @@ fn other_user(stage: &mut Stage) {
     stage.wait_vip();
     let said = stage.lab.read(1, "/run/said");
     assert!(said.contains("the daemon may not become user nobody"), "{said}");
+}
+
+fn no_kill(stage: &mut Stage) {
+    let _daemon = confined(stage, "--bounding-set=-kill", CONFIG);
+    stage.wait_vip();
+    let told = stage.run("standfast", &["upgrade"]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
+    assert_eq!(stage.ask(&["status"])["daemon"]["config_generation"], 2);
 }
 
 fn missing_interface(stage: &mut Stage) {
