@@ -140,8 +140,11 @@ impl Listener {
         sys::fsafe::set_socket_access(path, Some(0o600), None, None)?;
         if group.is_some() {
             // One after the other: the mode is for that group alone.
-            sys::fsafe::set_socket_access(path, None, None, group)?;
-            sys::fsafe::set_socket_access(path, Some(0o660), None, None)?;
+            match sys::fsafe::set_socket_access(path, None, None, group) {
+                Ok(()) => sys::fsafe::set_socket_access(path, Some(0o660), None, None)?,
+                // Its owner still needs it, as for `systemctl reload`.
+                Err(error) => log::error!("{}: not open to api_group: {error}", path.display()),
+            }
         }
         Ok(())
     }

@@ -28,6 +28,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("scripts_get_the_capabilities_that_the_daemon_was_given", capabilities),
     ("a_check_whose_user_cannot_be_taken_keeps_no_address_away", other_user),
     ("an_upgrade_replaces_a_console_that_may_not_be_killed", no_kill),
+    ("the_socket_stays_if_it_cannot_be_given_to_the_group", no_chown),
     ("an_interface_that_is_missing_is_taken_up_later", missing_interface),
     ("an_interface_back_from_another_namespace_leaves_arp_to_its_vmac", returned_interface),
     ("a_restarted_network_keeps_the_machines_address", restarted_network),
@@ -271,6 +272,13 @@ fn no_kill(stage: &mut Stage) {
     let told = stage.run("standfast", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
     assert_eq!(stage.ask(&["status"])["daemon"]["config_generation"], 2);
+}
+
+fn no_chown(stage: &mut Stage) {
+    let config = format!("global_defs {{\n api_group nogroup\n}}\n{CONFIG}");
+    let _daemon = confined(stage, "--bounding-set=-chown", &config);
+    stage.wait_vip();
+    assert_eq!(stage.ask(&["status"])["instances"][0]["state"], "MASTER");
 }
 
 fn missing_interface(stage: &mut Stage) {
