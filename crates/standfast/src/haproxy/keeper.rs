@@ -166,7 +166,8 @@ impl Clerk {
     /// It cannot be started.
     pub(super) fn start(
         config: &Config,
-        journal: Option<&Options>,
+        options: &Options,
+        journal: bool,
     ) -> Result<(Self, Channel), String> {
         let failed = |error: io::Error| error.to_string();
         let (ours, theirs) = Channel::pair().map_err(failed)?;
@@ -179,7 +180,7 @@ impl Clerk {
             .descriptor(theirs.into(), CHANNEL)
             .spawn()
             .map_err(|error| error.to_string())?;
-        let task = postcard::to_stdvec(&(Vault::new(config).0, journal));
+        let task = postcard::to_stdvec(&(Vault::new(config).0, options, journal));
         send(&ours, &task.map_err(|error| error.to_string())?, &[]).map_err(failed)?;
         let events = ours.try_clone().map_err(failed)?;
         Ok((Self { channel: Mutex::new(ours), _child: Some(child) }, events))
@@ -223,7 +224,7 @@ pub(crate) fn run() -> u8 {
         let mut events = EventLoop::new(Clock::Monotonic)?;
         events.register(&channel, Token(0), Interest::Readable)?;
         // The first message says which files there are. None that comes later can.
-        let (files, journal): (_, Option<Options>) = loop {
+        let (files, options, journal): (_, Options, bool) = loop {
             events.wait(None, &mut Vec::new())?;
             match channel.receive()? {
                 Incoming::Message { bytes, .. } => {
@@ -234,8 +235,8 @@ pub(crate) fn run() -> u8 {
             }
         };
         let vault = Vault(files);
-        let mut predecessors: Vec<_> = journal.iter().flat_map(start::predecessors).collect();
-        let mut history = journal.map(|options| History::start(&options, false));
+        let mut predecessors: Vec<_> = start::predecessors(&options).collect();
+        let mut history = journal.then(|| History::start(&options, false));
         loop {
             let mut heard = Vec::new();
             let goes_on = vault.serve(&channel, &mut heard);

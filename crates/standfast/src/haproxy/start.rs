@@ -306,12 +306,15 @@ fn alone(
     watched: Option<&WatchSocket>,
 ) -> Result<Server, String> {
     // In the foreground somebody else sees what happens.
-    let journal = (options.background && history::is_possible()).then_some(options);
-    let clerk = (journal.is_some() || !config.managed.is_empty())
-        .then(|| Clerk::start(&config, journal))
+    let journal = options.background && history::is_possible();
+    let is_root = sys::users::own_ids().0 == 0;
+    // As `user` we may not stop a master, or a proxy of another user.
+    let relieves = is_root && config.global.uid.is_some() && predecessors(options).next().is_some();
+    let clerk = (journal || relieves || !config.managed.is_empty())
+        .then(|| Clerk::start(&config, options, journal))
         .transpose();
     let clerk = match clerk {
-        // Nothing else needs it.
+        // The proxy can serve without it.
         Err(error) if config.managed.is_empty() => {
             log::warn!("there is no journal: {error}");
             None
@@ -319,7 +322,6 @@ fn alone(
         other => other.map_err(|error| format!("[haproxy.main()] Cannot fork: {error}"))?,
     };
     let (clerk, events) = clerk.unzip();
-    let is_root = sys::users::own_ids().0 == 0;
     // Write it before dropping the permission to do so.
     let pid_file = match write_pid(options) {
         // HAProxy writes none in the foreground, so entry points of containers name places that cannot be written.
@@ -331,9 +333,8 @@ fn alone(
     };
     let mut server = Server::start(options, config, listeners, signals, clerk, None)
         .inspect_err(|_| pid_file.into_iter().for_each(PidFile::restore))?;
-    let events = events.filter(|_| journal.is_some());
     let privileged = events.as_ref().filter(|_| is_root).and_then(|it| it.try_clone().ok());
-    if let Some(events) = events {
+    if let Some(events) = events.filter(|_| journal) {
         server.keep_journal(events);
     }
     if let Some(listener) = watched.and_then(|it| it.listener.try_clone().ok()) {
