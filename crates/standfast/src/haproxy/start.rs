@@ -316,7 +316,8 @@ fn alone(
     let clerk = match clerk {
         // The proxy can serve without it.
         Err(error) if config.managed.is_empty() => {
-            log::warn!("there is no journal: {error}");
+            let loss = if journal { "there is no journal" } else { "old processes may go on" };
+            log::warn!("{loss}: {error}");
             None
         }
         other => other.map_err(|error| format!("[haproxy.main()] Cannot fork: {error}"))?,
