@@ -431,13 +431,17 @@ impl Session {
         let _ = self.timer.within(patience, sent).await;
         // A client that reads nothing more is not waited for.
         let mut deadline = clock::now() + LINGER;
-        let may_go_on = match self.txn.record.status {
-            101 => true,
+        let longest = match self.txn.record.status {
+            101 => LONGEST_LINGER,
             // There is no answer, or the client has used up its time.
-            0 | 408 => false,
-            _ => is_upload && self.timer.cut().is_none(),
+            0 | 408 => LINGER,
+            // A denied client keeps its place of `maxconn` no longer with a slow body than with a slow head.
+            _ if is_upload && self.timer.cut().is_none() => {
+                clock::span(self.txn.front.config.timeouts.request).clamp(LINGER, LONGEST_LINGER)
+            }
+            _ => LINGER,
         };
-        let latest = if may_go_on { clock::now() + LONGEST_LINGER } else { deadline };
+        let latest = clock::now() + longest;
         let closed = self.timer.within(deadline, self.client.stream.close()).await;
         if !matches!(closed, Ok(Ok(()))) || !unread {
             return;
