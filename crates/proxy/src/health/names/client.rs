@@ -153,7 +153,10 @@ impl Client {
             None => self.connection(),
         };
         let first = ask_over(connection, &question);
-        let second = || ask_over(self.connection(), &question);
+        let second = || async {
+            let asked = ask_over(self.connection(), &question).await;
+            matches!(asked.0, Ok(_) | Err(NetError::Dns(_))).then_some(asked)
+        };
         let (answer, connection) = sooner(first, second, self.tries, self.patience).await.unzip();
         if let Some(kept) = kept.as_deref_mut() {
             *kept = connection;
@@ -203,13 +206,13 @@ async fn ask_over(
 }
 
 /// Waits for an answer over a connection for the time of all tries: as by UDP, a late one counts. The connection may be
-/// dead, so after one try a `second` one is asked too. `None`: both were silent.
-pub(super) async fn sooner<F: Future>(
-    first: F,
+/// dead, so after one try a `second` one is asked too; if that fails, the first may still answer. `None`: neither has.
+pub(super) async fn sooner<T, F: Future<Output = Option<T>>>(
+    first: impl Future<Output = T>,
     second: impl FnOnce() -> F,
     tries: u32,
     patience: Duration,
-) -> Option<F::Output> {
+) -> Option<T> {
     let second = async move {
         sleep(patience).await;
         Box::pin(second()).await
@@ -218,7 +221,7 @@ pub(super) async fn sooner<F: Future>(
         biased;
         answer = first => Some(answer),
         () = sleep(patience.saturating_mul(tries)) => None,
-        answer = second, if tries > 1 => Some(answer),
+        Some(answer) = second, if tries > 1 => Some(answer),
     }
 }
 

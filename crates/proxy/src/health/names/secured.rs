@@ -83,7 +83,7 @@ impl Secured {
         // The name server may have closed the one that was kept.
         let tries = tries.saturating_add(kept.is_some().into());
         let first = Box::pin(self.ask_over(kept, question, tries));
-        let second = || Box::pin(self.ask_over(None, question, 1));
+        let second = || async { self.ask_over(None, question, 1).await.ok().map(io::Result::Ok) };
         let (answer, connection) =
             sooner(first, second, tries, patience).await.ok_or(ErrorKind::TimedOut)??;
         lock(&self.idle).extend(permit.is_ok().then_some(connection));
