@@ -18,6 +18,9 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     let api = target.api()?;
     let state = || api.read::<Status>("/v1/status").map(|status| status.daemon);
     let before = state()?;
+    // Other users and other containers do not see the process.
+    let is_seen = || std::fs::read_link(format!("/proc/{}/exe", before.pid)).is_ok();
+    let was_seen = is_seen();
     match api.ask("POST", "/v1/upgrade", Some(&json!({})), TIMEOUT) {
         Ok(answer) => {
             let Upgrade { version, refused } = answer.value(&[200, 422])?;
@@ -36,6 +39,9 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
             && works(&now)
         {
             return Ok(format!("version {} runs; it was {}\n", now.version, before.version));
+        }
+        if was_seen && !is_seen() && state().is_err_and(|error| error.nobody_listens()) {
+            return Err(Error::InVain("the daemon has stopped; see its log".to_owned()));
         }
         sleep(PAUSE);
     }

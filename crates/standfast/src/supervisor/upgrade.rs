@@ -200,7 +200,10 @@ impl Supervisor {
                 if roles.is_empty() || until <= now =>
             {
                 // Much may have happened since it was asked.
-                let verdict = self.can_be_replaced().map(|_| program);
+                let verdict = self.can_be_replaced().and_then(|_| match program.metadata() {
+                    Ok(_) => Ok(program),
+                    Err(error) => Err(format!("{}: {error}", program.display())),
+                });
                 self.answer_upgrade(asker, verdict.as_ref().err().cloned());
                 if let Ok(program) = verdict {
                     self.roles.iter().for_each(|role| role.tell(&ToRole::Replaced));

@@ -31,6 +31,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("what_was_not_reloaded_is_not_taken_up", refused),
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
+    ("nobody_waits_for_a_daemon_that_has_stopped", stopped),
     ("a_program_that_misses_more_does_not_take_over", missing),
     ("a_new_role_that_cannot_work_leaves_no_address", unable),
     ("a_stop_before_the_new_role_runs_leaves_no_address", no_process),
@@ -408,6 +409,15 @@ exec /run/lab/keepalived \"$@\"
     assert_eq!(stage.lines("Takes over from version"), 1);
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
+}
+
+fn stopped(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/sh\nkill $PPID\nexec sleep 60\n";
+    stage.start(CONFIG);
+    install(stage, PROGRAM);
+    let told = stage.run("client", &["upgrade"]);
+    assert!(!told.status.success());
+    assert_eq!(stage.exit_status(), 0);
 }
 
 /// The first instance comes after the upgrade, and is to begin in maintenance.
