@@ -17,7 +17,7 @@ pub fn hide(bytes: &[u8]) -> String {
             for character in valid.chars() {
                 match u32::from(character).checked_sub(FIRST) {
                     Some(0x80..=0xff) => {
-                        text.extend(character.to_string().bytes().filter_map(hidden))
+                        text.extend(character.to_string().bytes().filter_map(hidden));
                     }
                     _ => text.push(character),
                 }
