@@ -44,10 +44,7 @@ impl Lifeline {
 }
 
 /// Runs in the new process, once it has its user: the signal is sent with the rights of the one who asks for it.
-///
-/// # Safety
-/// Closes both descriptors.
-pub(super) unsafe fn tie(ends: [RawFd; 2], pid: c_int) -> Result<(), c_int> {
+pub(super) fn tie(ends: [RawFd; 2], pid: c_int) -> Result<(), c_int> {
     let settings =
         [(libc::F_SETOWN, pid), (F_SETSIG, libc::SIGTERM), (libc::F_SETFL, libc::O_ASYNC)];
     for end in ends {
@@ -55,11 +52,6 @@ pub(super) unsafe fn tie(ends: [RawFd; 2], pid: c_int) -> Result<(), c_int> {
             // SAFETY: no pointers.
             errno(unsafe { libc::fcntl(end, command, value) })?;
         }
-    }
-    // `execve` may hang. The process would then keep itself alive, and with it all our sockets.
-    for end in ends {
-        // SAFETY: the caller gives them up.
-        unsafe { libc::close(end) };
     }
     Ok(())
 }
@@ -82,7 +74,11 @@ mod tests {
             errno(unsafe { libc::fcntl(program.as_raw_fd(), command, value) }).unwrap();
         }
         let mut child = Lifeline::new().unwrap().spawn_aside(Command::new(program.path())).unwrap();
+        // One without a lifeline hangs too, and must not hold that of the first.
+        let mut other = Command::new(program.path()).spawn_aside().unwrap();
         child.lifeline = None;
         assert_eq!(child.wait().unwrap().signal(), Some(libc::SIGTERM));
+        other.signal(libc::SIGKILL).unwrap();
+        assert_eq!(other.wait().unwrap().signal(), Some(libc::SIGKILL));
     }
 }

@@ -263,10 +263,9 @@ fn become_program(plan: &mut Plan<'_>) -> (usize, c_int) {
         try_step!(Step::User, change_user(credentials.uid));
     }
     if let Some(ends) = plan.lifeline {
-        // SAFETY: this process has copies of its own, and does not use them again.
-        let tied = unsafe { lifeline::tie(ends, own) };
-        try_step!(Step::Parent, tied);
+        try_step!(Step::Parent, lifeline::tie(ends, own));
     }
+    close_others(plan.kept);
     if let Some(signal) = plan.death_signal {
         // After changing the user, which would reset it. SAFETY: no pointers.
         let result = unsafe {
@@ -337,28 +336,31 @@ fn place_descriptors(plan: &mut Plan<'_>) -> Result<(), c_int> {
         // SAFETY: no pointers. `copy` differs from `number`, so that close-on-exec is off.
         errno(unsafe { libc::dup2(*copy, *number) })?;
     }
-    let mut first = 3;
-    for number in plan.kept {
-        close_at_exec(first, number - 1);
-        first = number + 1;
-    }
-    close_at_exec(first, c_int::MAX);
     Ok(())
 }
 
-/// Marks a range of descriptors, inclusive, to be closed by `execve`. Ours are already marked; this
-/// is for those of libraries.
-fn close_at_exec(first: c_int, last: c_int) {
+/// Closes the descriptors above 2 that the program does not get. `execve` would, but it may hang: our
+/// ports and the lifelines of all children would then outlive us.
+fn close_others(kept: &[RawFd]) {
+    let mut first = 3;
+    for number in kept {
+        close_range(first, number - 1);
+        first = number + 1;
+    }
+    close_range(first, c_int::MAX);
+}
+
+/// Closes a range of descriptors, inclusive, in the new process.
+fn close_range(first: c_int, last: c_int) {
     if first > last {
         return;
     }
-    // SAFETY: no pointers.
-    let result =
-        unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_CLOEXEC) };
+    // SAFETY: no pointers. This process has copies of its own, and does not use them again.
+    let result = unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) };
     if result < 0 {
         for fd in first..=last.min(CLOSE_ONE_BY_ONE) {
-            // SAFETY: no pointers; an error means that the number is not in use.
-            unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
+            // SAFETY: as above; an error means that the number is not in use.
+            unsafe { libc::close(fd) };
         }
     }
 }
