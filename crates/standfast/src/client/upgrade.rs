@@ -16,8 +16,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Upgrades, and waits until all roles of the new program work.
 pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     let api = target.api()?;
-    let state = || api.read::<Status>("/v1/status").map(|status| status.daemon);
-    let before = state()?;
+    let before = api.read::<Status>("/v1/status")?.daemon;
     // Other users and other containers do not see the process.
     let is_seen = || std::fs::read_link(format!("/proc/{}/exe", before.pid)).is_ok();
     let was_seen = is_seen();
@@ -32,6 +31,11 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
         Err(Error::Io(_)) => {}
         Err(other) => return Err(other),
     }
+    // Not `read`: after a question that was cut off, that waits for a successor even if the daemon has stopped.
+    let state = || {
+        let answer = api.ask("GET", "/v1/status", None::<&()>, TIMEOUT);
+        answer.and_then(|it| it.value::<Status>(&[200])).map(|status| status.daemon)
+    };
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         if let Ok(now) = state()
