@@ -35,6 +35,7 @@ mod respawn;
 mod role;
 mod roles;
 mod schedule;
+mod sessions;
 pub(crate) mod settings;
 mod sockets;
 mod startup;

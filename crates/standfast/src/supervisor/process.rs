@@ -14,6 +14,7 @@ use sys::process::{Child, Command, Stdio};
 use super::kind::{Kind, Sign};
 use super::process_name;
 use super::queries::Known;
+use super::sessions::Untold;
 use super::sockets::Sockets;
 
 /// SIGKILL's number.
@@ -47,6 +48,7 @@ pub(super) struct Process {
     kind: Kind,
     child: Child,
     channel: Channel,
+    untold: Untold,
     /// It is dying: from this time on it counts as ended.
     given_up_at: Option<u64>,
 }
@@ -75,7 +77,14 @@ impl Process {
             .descriptor(birth.configuration.try_clone()?.into(), fd::MODEL)
             .spawn()
             .map_err(|error| io::Error::other(error.to_string()))?;
-        Self { kind: birth.kind, child, channel: ours, given_up_at: None }.watched(events)
+        Self {
+            kind: birth.kind,
+            child,
+            channel: ours,
+            untold: Untold::default(),
+            given_up_at: None,
+        }
+        .watched(events)
     }
 
     /// A role's process that this process started before it became this program: its pid, and the
@@ -90,7 +99,7 @@ impl Process {
     ) -> io::Result<Self> {
         let channel = Channel::from_fd(sys::inherited::take(channel)?)?;
         let child = Child::inherited(pid, sys::inherited::take(process)?);
-        Self { kind, child, channel, given_up_at: None }.watched(events)
+        Self { kind, child, channel, untold: Untold::default(), given_up_at: None }.watched(events)
     }
 
     fn watched(self, events: &EventLoop) -> io::Result<Self> {
@@ -141,6 +150,21 @@ impl Process {
     /// The role does not read, or has ended.
     pub(super) fn tell(&self, what: &ToRole) -> io::Result<()> {
         self.send(what, &[])
+    }
+
+    /// Tells the state of a BFD session, as soon as the channel has room.
+    pub(super) fn tell_session(&mut self, name: &str, up: bool) {
+        self.untold.tell(name, up, &self.channel);
+    }
+
+    /// Sends the states that found no room.
+    pub(super) fn flush(&mut self) {
+        self.untold.flush(&self.channel);
+    }
+
+    /// When [`Self::flush`] is due.
+    pub(super) fn flush_at(&self, now: u64) -> Option<u64> {
+        self.untold.poll_timeout(now)
     }
 
     /// Sends a message with a descriptor.

@@ -246,6 +246,9 @@ impl Role {
                 None => self.write_pid(pid_file, now),
             }
         }
+        if let Some(process) = &mut self.process {
+            process.flush();
+        }
         self.kill_if_due(now);
     }
 
@@ -254,7 +257,8 @@ impl Role {
         let pause = if self.kill_at.is_some() { LOOK_FOR_END } else { LOOK };
         let look = now + pause.as_nanos() as u64;
         let look = self.process.as_ref().and_then(|process| process.poll_timeout(look));
-        [self.start_at, self.kill_at, look, self.pid_file_at].into_iter().flatten().min()
+        let flush = self.process.as_ref().and_then(|process| process.flush_at(now));
+        [self.start_at, self.kill_at, look, flush, self.pid_file_at].into_iter().flatten().min()
     }
 
     /// Sends a message to its process, if it has one.
@@ -263,6 +267,13 @@ impl Role {
             && let Err(error) = process.tell(what)
         {
             log::warn!("the {} role does not listen: {error}", self.kind.word);
+        }
+    }
+
+    /// Tells its process the state of a BFD session.
+    pub(super) fn tell_session(&mut self, name: &str, up: bool) {
+        if let Some(process) = &mut self.process {
+            process.tell_session(name, up);
         }
     }
 

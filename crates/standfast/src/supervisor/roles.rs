@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use status::control::{Death, FromRole, Launch, Options as LaunchOptions, ToRole};
+use status::control::{Death, FromRole, Launch, Options as LaunchOptions};
 use sys::caps::{self, Capability};
 
 use super::journals;
@@ -108,7 +108,7 @@ impl Supervisor {
                 role.respawn.begins(Duration::from_nanos(now));
                 role.set_process(process, pid_file, now);
                 for (name, &up) in &self.sessions {
-                    role.tell(&ToRole::Session { name: name.clone(), up });
+                    role.tell_session(name, up);
                 }
                 role.catches_up = role.applied.is_some() && !release;
                 if role.catches_up {
@@ -255,9 +255,8 @@ impl Supervisor {
 
     /// Passes the state of a BFD session on: one role has the sessions, and others follow them.
     fn pass_session(&mut self, from: Kind, name: String, up: bool) {
-        let message = ToRole::Session { name: name.clone(), up };
-        for role in self.roles.iter().filter(|role| role.kind != from && role.runs()) {
-            role.tell(&message);
+        for role in self.roles.iter_mut().filter(|role| role.kind != from) {
+            role.tell_session(&name, up);
         }
         self.sessions.insert(name, up);
     }

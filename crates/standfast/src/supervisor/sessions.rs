@@ -1,0 +1,66 @@
+//! States of BFD sessions on their way to a role. Only changes are told, so the last one must not get lost while the
+//! role does not read.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use status::control::ToRole;
+use sys::channel::Channel;
+
+/// Interval of attempts while the channel is full.
+const AGAIN: Duration = Duration::from_millis(100);
+
+/// The latest state of each session that a process has not been told.
+#[derive(Default)]
+pub(super) struct Untold(BTreeMap<String, bool>);
+
+impl Untold {
+    /// Sends a state, or keeps it for [`Self::flush`].
+    pub(super) fn tell(&mut self, name: &str, up: bool, channel: &Channel) {
+        self.0.insert(name.to_owned(), up);
+        self.flush(channel);
+    }
+
+    /// Sends as many as the channel takes.
+    pub(super) fn flush(&mut self, channel: &Channel) {
+        while let Some(entry) = self.0.first_entry() {
+            let message = ToRole::Session { name: entry.key().clone(), up: *entry.get() };
+            let bytes = serde_json::to_vec(&message).map_err(io::Error::from);
+            if bytes.and_then(|bytes| channel.send(&bytes, &[])).is_err() {
+                return;
+            }
+            entry.remove();
+        }
+    }
+
+    /// When [`Self::flush`] is due.
+    pub(super) fn poll_timeout(&self, now: u64) -> Option<u64> {
+        (!self.0.is_empty()).then_some(now + AGAIN.as_nanos() as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sys::channel::Incoming;
+
+    use super::*;
+
+    #[test]
+    fn a_role_that_stood_still_learns_the_last_state() {
+        let (ours, theirs) = Channel::pair().unwrap();
+        let mut untold = Untold::default();
+        for _ in 0..10_000 {
+            untold.tell("path", false, &ours);
+        }
+        untold.tell("path", true, &ours);
+        assert!(untold.poll_timeout(0).is_some());
+        let mut last: Option<ToRole> = None;
+        while let Incoming::Message { bytes, .. } = theirs.receive().unwrap() {
+            last = serde_json::from_slice(&bytes).ok();
+            untold.flush(&ours);
+        }
+        assert!(matches!(last, Some(ToRole::Session { up: true, .. })));
+        assert_eq!(untold.poll_timeout(0), None);
+    }
+}
