@@ -128,6 +128,7 @@ impl Context<'_> {
         let value = self.option_value(words, keyword, word)?;
         let byte = |number: u32| number as u8;
         match name {
+            "from" | "to" if &**value == "default6" => draft.family = Some(Family::V6),
             "from" => rule.from = self.rule_network(value)?,
             "to" => rule.to = self.rule_network(value)?,
             "iif" | "dev" => rule.iif = Some(self.interface(value, name)?.text),

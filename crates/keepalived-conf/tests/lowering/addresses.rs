@@ -278,6 +278,9 @@ fn rules() {
     assert_eq!(r[4].action, RuleAction::Blackhole);
     let typed = read("static_rules {\n from 10.0.0.0/8 type prohibit priority 5\n}\n");
     assert_eq!(typed.model.static_rules[0].action, RuleAction::Prohibit);
+    let all = read("static_rules {\n to default6 table 5 priority 5\n}\n");
+    let r = &all.model.static_rules[0];
+    assert_eq!((r.family, r.to), (Family::V6, None));
     let octal = read("static_rules {\n fwmark 010/077 table 010 priority 0100 ipproto 017\n}\n");
     let r = &octal.model.static_rules[0];
     assert_eq!((r.fwmark, r.action, r.priority), (Some((8, 63)), RuleAction::Lookup(8), Some(64)));
