@@ -223,7 +223,8 @@ impl Session {
                     Mode::Tcp => Some(Gone::Wordless),
                     // A stream that is broken off ends its session by itself.
                     _ if matches!(self.client.stream, Stream::Http2(_)) => None,
-                    _ => (body != Framing::None).then_some(Gone::Within(body)),
+                    _ if body == Framing::None => self.gone_when(),
+                    _ => Some(Gone::Within(body)),
                 };
                 let client = gone.map(|gone| (&mut self.client, gone));
                 let served = self.txn.served.as_ref();
@@ -300,7 +301,8 @@ impl Session {
                             || config.mode == Mode::Tcp
                                 && self.txn.record.retries > 0
                                 && self.is_silent().await;
-                        let client = may_leave.then_some((&mut self.client, gone));
+                        let gone = if may_leave { Some(gone) } else { self.gone_when() };
+                        let client = gone.map(|gone| (&mut self.client, gone));
                         if let Some(server) = server {
                             server.idle.make_way(&spec);
                         }
@@ -322,9 +324,14 @@ impl Session {
             let is_last = attempts.left == 0 || !config.retry_on.connect;
             if let Ok(link) = &why
                 && link.spec.protocol != Protocol::Plain
-                && let Err(none) = link::greeted(link, back, is_last, &mut self.timer).await
             {
-                why = Err(none);
+                let client = self.gone_when().map(|gone| (&mut self.client, gone));
+                let greeting = link::greeted(link, back, is_last, &mut self.timer);
+                let Some(greeted) = unless_gone(client, greeting).await else {
+                    self.halted(Halt::Client, b'C');
+                    return Err(End::Close);
+                };
+                why = greeted.and(why);
             }
             if why.is_err() {
                 self.unless_cut(b'C')?;

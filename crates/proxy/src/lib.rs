@@ -57,6 +57,7 @@ mod h2;
 mod headers;
 pub mod health;
 mod idle;
+mod leaving;
 mod link;
 pub mod listen;
 pub mod log;

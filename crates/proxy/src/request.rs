@@ -585,7 +585,7 @@ impl Session {
                     self.send_group(proxy, engine, group, Arrived(None, rest.body)).await;
                 }
                 Verdict::Hint => self.hint().await,
-                Verdict::Pause(time) => self.timer.until(clock::now() + time).await,
+                Verdict::Pause(time) => self.delay(clock::now() + time, b'R').await?,
                 Verdict::ExpectProxy
                 | Verdict::ExpectNetscaler
                 | Verdict::Http(_)

@@ -222,6 +222,9 @@ impl Session {
                     let body = Arrived(Some(&*coming.server), coming.framing);
                     self.send_group(proxy, engine, group, body).await;
                 }
+                Verdict::Pause(time) if coming.up.is_done() => {
+                    self.delay(clock::now() + time, b'H').await?;
+                }
                 Verdict::Pause(time) => self.timer.until(clock::now() + time).await,
                 Verdict::Wait if complete => at += 1,
                 Verdict::Wait
@@ -236,10 +239,16 @@ impl Session {
                     let back = self.txn.back.as_ref().filter(|_| least.is_some());
                     let silence = back.map(|back| self.silence_limits(back, false).server);
                     let silent = clock::now().saturating_add(silence.unwrap_or(Millis::MAX));
+                    let gone = self.gone_when();
                     let time = (&mut self.timer, deadline.min(silent));
-                    match flow::more(&mut self.client, coming.server, coming.up, time).await {
-                        Ok(1..) if delay.is_some() => at = rules::first_reader(rules, at),
-                        Ok(length) => over = length == 0,
+                    match flow::more((&mut self.client, gone), coming.server, coming.up, time).await
+                    {
+                        Ok(Some(1..)) if delay.is_some() => at = rules::first_reader(rules, at),
+                        Ok(Some(length)) => over = length == 0,
+                        Ok(None) => {
+                            self.halted(Halt::Client, b'H');
+                            return Err(End::Close);
+                        }
                         Err(Elapsed) if least.is_some() => {
                             self.txn.record.response = -1;
                             self.letters(b"sR");

@@ -383,7 +383,7 @@ impl Session {
                 }
                 Verdict::Wait if self.txn.opening == Opening::Whole => {
                     self.txn.opening = Opening::Settled;
-                    self.timer.until(deadline).await;
+                    self.delay(deadline, b'R').await?;
                     self.txn.record.request = self.since_request();
                 }
                 // What does not come cannot hold.

@@ -238,8 +238,6 @@ impl Session {
 
     /// How long client and server may be silent; `tunnel`: nobody inspects what goes through.
     pub(crate) fn silence_limits(&self, back: &ProxyState, tunnel: bool) -> SilenceLimits {
-        // Scripts that ask for statistics often close their direction at once.
-        let may_leave = back.config.options.abort_on_close && self.txn.reporting.is_none();
         // Datagrams have no end that the server could be told.
         let may_listen = back.config.mode != Mode::Udp;
         // Sessions of datagrams end only by silence: an hour for tunnels in `defaults` would use up `maxconn`.
@@ -265,7 +263,7 @@ impl Session {
             server,
             client_fin: fin(front.client_fin, client),
             server_fin: fin(back.server_fin, server),
-            may_leave,
+            gone: self.gone_when(),
             may_listen,
             request_first: back.request_first && !tunnel,
         }

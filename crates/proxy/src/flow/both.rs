@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
-use super::{Fault, Flow, Side, State};
+use super::{Fault, Flow, Gone, Side, State};
 use crate::clock::{self, Millis, NEVER};
 use crate::stream::Stream;
 use crate::timer::{Elapsed, Timer};
@@ -36,30 +36,33 @@ pub(crate) struct SilenceLimits {
     pub client_fin: Millis,
     /// Likewise, of the server.
     pub server_fin: Millis,
-    /// A client that closes its connection does not want the answer any more.
-    pub may_leave: bool,
+    /// When a client that closes its connection does not want the answer any more.
+    pub gone: Option<Gone>,
     /// A client that is silent for too long may still get an answer, as if it had closed its direction.
     pub may_listen: bool,
     /// A pause in the body of the request is the client's silence, not the server's.
     pub request_first: bool,
 }
 
-/// Waits for more of an answer, while the request goes on. 0: nothing more will come.
+/// Waits for more of an answer, while the request goes on. 0: nothing more will come. `None`: the client has gone.
 ///
 /// # Errors
 /// It took too long.
 pub(crate) async fn more(
-    client: &mut Side,
+    (client, gone): (&mut Side, Option<Gone>),
     server: &mut Side,
     up: &mut Flow,
     (timer, deadline): (&mut Timer, Millis),
-) -> Result<usize, Elapsed> {
+) -> Result<Option<usize>, Elapsed> {
     let more = poll_fn(|context| {
         // What goes wrong with the request is found out later.
         let _ = up.poll(context, client, server);
-        let read = ready!(server.input.poll_fill(context, &mut server.stream));
+        let Poll::Ready(read) = server.input.poll_fill(context, &mut server.stream) else {
+            let is_gone = up.is_done() && gone.is_some_and(|gone| gone.holds(context, client));
+            return if is_gone { Poll::Ready(None) } else { Poll::Pending };
+        };
         server.failed |= read.is_err();
-        Poll::Ready(read.unwrap_or(0))
+        Poll::Ready(Some(read.unwrap_or(0)))
     });
     timer.within(deadline, more).await
 }
@@ -151,9 +154,9 @@ impl Exchange<'_> {
                 Poll::Ready(Err(_)) => return Poll::Ready(Err(Halt::Server)),
                 Poll::Pending => {}
             }
-            if self.limits.may_leave
+            if let Some(gone) = self.limits.gone
                 && self.up.is_done()
-                && self.client.poll_gone(context).is_ready()
+                && gone.holds(context, self.client)
             {
                 return Poll::Ready(Err(Halt::Client));
             }
@@ -228,11 +231,11 @@ impl Exchange<'_> {
             {
                 return Poll::Ready(Ok(()));
             }
-            if self.limits.may_leave
+            if let Some(gone) = self.limits.gone
                 && !self.up.tunnel
                 && up.is_ready()
                 && down.is_reading()
-                && self.client.poll_gone(context).is_ready()
+                && gone.holds(context, self.client)
             {
                 return Poll::Ready(Err(Halt::Client));
             }
