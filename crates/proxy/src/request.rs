@@ -480,12 +480,12 @@ impl Session {
             }
         }
         if let Some(page) = service::page_for(config, &self.txn.request) {
-            if self.txn.request.method() == b"POST" {
-                self.body(clock::span(config.timeouts.request), None, rest).await?;
-            }
             self.txn.record.server = Some("<STATS>".into());
             if self.request_rules(proxy, &page.rules, rest).await? {
                 return Ok(());
+            }
+            if service::reads_body(page, &self.txn.request) {
+                self.body(clock::span(config.timeouts.request), None, rest).await?;
             }
             self.answer_here();
             let input = self.client.input.bytes();

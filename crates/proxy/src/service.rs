@@ -58,6 +58,11 @@ pub(crate) fn statistics(
     take(txn, answer.ok_or(End::Close)?)
 }
 
+/// Whether the statistics wait for the body of this request. Who has no password is refused at once.
+pub(crate) fn reads_body(settings: &Stats, request: &Head) -> bool {
+    request.method() == b"POST" && stats::is_authorized(settings, request)
+}
+
 /// `use-service prometheus-exporter`
 ///
 /// # Errors
