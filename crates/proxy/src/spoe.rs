@@ -346,12 +346,14 @@ impl Session {
             if name.is_empty() || !name.bytes().all(fits) {
                 continue;
             }
+            let may_make =
+                scope != Scope::Process || engine.trusted || engine.registered.contains(&name);
             let name = Name { scope, name: format!("{}.{name}", engine.prefix).into() };
             let is_known = || {
                 let World { config, variables, .. } = &*self.txn.world;
                 config.named_variables.contains(&name) || lock(variables).get(&name).is_some()
             };
-            if scope != Scope::Process || engine.trusted || is_known() {
+            if may_make || is_known() {
                 set_variable(&mut self.txn, &name, value);
             }
         }

@@ -32,6 +32,8 @@ pub struct Engine {
     pub goes_on: bool,
     /// `option force-set-var`: it may make variables of the process.
     pub trusted: bool,
+    /// `register-var-names`: it may make these anyway. Without the prefix.
+    pub registered: Vec<String>,
     /// `option set-on-error`
     pub error: Option<variables::Name>,
     /// `option set-process-time`
