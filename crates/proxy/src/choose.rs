@@ -223,8 +223,7 @@ impl Session {
                     Mode::Tcp => Some(Gone::Wordless),
                     // A stream that is broken off ends its session by itself.
                     _ if matches!(self.client.stream, Stream::Http2(_)) => None,
-                    _ if body == Framing::None => self.gone_when(),
-                    _ => Some(Gone::Within(body)),
+                    _ => (body != Framing::None).then_some(Gone::Within(body)),
                 };
                 let client = gone.map(|gone| (&mut self.client, gone));
                 let served = self.txn.served.as_ref();
@@ -301,8 +300,7 @@ impl Session {
                             || config.mode == Mode::Tcp
                                 && self.txn.record.retries > 0
                                 && self.is_silent().await;
-                        let gone = if may_leave { Some(gone) } else { self.gone_when() };
-                        let client = gone.map(|gone| (&mut self.client, gone));
+                        let client = may_leave.then_some((&mut self.client, gone));
                         if let Some(server) = server {
                             server.idle.make_way(&spec);
                         }
@@ -325,7 +323,7 @@ impl Session {
             if let Ok(link) = &why
                 && link.spec.protocol != Protocol::Plain
             {
-                let client = self.gone_when().map(|gone| (&mut self.client, gone));
+                let client = self.aborts_on_close().then_some((&mut self.client, Gone::Anyhow));
                 let greeting = link::greeted(link, back, is_last, &mut self.timer);
                 let Some(greeted) = unless_gone(client, greeting).await else {
                     self.halted(Halt::Client, b'C');

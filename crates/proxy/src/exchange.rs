@@ -222,9 +222,7 @@ impl Session {
 
         let mut limits = self.silence_limits(back, upgraded);
         // Who leaves with the head that it has asked for gives nothing up: the script goes on to its end.
-        if mute && self.txn.request.method() == b"HEAD" {
-            limits.gone = None;
-        }
+        limits.may_leave &= !(mute && self.txn.request.method() == b"HEAD");
         up.meter = Meter::new(&self.txn, false);
         // Rules of the answer may limit what the client still sends, as over a WebSocket.
         if let Some(mut later) = self.txn.brakes[0].take() {

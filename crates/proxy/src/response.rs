@@ -239,10 +239,10 @@ impl Session {
                     let back = self.txn.back.as_ref().filter(|_| least.is_some());
                     let silence = back.map(|back| self.silence_limits(back, false).server);
                     let silent = clock::now().saturating_add(silence.unwrap_or(Millis::MAX));
-                    let gone = self.gone_when();
+                    let may_leave = self.aborts_on_close();
+                    let client = (&mut self.client, may_leave);
                     let time = (&mut self.timer, deadline.min(silent));
-                    match flow::more((&mut self.client, gone), coming.server, coming.up, time).await
-                    {
+                    match flow::more(client, coming.server, coming.up, time).await {
                         Ok(Some(1..)) if delay.is_some() => at = rules::first_reader(rules, at),
                         Ok(Some(length)) => over = length == 0,
                         Ok(None) => {

@@ -263,7 +263,7 @@ impl Session {
             server,
             client_fin: fin(front.client_fin, client),
             server_fin: fin(back.server_fin, server),
-            gone: self.gone_when(),
+            may_leave: self.aborts_on_close(),
             may_listen,
             request_first: back.request_first && !tunnel,
         }

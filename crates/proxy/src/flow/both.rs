@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
-use super::{Fault, Flow, Gone, Side, State};
+use super::{Fault, Flow, Side, State};
 use crate::clock::{self, Millis, NEVER};
 use crate::stream::Stream;
 use crate::timer::{Elapsed, Timer};
@@ -36,20 +36,21 @@ pub(crate) struct SilenceLimits {
     pub client_fin: Millis,
     /// Likewise, of the server.
     pub server_fin: Millis,
-    /// When a client that closes its connection does not want the answer any more.
-    pub gone: Option<Gone>,
+    /// A client that closes its connection does not want the answer any more.
+    pub may_leave: bool,
     /// A client that is silent for too long may still get an answer, as if it had closed its direction.
     pub may_listen: bool,
     /// A pause in the body of the request is the client's silence, not the server's.
     pub request_first: bool,
 }
 
-/// Waits for more of an answer, while the request goes on. 0: nothing more will come. `None`: the client has gone.
+/// Waits for more of an answer, while the request goes on. 0: nothing more will come. `None`: the client
+/// `may_leave`, and has gone.
 ///
 /// # Errors
 /// It took too long.
 pub(crate) async fn more(
-    (client, gone): (&mut Side, Option<Gone>),
+    (client, may_leave): (&mut Side, bool),
     server: &mut Side,
     up: &mut Flow,
     (timer, deadline): (&mut Timer, Millis),
@@ -58,7 +59,7 @@ pub(crate) async fn more(
         // What goes wrong with the request is found out later.
         let _ = up.poll(context, client, server);
         let Poll::Ready(read) = server.input.poll_fill(context, &mut server.stream) else {
-            let is_gone = up.is_done() && gone.is_some_and(|gone| gone.holds(context, client));
+            let is_gone = may_leave && up.is_done() && client.poll_gone(context).is_ready();
             return if is_gone { Poll::Ready(None) } else { Poll::Pending };
         };
         server.failed |= read.is_err();
@@ -154,9 +155,9 @@ impl Exchange<'_> {
                 Poll::Ready(Err(_)) => return Poll::Ready(Err(Halt::Server)),
                 Poll::Pending => {}
             }
-            if let Some(gone) = self.limits.gone
+            if self.limits.may_leave
                 && self.up.is_done()
-                && gone.holds(context, self.client)
+                && self.client.poll_gone(context).is_ready()
             {
                 return Poll::Ready(Err(Halt::Client));
             }
@@ -231,11 +232,11 @@ impl Exchange<'_> {
             {
                 return Poll::Ready(Ok(()));
             }
-            if let Some(gone) = self.limits.gone
+            if self.limits.may_leave
                 && !self.up.tunnel
                 && up.is_ready()
                 && down.is_reading()
-                && gone.holds(context, self.client)
+                && self.client.poll_gone(context).is_ready()
             {
                 return Poll::Ready(Err(Halt::Client));
             }

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::task::{Poll, ready};
 
 use http::h1::Framing;
 
@@ -18,21 +18,6 @@ pub(crate) enum Gone {
     Wordless,
     /// If a part of this body is missing.
     Within(Framing),
-    /// If it broke off.
-    Broken,
-}
-
-impl Gone {
-    /// Whether the client has gone in this way. If it is still there, the task is woken when it goes.
-    pub(super) fn holds(self, context: &mut Context<'_>, client: &mut Side) -> bool {
-        let Poll::Ready(broken) = client.poll_gone(context) else { return false };
-        match self {
-            Self::Anyhow => true,
-            Self::Wordless => broken || client.input.is_empty(),
-            Self::Within(body) => !headers::is_complete(client.input.bytes(), body),
-            Self::Broken => broken,
-        }
-    }
 }
 
 /// Waits for something, but no longer than the client does, if it is told. `None`: that one has gone.
@@ -46,7 +31,13 @@ pub(crate) async fn unless_gone<T>(
             return Poll::Ready(Some(done));
         }
         let Some((client, gone)) = &mut client else { return Poll::Pending };
-        if gone.holds(context, client) { Poll::Ready(None) } else { Poll::Pending }
+        let broken = ready!(client.poll_gone(context));
+        let is_gone = match *gone {
+            Gone::Anyhow => true,
+            Gone::Wordless => broken || client.input.is_empty(),
+            Gone::Within(body) => !headers::is_complete(client.input.bytes(), body),
+        };
+        if is_gone { Poll::Ready(None) } else { Poll::Pending }
     })
     .await
 }

@@ -47,7 +47,7 @@ async fn the_last_words_of_a_server_reach_a_client_that_still_sends() {
         server: 5000,
         client_fin: 5000,
         server_fin: 5000,
-        gone: None,
+        may_leave: false,
         may_listen: true,
         request_first: false,
     };
@@ -79,7 +79,7 @@ fn a_client_that_is_silent_for_too_long_still_gets_its_answer() {
             server: 5000,
             client_fin: 20,
             server_fin: 5000,
-            gone: None,
+            may_leave: false,
             may_listen: true,
             request_first: false,
         };
@@ -108,7 +108,7 @@ fn a_client_that_pauses_has_as_long_as_the_server() {
             server: 60,
             client_fin: 20,
             server_fin: 60,
-            gone: None,
+            may_leave: false,
             may_listen: true,
             request_first: false,
         };
@@ -211,7 +211,7 @@ fn who_has_closed_first_keeps_its_usual_time_to_take_the_rest() {
                 server: NEVER,
                 client_fin: 0,
                 server_fin: 0,
-                gone: None,
+                may_leave: false,
                 may_listen: true,
                 request_first: false,
             };
@@ -240,7 +240,7 @@ fn who_takes_what_the_system_holds_is_not_silent() {
             server: LIMIT,
             client_fin: NEVER,
             server_fin: LIMIT,
-            gone: None,
+            may_leave: false,
             may_listen: false,
             request_first: false,
         };
