@@ -27,7 +27,7 @@ impl Response {
         &mut self,
         input: &[u8],
         head: &mut Head,
-        (to_method, limits): (&[u8], &Limits),
+        (to_method, limits, lenient): (&[u8], &Limits, bool),
         ended: bool,
     ) -> Result<(), NotHttp> {
         while self.rest.is_none() {
@@ -37,7 +37,7 @@ impl Response {
             let name = input.iter().take(4).take_while(|byte| byte.is_ascii_uppercase()).count();
             let as_http =
                 if name > 0 { [b"HTTP", &input[name..]].concat() } else { input.to_vec() };
-            let parsed = parse_response(&as_http, head, to_method, limits, true);
+            let parsed = parse_response(&as_http, head, to_method, limits, lenient);
             let Some(parsed) = parsed.map_err(|_| NotHttp)? else {
                 head.clear();
                 self.complete = ended;
@@ -77,7 +77,7 @@ mod tests {
         for length in 0..=input.len() {
             assert!(!response.complete);
             response
-                .read(&input[..length], &mut head, (b"GET", &Limits::default()), false)
+                .read(&input[..length], &mut head, (b"GET", &Limits::default(), false), false)
                 .expect("HTTP");
         }
         assert!(response.complete);
@@ -90,7 +90,7 @@ mod tests {
             Response::default().read(
                 input,
                 &mut Head::default(),
-                (b"GET", &Limits::default()),
+                (b"GET", &Limits::default(), false),
                 ended,
             )
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use balance::health::{Status, Verdict};
 use haproxy_cfg::model::action::Set;
 use haproxy_cfg::model::check::{Connect, Expect, Expected, Step, StepAction};
+use haproxy_cfg::model::proxy::Mode;
 use http::h1::Limits;
 use sample::inputs::{Bytes, Connection};
 use sample::{Expression, Format, Found, Value};
@@ -199,8 +200,13 @@ impl Run<'_> {
                 let fields = self.subject.world.config.global.tune.header_fields;
                 // The buffer limits the bytes.
                 let limits = Limits { head: usize::MAX, fields };
-                let read =
-                    self.response.read(link.input.bytes(), head, (&self.method, &limits), ended);
+                // A head that clients would get a 502 for fails the check. That of a stream has been judged already.
+                let proxy = &self.subject.proxy.config;
+                let lenient = proxy.options.accept_invalid_response
+                    || proxy.mode != Mode::Http
+                    || link.is_stream();
+                let how = (&self.method[..], &limits, lenient);
+                let read = self.response.read(link.input.bytes(), head, how, ended);
                 if read.is_err() {
                     return Err(Verdict::new(Status::L7Response));
                 }
