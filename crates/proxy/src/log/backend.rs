@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use balance::health::State;
 use balance::select::{Answer, Wish};
 use haproxy_cfg::model::log::Sink;
 
@@ -46,6 +47,8 @@ impl Logger {
         if let Ok(mut pool) = proxy.pool.try_lock() {
             let stays = turns.last.take().filter(|_| proxy.config.balance.name == "sticky");
             turns.last = choose(&mut pool, stays.as_deref());
+        } else if turns.last.is_none() {
+            turns.last = first_usable(proxy);
         }
         let server = turns.last.clone()?;
         let (config, address) = (&server.config, server.address()?);
@@ -66,6 +69,15 @@ impl Logger {
     }
 }
 
+/// A choice that waits for no lock.
+fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
+    let usable = proxy.servers.iter().filter(|server| {
+        let health = server.health.try_lock();
+        !health.is_ok_and(|it| it.state() == State::Stopped || it.is_maintained())
+    });
+    usable.min_by_key(|server| server.config.backup).cloned()
+}
+
 /// The next server by `balance`; `stays` as long as it can be used.
 fn choose(pool: &mut Servers, stays: Option<&ServerState>) -> Option<Arc<ServerState>> {
     let server = stays.and_then(|stays| pool.find(0, |it| it.is(stays)));
@@ -80,5 +92,34 @@ fn choose(pool: &mut Servers, stays: Option<&ServerState>) -> Option<Arc<ServerS
             None
         }
         Answer::Nobody(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::UdpSocket;
+    use std::path::PathBuf;
+    use std::time::Duration;
+
+    use haproxy_cfg::{Memory, Options};
+
+    use super::*;
+    use crate::state::Process;
+
+    #[test]
+    fn the_first_line_finds_a_server_while_the_pool_is_locked() {
+        let server = UdpSocket::bind("127.0.0.1:0").unwrap();
+        server.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let address = server.local_addr().unwrap();
+        let text = format!(
+            "backend x\n mode log\n server a udp@127.0.0.1:9 disabled\n server b udp@{address}\n"
+        );
+        let files = Memory::new().with("h.cfg", text.as_str());
+        let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
+        let world = World::new(Arc::new(loaded.config.unwrap()), Arc::new(Process::new()), None, 1);
+        world.logger().use_backends(&world);
+        let _pool = lock(&world.proxies[0].pool);
+        assert!(world.logger().send_to_backend("x", b"first\n").is_some());
+        assert!(server.recv(&mut [0; 100]).is_ok());
     }
 }
