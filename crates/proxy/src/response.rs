@@ -27,7 +27,7 @@ use crate::spoe::Arrived;
 use crate::state::{ProxyState, count};
 use crate::stream::{Disconnect, Stream};
 use crate::timer::Elapsed;
-use crate::transaction::{Transaction, size};
+use crate::transaction::{Opening, Transaction, size};
 
 /// How long an unread rest of a request is thrown away, so that the client can read our answer.
 const LINGER: Millis = 1000;
@@ -159,6 +159,11 @@ impl Session {
                 over || data.len() >= room || headers::is_complete(input.bytes(), coming.framing);
             let enough = complete || least.is_some_and(|least| data.len() as u64 >= least);
             let bytes = Bytes { data: &data, complete };
+            let opening = self.txn.opening;
+            if delay.is_some() && self.txn.record.http && !complete {
+                // As for a request: rules that look at the body wait for it, up to `inspect-delay`.
+                self.txn.opening = Opening::Headed;
+            }
             let mut verdict = match least {
                 Some(_) if !enough => Verdict::Wait,
                 _ => {
@@ -171,6 +176,7 @@ impl Session {
                     )
                 }
             };
+            self.txn.opening = opening;
             if let Verdict::Script(action) = verdict {
                 let received = Received { payload: Some(bytes), body: bytes };
                 let (txn, mut said) = (&mut self.txn, Said::default());
