@@ -179,6 +179,11 @@ impl Code {
     const NONE_FREE: Self = Self(2);
     /// More than the agent takes.
     const TOO_BIG: Self = Self(3);
+
+    /// The agent has ended the connection, and has no complaint about what it was sent.
+    fn is_closing(self) -> bool {
+        [Status::NORMAL, Status::IO, Status::TIMEOUT].map(Self::from).contains(&self)
+    }
 }
 
 impl From<Status> for Code {
@@ -440,7 +445,7 @@ async fn ask(
         };
         times.answered = answer.is_ok().then(clock::now);
         match answer {
-            Err(code) if code == Status::IO.into() && !is_new => closed += 1,
+            Err(code) if code.is_closing() && !is_new => closed += 1,
             answer => return answer,
         }
     }

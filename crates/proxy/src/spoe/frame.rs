@@ -27,6 +27,8 @@ pub(super) const SMALLEST: usize = 256;
 pub(crate) struct Status(pub u32);
 
 impl Status {
+    /// Nothing is wrong.
+    pub(super) const NORMAL: Self = Self(0);
     /// The connection broke.
     pub(super) const IO: Self = Self(1);
     /// Nothing came in time.
