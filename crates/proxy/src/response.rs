@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use haproxy_cfg::model::action::Rule;
-use haproxy_cfg::model::proxy::ConnectionMode;
+use haproxy_cfg::model::proxy::{ConnectionMode, Mode};
 use haproxy_cfg::model::spoe::Event;
 use haproxy_cfg::model::stick::StickKind;
 use http::h1::Framing;
@@ -155,6 +155,8 @@ impl Session {
         while at < rules.len() || least.is_some() {
             let input = &coming.server.input;
             let data = headers::payload(input.bytes(), coming.framing);
+            // A datagram is whole, and the next one another matter.
+            over |= proxy.config.mode == Mode::Udp && !input.is_empty();
             let complete =
                 over || data.len() >= room || headers::is_complete(input.bytes(), coming.framing);
             let enough = complete || least.is_some_and(|least| data.len() as u64 >= least);

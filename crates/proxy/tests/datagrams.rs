@@ -33,13 +33,18 @@ fn proxy() -> (Proxy, u16) {
 
 /// Likewise, for the servers with these ports, and sessions that end after so much silence.
 fn proxy_for(a: u16, b: u16, silence: &str) -> (Proxy, u16) {
+    proxy_with(a, b, silence, "")
+}
+
+/// Likewise, with more lines in its section.
+fn proxy_with(a: u16, b: u16, silence: &str, lines: &str) -> (Proxy, u16) {
     let free = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = free.local_addr().expect("an address").port();
     drop(free);
     let text = format!(
         "defaults\n timeout connect 1s\n timeout client {silence}\n timeout server {silence}\n timeout tunnel 1h\n\
          listen dns\n mode udp\n bind 0.0.0.0:{port}\n tcp-request connection reject if {{ src 127.0.0.9 }}\n \
-         server a 127.0.0.1:{a}\n server b 127.0.0.1:{b}\n"
+         server a 127.0.0.1:{a}\n server b 127.0.0.1:{b}\n{lines}"
     );
     let path = PathBuf::from("haproxy.cfg");
     let files = Memory::new().with(&path, text.as_bytes());
@@ -314,4 +319,11 @@ fn the_next_datagram_after_a_closed_port_goes_to_another_server() {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(ask(&client, 1).0, "b");
+}
+
+#[test]
+fn answers_stay_apart_where_a_rule_waits_for_more() {
+    let rules = " tcp-response inspect-delay 2s\n tcp-response content reject if { res.payload(0,9) -m str forbidden }\n";
+    let (_proxy, port) = proxy_with(server("a"), server("b"), "1h", rules);
+    assert_eq!(ask(&client("127.0.0.1", port), 5), ("a".to_owned(), "5".to_owned()));
 }
