@@ -23,7 +23,9 @@ pub(super) fn read(
     match said {
         Some(said) => {
             let (status, reason) = said.split_at(said.len().min(3));
-            let reason = reason.strip_prefix(b" ").or(reason.is_empty().then_some(b""));
+            // PHP passes on what a script writes, such as `401: Unauthorized`.
+            let is_longer = reason.first().is_some_and(u8::is_ascii_digit);
+            let reason = (!is_longer).then_some(reason.trim_ascii_start());
             let number = std::str::from_utf8(status).ok().and_then(|it| it.parse::<u16>().ok());
             match number.zip(reason) {
                 Some((status @ 200..=999, reason)) => head.set_status(status, reason),
@@ -62,11 +64,13 @@ mod tests {
         assert_eq!(found("\r\nx"), is(200, "OK"));
         assert_eq!(found("Status: 404 Not here\n\n"), is(404, "Not here"));
         assert_eq!(found("Status: 404\r\n\r\n"), is(404, ""));
+        assert_eq!(found("Status: 401: No\r\n\r\n"), is(401, ": No"));
+        assert_eq!(found("Status: 404\tNo\r\n\r\n"), is(404, "No"));
         assert_eq!(found("Status:\r\n\r\n"), is(200, "OK"));
         assert_eq!(found("Status: 201 A\r\nStatus: 404\r\n\r\n"), is(404, ""));
         assert_eq!(found("Location: /a\r\n\r\n"), is(302, "Moved Temporarily"));
         assert_eq!(found("Location: /a\r\nStatus: 201 Made\r\n\r\n"), is(201, "Made"));
-        for wrong in ["abc", "4040", "99 x", "100", "101 Switching", "40", "404x", "+40", "-20"] {
+        for wrong in ["abc", "4040", "99 x", "100", "101 Switching", "40", "+40", "-20"] {
             assert_eq!(found(&format!("Status: {wrong}\r\n\r\n")), None, "{wrong}");
         }
     }
