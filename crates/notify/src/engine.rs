@@ -173,8 +173,9 @@ impl Engine {
         engine
     }
 
-    /// Runs until a stop is complete.
-    pub(crate) fn run(mut self) {
+    /// Runs until a stop is complete. `only_checks` is called if that waits for nothing but the end of checks.
+    pub(crate) fn run(mut self, only_checks: impl FnOnce()) {
+        let mut only_checks = Some(only_checks);
         loop {
             self.take_commands();
             let now = Instant::now();
@@ -185,6 +186,9 @@ impl Engine {
             }
             if self.is_done() {
                 break;
+            }
+            if let Some(tell) = only_checks.take_if(|_| self.awaits_only_checks()) {
+                tell();
             }
             self.outbox.announce();
             let due = self.deadline(now);
@@ -409,6 +413,12 @@ impl Engine {
         self.delivery.is_idle()
             && self.channels.pipes.is_idle()
             && !self.jobs.purposes().any(is_awaited)
+    }
+
+    fn awaits_only_checks(&self) -> bool {
+        self.stop.is_some()
+            && self.has_notified()
+            && self.jobs.purposes().all(|(_, it)| matches!(it, Purpose::Tracker(_)))
     }
 
     fn is_done(&self) -> bool {

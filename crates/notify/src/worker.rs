@@ -4,7 +4,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ const STACK: usize = 256 * 1024;
 pub struct Worker {
     commands: Sender<Command>,
     reports: queue::Receiver<Report>,
+    only_checks: Receiver<()>,
     // Dropped after the queue, so that the worker sees the closed queue when it wakes.
     bell: WakeUp,
     thread: JoinHandle<()>,
@@ -59,6 +60,7 @@ impl Worker {
     ) -> io::Result<Self> {
         let (commands, inbox) = channel();
         let (outbox, reports) = queue::channel();
+        let (tell, only_checks) = channel();
         let flags = EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK;
         let bell = Arc::new(EventFd::from_value_and_flags(0, flags)?);
         let heard = Arc::clone(&bell);
@@ -66,9 +68,13 @@ impl Worker {
             .name("notify".to_owned())
             .stack_size(STACK)
             .spawn(move || {
-                Engine::new(config, &known, inbox, heard, Outbox::new(outbox, wake)).run();
+                let engine = Engine::new(config, &known, inbox, heard, Outbox::new(outbox, wake));
+                engine.run(move || {
+                    // Fails only if the handle was dropped.
+                    let _ = tell.send(());
+                });
             })?;
-        Ok(Self { commands, reports, bell: WakeUp(bell), thread })
+        Ok(Self { commands, reports, only_checks, bell: WakeUp(bell), thread })
     }
 
     /// Sends a notification to scripts and FIFOs.
@@ -112,9 +118,15 @@ impl Worker {
         self.thread.is_finished()
     }
 
+    /// After [`Worker::stop`]: waits until notification scripts and readers have ended. Returns whether checks are
+    /// still ending then.
+    pub fn await_notifications(&self) -> bool {
+        self.only_checks.recv().is_ok()
+    }
+
     /// Waits until the thread has ended. Call [`Worker::stop`] first; otherwise it stops at once.
     pub fn join(self) {
-        let Self { commands, reports, bell, thread } = self;
+        let Self { commands, reports, bell, thread, .. } = self;
         drop(commands);
         drop(bell);
         if thread.join().is_err() {

@@ -214,6 +214,10 @@ impl Frame {
         }
         if let Some(worker) = self.worker.take() {
             worker.stop(left);
+            if worker.await_notifications() {
+                // The checks of the next role may need their time too.
+                self.send(&FromRole::Withdrawn);
+            }
             worker.join();
             self.backlog.clear();
         }

@@ -20,6 +20,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_check_that_runs_ends_with_all_its_processes", running_check),
     ("a_misc_check_that_runs_ends_with_all_its_processes", running_misc_check),
     ("checks_may_clean_up_at_a_stop", locks_at_stop),
+    ("checks_of_both_roles_clean_up_at_the_same_time", locks_together),
     ("checks_may_clean_up_at_an_upgrade", locks_at_upgrade),
     ("roots_reader_of_a_fifo_ends_with_its_role", reader),
     ("another_users_reader_of_a_fifo_may_clean_up", lock_of_reader),
@@ -144,15 +145,15 @@ fn running_misc_check(stage: &mut Stage) {
     wait_gone(child);
 }
 
-/// Starts a `vrrp_script` and a `MISC_CHECK`. Their first runs hold these files, and need a while to remove them.
-fn start_with_locks(stage: &mut Stage) -> [&'static str; 2] {
+/// Starts a `vrrp_script` and a `MISC_CHECK`. Their first runs hold these files, and remove them after the command `pause`.
+fn start_with_locks(stage: &mut Stage, pause: &str) -> [&'static str; 2] {
     const CHECK: &str = "#!/bin/bash
 mkdir $1.ran || exit 0
-trap 'sleep 0.8; rm $1' EXIT
+trap 'PAUSE; rm $1' EXIT
 sh -c 'echo $$ > $0; exec sleep 60' $1 &
 wait
 ";
-    stage.write("/run/check.sh", CHECK);
+    stage.write("/run/check.sh", &CHECK.replace("PAUSE", pause));
     let script = "vrrp_script c {\n script \"/run/check.sh /run/a\"\n user root\n timeout 60\n}\n";
     let instance = CONFIG.replace("priority", "track_script {\n c weight 1\n }\n priority");
     let check =
@@ -171,13 +172,21 @@ wait
 
 /// A lock that stays lets each later run fail.
 fn locks_at_stop(stage: &mut Stage) {
-    let locks = start_with_locks(stage);
+    let locks = start_with_locks(stage, "sleep 0.8");
+    assert_eq!(stage.stop(), 0);
+    assert_eq!(locks.map(|lock| stage.exists(lock)), [false; 2]);
+}
+
+/// Each waits until the other has got its SIGTERM.
+fn locks_together(stage: &mut Stage) {
+    let pause = "touch $1.ends; until [ -e /run/a.ends -a -e /run/b.ends ]; do sleep 0.05; done";
+    let locks = start_with_locks(stage, pause);
     assert_eq!(stage.stop(), 0);
     assert_eq!(locks.map(|lock| stage.exists(lock)), [false; 2]);
 }
 
 fn locks_at_upgrade(stage: &mut Stage) {
-    let locks = start_with_locks(stage);
+    let locks = start_with_locks(stage, "sleep 0.8");
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     assert_eq!(locks.map(|lock| stage.exists(lock)), [false; 2]);
 }
