@@ -91,6 +91,7 @@ impl Trial {
                 .args([ROLE_WORD, TRIAL_WORD])
                 .args([directory])
                 .args(std::env::args_os().skip(1))
+                .keeps_variables()
                 .env(MISSING, missing.join("\n"))
                 .stdout(output()?)
                 .stderr(output()?)
@@ -141,11 +142,11 @@ fn refusal(program: &Path, reason: &dyn Display) -> String {
     format!("{} could not run: {reason}", program.display())
 }
 
-/// Our command line, with another program.
+/// Our command line and environment, with another program.
 pub(crate) fn again(program: &Path) -> Command {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
-    Command::new(program).name(name).args(args)
+    Command::new(program).name(name).args(args).keeps_variables()
 }
 
 #[cfg(test)]

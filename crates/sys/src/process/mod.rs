@@ -208,6 +208,14 @@ impl Command {
         self
     }
 
+    /// It gets [`REMOVED_VARIABLES`] too: it is no script, but takes our place.
+    #[must_use]
+    pub fn keeps_variables(mut self) -> Self {
+        self.removed_variables
+            .retain(|name| REMOVED_VARIABLES.iter().all(|it| name != OsStr::new(it)));
+        self
+    }
+
     /// Sets an environment variable, in place of ours of that name.
     #[must_use]
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
