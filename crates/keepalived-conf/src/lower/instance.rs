@@ -339,7 +339,7 @@ impl Context<'_> {
                         None
                     };
                     if let Some(mac) = mac {
-                        device.mac = mac;
+                        self.device_mac(&mut device, mac, word);
                     } else if let Some(address) = address {
                         device.address = Some(address);
                     } else {
@@ -358,11 +358,30 @@ impl Context<'_> {
             .report_to(self);
     }
 
+    /// The kernel gives no interface a multicast MAC. Fewer than five octets leave the first one as it is.
+    fn device_mac(&mut self, device: &mut Device, mac: Vec<u8>, token: &Token) {
+        if mac.len() >= 5 && mac[0] & 1 == 1 {
+            Language::BadAddress
+                .error(format!("`{}` is a multicast MAC", &**token))
+                .at(token.span, "the virtual router's usual MAC is used")
+                .help("the first octet must be even, as in 02:…")
+                .report_to(self);
+        } else {
+            device.mac = mac;
+        }
+    }
+
     fn device_name(&mut self, device: &mut Device, token: &Token, what: &str) {
         if device.name.is_some() {
             Language::ExtraWords
                 .error(format!("`{what}` has a name already"))
                 .at(token.span, "ignored")
+                .report_to(self);
+        } else if token.contains([':', '/', ' ']) || matches!(token.as_str(), "." | "..") {
+            Language::UnknownWord
+                .error(format!("no interface can be called `{}`", &**token))
+                .at(token.span, "the usual name is used")
+                .help("a name has no colon, slash or space")
                 .report_to(self);
         } else if let Some(name) = self.interface(token, what) {
             device.name = Some(name.text);

@@ -363,3 +363,13 @@ fn times_of_routes_have_a_unit_and_limits() {
     assert_eq!(rtt("200"), (1600, vec![Language::OutOfRange]));
     assert_eq!(rtt("200s"), (960_000, vec![Language::OutOfRange]));
 }
+
+/// As in Keepalived: the instance would stay in FAULT.
+#[test]
+fn a_name_or_a_mac_that_the_kernel_refuses_is_not_used() {
+    let usual = instance("use_vmac").0.own_device;
+    for word in ["eth0:1", "vip/5", "11:22:33:44:55:66", "01:00:5e:00:01"] {
+        let (i, said) = instance(&format!("use_vmac {word}"));
+        assert_eq!((&i.own_device, said.len()), (&usual, 1), "{word}");
+    }
+}
