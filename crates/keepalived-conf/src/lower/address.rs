@@ -147,7 +147,7 @@ impl Context<'_> {
                             self.too_long(value, "label", 15);
                             return None;
                         }
-                        address.kernel.label = Some(value.to_string());
+                        address.kernel.label = (!value.is_empty()).then(|| value.to_string());
                     }
                     "peer" => self.other_end(address, value),
                     "preferred_lft" => {

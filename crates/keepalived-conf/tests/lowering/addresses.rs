@@ -373,3 +373,10 @@ fn a_name_or_a_mac_that_the_kernel_refuses_is_not_used() {
         assert_eq!((&i.own_device, said.len()), (&usual, 1), "{word}");
     }
 }
+
+/// The kernel would refuse the address.
+#[test]
+fn an_empty_label_is_none() {
+    let (i, _) = instance("virtual_ipaddress {\n 192.0.2.2 label \"\"\n }");
+    assert_eq!((i.vips.len(), i.vips[0].kernel.label.as_deref()), (2, None));
+}
