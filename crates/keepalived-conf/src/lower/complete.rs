@@ -93,6 +93,10 @@ impl Context<'_> {
             return;
         };
         match i.origin("version").written_at() {
+            Some(span) if i.strict => {
+                self.strict_says(i, Some(span), "IPv6 needs version 3", "3 is used");
+                i.force("version", because).version = Version::V3;
+            }
             // As Keepalived does: what stands in the instance itself is done.
             Some(span) => {
                 Language::Conflict

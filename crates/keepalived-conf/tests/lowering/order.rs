@@ -9,6 +9,7 @@ fn the_first_line_that_decides_the_version_counts() {
         ("version 2\n version 3", Version::V2),
         ("unicast_src_ip 2001:db8::1\n version 2", Version::V3),
         ("version 2\n unicast_src_ip 2001:db8::1", Version::V2),
+        ("version 2\n unicast_src_ip 2001:db8::1\n strict_mode", Version::V3),
     ] {
         assert_eq!(instance(lines).0.version, version, "{lines}");
     }
