@@ -604,3 +604,10 @@ fn an_unknown_block_tells_that_keepalived_loses_what_follows() {
     assert!(tells(&router("track_scripts {\n s\n }")));
     assert!(!tells("vrrp_scripts s {\n}\n"));
 }
+
+#[test]
+fn a_sync_group_with_a_name_of_two_words_is_not_used() {
+    let lowered = read(&(router("") + "vrrp_sync_group my group {\n group {\n V\n }\n}\n"));
+    assert!(lowered.model.sync_groups.is_empty());
+    assert_eq!(codes(&lowered), [Language::ExtraWords]);
+}

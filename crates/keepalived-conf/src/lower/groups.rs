@@ -34,6 +34,15 @@ impl Context<'_> {
         global: &Global,
         groups: &[SyncGroup],
     ) -> Option<SyncGroup> {
+        // Keepalived passes over such a block. Its members would begin to fail together on this node alone.
+        if let Some(extra) = block.args.get(1) {
+            Language::ExtraWords
+                .error("`vrrp_sync_group` takes one name")
+                .at(extra.span, "the group is not used, as in Keepalived")
+                .help("write the name as one word, on all nodes")
+                .report_to(self);
+            return None;
+        }
         let name = self.unique_name(block, keyword, groups.iter().map(|g| &g.name))?;
         let instances = &global.vrrp.instances;
         let mut group = SyncGroup {

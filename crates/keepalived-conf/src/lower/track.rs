@@ -175,9 +175,14 @@ impl Context<'_> {
         };
         if let Some(extra) = item.args.get(1) {
             let last = item.args.last().unwrap_or(extra);
+            let label = if kind == Kind::Instance {
+                "ignored; Keepalived passes over the whole instance, here it runs"
+            } else {
+                "ignored"
+            };
             Language::ExtraWords
                 .warning(format!("`{}` takes one name", keyword.name))
-                .at(extra.span.to(last.span), "ignored")
+                .at(extra.span.to(last.span), label)
                 .unnoticed()
                 .report_to(self);
         }
