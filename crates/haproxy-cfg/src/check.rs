@@ -165,21 +165,7 @@ impl Draft {
         match first_request(&mut steps) {
             Some(first) => {
                 let request = self.request.clone().unwrap_or_default();
-                if first.method.is_empty() {
-                    first.method.clone_from(&request.method);
-                }
-                if first.version.is_empty() {
-                    first.version.clone_from(&request.version);
-                }
-                if !self.has_uri {
-                    first.uri.clone_from(&request.uri);
-                }
-                if first.headers.is_empty() {
-                    first.headers.clone_from(&request.headers);
-                }
-                if first.body.is_none() {
-                    first.body.clone_from(&request.body);
-                }
+                complete(first, &request, self.has_uri);
             }
             None => {
                 let connect = |step: &Step| matches!(step.action, StepAction::Connect(_));
@@ -205,6 +191,25 @@ impl Draft {
             steps.push(Step { action, comment: None });
         }
         steps
+    }
+}
+
+/// Gives the first `http-check send` what it does not say, from the request of `option httpchk`.
+fn complete(first: &mut HttpRequest, request: &HttpRequest, has_uri: bool) {
+    if first.method.is_empty() {
+        first.method.clone_from(&request.method);
+    }
+    if first.version.is_empty() {
+        first.version.clone_from(&request.version);
+    }
+    if !has_uri {
+        first.uri.clone_from(&request.uri);
+    }
+    if first.headers.is_empty() {
+        first.headers.clone_from(&request.headers);
+    }
+    if first.body.is_none() {
+        first.body.clone_from(&request.body);
     }
 }
 
@@ -268,6 +273,10 @@ fn httpchk(
     it.begin_http();
     // What this line says goes before what an earlier `http-check send` has said.
     if let Some(first) = first_request(&mut it.http) {
+        if let Some(earlier) = &it.request {
+            complete(first, earlier, it.has_uri);
+            it.has_uri = true;
+        }
         it.has_uri &= words.is_empty();
         if words.len() > 1 {
             first.method.clear();
