@@ -339,6 +339,15 @@ impl Flow {
         Ok(self.state == State::Ended)
     }
 
+    /// The source has broken. What it has said in a tunnel may be whole, and TLS may still hold the last of it.
+    fn fail(&mut self, context: &mut Context<'_>, from: &mut Side, to: &mut Side) -> Poll<Fault> {
+        if self.tunnel && to.stream.poll_flush(context).is_pending() {
+            (from.failed, self.state) = (true, State::Writing);
+            return Poll::Pending;
+        }
+        Poll::Ready(Fault::Source)
+    }
+
     /// Moves what can be moved.
     fn poll(
         &mut self,
@@ -432,7 +441,7 @@ impl Flow {
             if self.brake.is_some() && !from.input.is_empty() {
                 continue;
             }
-            let more = match self.silent {
+            let more = match self.silent || self.tunnel && from.failed {
                 true => Poll::Ready(Ok(0)),
                 false if came >= TURN => {
                     // We are woken when the loop has looked for news of the others.
@@ -447,7 +456,7 @@ impl Flow {
                     return Poll::Pending;
                 }
                 Poll::Ready(Ok(0)) if self.body.may_close() && !from.failed => self.end()?,
-                Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(Err(Fault::Source)),
+                Poll::Ready(Ok(0) | Err(_)) => return self.fail(context, from, to).map(Err),
                 Poll::Ready(Ok(length)) => (came, from.last) = (came + length, clock::now()),
             }
         }

@@ -24,8 +24,8 @@ pub(crate) struct Side {
     pub listens: bool,
     /// With that option, when bytes went last.
     pub took: Millis,
-    /// It broke while rules waited for more, or while it was read ahead. The system tells that once: from then on it looks
-    /// like a proper end.
+    /// It broke while rules waited for more, or before all that it had said has gone on. The system tells that once: from
+    /// then on it looks like a proper end.
     pub failed: bool,
 }
 
