@@ -176,6 +176,10 @@ impl Drop for Link {
     fn drop(&mut self) {
         let is_sending = || self.has_uploaded && self.side.backlog().is_some_and(|it| it.has_data);
         if !self.side.stream.is_closed_there() && !is_sending() {
+            // Not in `mode tcp`, where a stream that was cut would look whole.
+            if self.uses > 0 {
+                tls::write::notify_server(&mut self.side.stream);
+            }
             self.side.stream.reset_on_drop();
         }
     }
