@@ -100,7 +100,8 @@ impl ExtraFiles {
             let all = certificates(&text);
             let roots: Vec<String> = all
                 .iter()
-                .skip(1)
+                // One that has signed itself may stand there again, as its own chain.
+                .filter(|(_, der)| *der != all[0].1)
                 .filter(|(_, der)| {
                     Certificate::parse(der).is_some_and(|it| it.issuer.der == it.subject.der)
                 })

@@ -55,7 +55,9 @@ pub(super) fn read(
 ) -> Result<PrivateKeyDer<'static>, KeyError> {
     let found = String::from_utf8_lossy(text);
     let Some(block) = encrypted(&found) else {
-        return PrivateKeyDer::from_pem_slice(text).map_err(|_| KeyError::Missing);
+        let key = PrivateKeyDer::from_pem_slice(text).map_err(|_| KeyError::Missing)?;
+        // Some tools write PKCS#8 under the label `RSA PRIVATE KEY`.
+        return Ok(PrivateKeyDer::try_from(key.secret_der().to_vec()).unwrap_or(key));
     };
     let Password(password) = password.ok_or(KeyError::NoPassword)?;
     let der = match block.old {
