@@ -459,8 +459,13 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
         let changed = call.proxy.amend(&mut |config| {
             count = replace(config, kind, &name, pem);
             if kind == Kind::Certificate {
-                // What the authority said of the old one does not fit the new one.
-                let is_it = |it: &Certificate| it.path.to_string_lossy() == name;
+                // A response that still fits the certificate gives way only to another one that does.
+                let is_it = |it: &Certificate| {
+                    let serves = |der: &[u8]| super::ocsp::serves(der, it);
+                    it.path.to_string_lossy() == name
+                        && (response.as_deref().is_some_and(serves)
+                            || !it.response.as_deref().is_some_and(serves))
+                };
                 super::ocsp::replace(config, response.as_ref(), is_it);
             }
         });
