@@ -52,6 +52,8 @@ pub(crate) const FIREWALL: Token = Token(4);
 
 /// Before a timer that is later than this, inputs are looked at once more.
 const OVERDUE: Duration = Duration::from_millis(2);
+/// Interval of attempts while the channel to the supervisor is full.
+const SEND_AGAIN: Duration = Duration::from_millis(100);
 
 /// More than there ever are: each client has one.
 const THREADS: u8 = 128;
@@ -267,7 +269,8 @@ impl Role {
     // ---- a turn -----------------------------------------------------------------------------
 
     fn turn(&mut self, ready: &mut Vec<Token>) -> io::Result<()> {
-        let deadline = self.poll_timeout().map(Time::nanos);
+        let again = (!self.frame.send_waiting()).then(|| self.now().mono + SEND_AGAIN);
+        let deadline = self.poll_timeout().into_iter().chain(again).min().map(Time::nanos);
         let ours = self.events.now();
         if let Some(lost) = self.stopwatch.stop(Time(ours), sys::clock::used) {
             self.notice_standstill(lost);

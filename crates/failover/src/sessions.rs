@@ -407,7 +407,7 @@ impl Role {
         self.pass_session_on(instance, works);
     }
 
-    fn pass_session_on(&self, instance: &BfdInstance, works: Option<bool>) {
+    fn pass_session_on(&mut self, instance: &BfdInstance, works: Option<bool>) {
         if let Some(up) = works.filter(|_| instance.to_checkers) {
             self.frame.send(&FromRole::Session { name: instance.name.text.clone(), up });
         }

@@ -36,6 +36,7 @@ pub use process::{
 pub use reporting::{log_record, timestamp};
 pub use store::Store;
 
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ use std::time::Duration;
 use notify::Worker;
 use notify::event::Report;
 use notify::mail::{MailConfig, Mailer};
-use status::control::{Address, Launch, Reason};
+use status::control::{Address, FromRole, Launch, Reason};
 use status::{Record, Records, Timestamp};
 use sys::channel::Channel;
 use sys::signals::Signals;
@@ -81,6 +82,8 @@ pub struct Frame {
     /// The sockets for the next reload.
     next_sockets: Vec<(Address, OwnedFd)>,
     channel: Channel,
+    /// Messages for which the channel has had no room.
+    unsent: VecDeque<FromRole>,
     /// The supervisor has closed the channel.
     orphaned: bool,
     signals: Signals,
@@ -122,6 +125,7 @@ impl Frame {
             answers: Vec::new(),
             next_sockets: Vec::new(),
             channel,
+            unsent: VecDeque::new(),
             orphaned: false,
             // Exporters and scripts send signals to this process too.
             signals: Signals::block_as_keepalived()?,

@@ -181,7 +181,7 @@ impl Frame {
     }
 
     /// Reports to the log and the supervisor that the role is ready.
-    pub fn ready(&self) {
+    pub fn ready(&mut self) {
         log::info!("Startup complete");
         self.send(&FromRole::Ready);
     }
@@ -212,12 +212,28 @@ impl Frame {
         }
     }
 
-    /// Sends a message to the supervisor.
-    pub fn send(&self, what: &FromRole) {
-        let Ok(bytes) = serde_json::to_vec(what) else { return };
-        if let Err(error) = self.channel.send(&bytes, &[]) {
-            log::debug!("the supervisor does not listen: {error}");
+    /// Sends a message to the supervisor. While that does not read, messages wait: of a BFD session only the last one.
+    pub fn send(&mut self, what: &FromRole) {
+        if let FromRole::Session { name: changed, .. } = what {
+            self.unsent
+                .retain(|it| !matches!(it, FromRole::Session { name, .. } if name == changed));
         }
+        self.unsent.push_back(what.clone());
+        self.send_waiting();
+    }
+
+    /// Sends the messages that wait; `false` if some are left. A role that can fill its channel has to repeat this.
+    pub fn send_waiting(&mut self) -> bool {
+        while let Some(what) = self.unsent.front() {
+            let bytes = serde_json::to_vec(what).map_err(io::Error::from);
+            match bytes.and_then(|bytes| self.channel.send(&bytes, &[])) {
+                Ok(()) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
+                Err(error) => log::debug!("the supervisor does not listen: {error}"),
+            }
+            self.unsent.pop_front();
+        }
+        true
     }
 
     /// Starts a planned stop; after `timeout` the supervisor kills this process. Returns whether

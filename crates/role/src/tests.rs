@@ -68,6 +68,21 @@ fn orders_come_typed_and_in_turn_and_are_answered() {
     assert!(frame.next_order().is_none(), "that is said once");
 }
 
+#[test]
+fn a_supervisor_that_stood_still_hears_the_last_state_and_what_followed() {
+    let (mut frame, supervisor, _) = frame(Options::default());
+    let session = |up| FromRole::Session { name: "path".into(), up };
+    for _ in 0..10_000 {
+        frame.send(&session(false));
+    }
+    frame.send(&session(true));
+    frame.ready();
+    assert!(!frame.send_waiting());
+    while matches!(supervisor.0.receive().unwrap(), Incoming::Message { .. }) {}
+    assert!(frame.send_waiting());
+    assert_eq!([supervisor.hears(), supervisor.hears()], [session(true), FromRole::Ready]);
+}
+
 /// What only this role answers.
 #[derive(Debug, PartialEq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "request")]
