@@ -121,6 +121,7 @@ pub(crate) struct Timers {
     /// Until when a MASTER keeps a source address that is gone.
     pub(crate) source: Option<Time>,
     /// When each `rp_filter` is looked at: somebody has switched on that of `all`, or may have done so unnoticed.
+    /// Postponed kernel settings are tried again then too.
     pub(crate) path_filter: Option<Time>,
     /// Routers whose addresses are removed shortly after a successor took over.
     pub(crate) lingering: Vec<(Time, RouterId)>,
@@ -269,6 +270,9 @@ impl Role {
     // ---- a turn -----------------------------------------------------------------------------
 
     fn turn(&mut self, ready: &mut Vec<Token>) -> io::Result<()> {
+        if self.devices.has_postponed() && self.timers.path_filter.is_none() {
+            self.check_path_filters_soon();
+        }
         let again = (!self.frame.send_waiting()).then(|| self.now().mono + SEND_AGAIN);
         let deadline = self.poll_timeout().into_iter().chain(again).min().map(Time::nanos);
         let ours = self.events.now();
@@ -365,7 +369,12 @@ impl Role {
             self.feed_sources_but_keep(false);
         }
         if self.timers.path_filter.take_if(due).is_some() && !self.stopped {
-            self.devices.lift_path_filters(&self.model, &self.kernel);
+            self.devices.set_postponed();
+            // Not before: `all/rp_filter` cannot be read during a shortage either.
+            if !self.devices.has_postponed() {
+                self.devices.lift_path_filters(&self.model, &self.kernel);
+            }
+            self.keep_devices();
         }
         if self.timers.stop.take_if(due).is_some() && !self.stopped {
             self.stop_in_time(now);

@@ -20,6 +20,15 @@ const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
 /// Settings that the interface below a VMAC of IPv4 needs.
 const BELOW: [&str; 2] = ["arp_ignore", "arp_filter"];
 
+/// A change of a kernel setting.
+#[derive(Clone, Debug)]
+struct Setting {
+    key: String,
+    value: String,
+    /// Whether a stop restores the previous value.
+    restore: bool,
+}
+
 /// The interfaces that we created.
 #[derive(Debug, Default)]
 pub(crate) struct Devices {
@@ -30,6 +39,8 @@ pub(crate) struct Devices {
     appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.
     changed: Vec<(String, String)>,
+    /// Settings that have failed for want of descriptors or memory.
+    postponed: Vec<Setting>,
     /// Failures to create or remove interfaces.
     troubles: Vec<String>,
     /// Whether `disable_local_igmp` is applied.
@@ -317,6 +328,7 @@ impl Devices {
             return;
         }
         self.is_igmp_off = off;
+        self.forget_postponed(LOCAL_IGMP);
         if off {
             self.set(LOCAL_IGMP, "0", true);
         } else if let Some(at) = self.changed.iter().position(|(key, _)| key == LOCAL_IGMP) {
@@ -327,6 +339,7 @@ impl Devices {
 
     /// Changes a kernel setting; `false` if the kernel refuses.
     fn set(&mut self, key: &str, value: &str, restore: bool) -> bool {
+        let was_postponed = self.forget_postponed(key);
         match swap(key, value) {
             Ok(old) if restore && old != value => {
                 if !self.changed.iter().any(|(known, _)| known == key) {
@@ -334,12 +347,41 @@ impl Devices {
                 }
             }
             Ok(_) => {}
+            Err(error) if sys::script::is_shortage(&error) => {
+                if !was_postponed {
+                    log::warn!("kernel setting {key} = {value}: {error}; it is tried again");
+                }
+                let (key, value) = (key.to_owned(), value.to_owned());
+                self.postponed.push(Setting { key, value, restore });
+                return false;
+            }
             Err(error) => {
                 log::warn!("kernel setting {key} = {value}: {error}");
                 return false;
             }
         }
         true
+    }
+
+    /// Returns whether this setting was postponed.
+    fn forget_postponed(&mut self, key: &str) -> bool {
+        let before = self.postponed.len();
+        self.postponed.retain(|it| it.key != key);
+        self.postponed.len() < before
+    }
+
+    /// Whether [`Self::set_postponed`] has work.
+    pub(crate) fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+
+    /// Tries the postponed settings again, up to the first that fails.
+    pub(crate) fn set_postponed(&mut self) {
+        while let Some(Setting { key, value, restore }) = self.postponed.first().cloned() {
+            if !self.set(&key, &value, restore) {
+                return;
+            }
+        }
     }
 
     /// Gives one of our interfaces an IPv4 setting, also if it has inherited that value. Until it is written, or the

@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 58] = [
+    let tests: [(&str, fn()); 59] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -77,6 +77,7 @@ fn main() -> ExitCode {
         ("another_daemon_keeps_its_arp_settings", kernel::another_daemon_keeps_its_arp_settings),
         ("lost_events_leave_no_rp_filter", kernel::lost_events_leave_no_filter),
         ("lost_events_leave_no_deaf_socket", kernel::overrun::no_deaf_socket),
+        ("settings_outlast_a_shortage", kernel::overrun::settings_outlast_a_shortage),
         ("an_owner_in_fault_keeps_no_leftovers", kernel::an_owner_in_fault_keeps_no_leftovers),
         ("a_virtual_mac_finds_its_neighbours", kernel::a_virtual_mac_finds_its_neighbours),
         ("settings_are_made_in_a_container", kernel::settings_are_made_in_a_container),

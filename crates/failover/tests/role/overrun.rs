@@ -1,8 +1,10 @@
-//! What lost netlink events hide.
+//! What lost netlink events hide, and what a lack of descriptors prevents.
 
 use std::net::IpAddr;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use netlink::Kernel as _;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
@@ -36,4 +38,28 @@ pub(crate) fn no_deaf_socket() {
     make_anew();
     kill(role, Signal::SIGCONT).unwrap();
     await_groups();
+}
+
+/// Without `arp_ignore` the VMAC of a BACKUP answers for the machine's address, and draws the clients to itself.
+pub(crate) fn settings_outlast_a_shortage() {
+    sys::sysctl::write("net/ipv4/conf/default/arp_ignore", "0").unwrap();
+    let mut node =
+        Node::start(&instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {"));
+    node.await_address("198.51.100.100", true);
+    let role = format!("--pid={}", node.role.id());
+    let limit = |option: &str| {
+        assert!(Command::new("prlimit").arg(&role).arg(option).status().unwrap().success());
+    };
+    let is_made = |link: &netlink::Link| {
+        link.name == "vrrp.51" && link.flags.contains(netlink::LinkFlags::UP)
+    };
+    limit("--nofile=3:");
+    ip("link del vrrp.51");
+    node.await_that(|node| node.kernel.links().unwrap().iter().any(is_made));
+    limit("--nofile=1024:");
+    let deadline = Instant::now() + PATIENCE;
+    while sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_ignore").unwrap() != "1" {
+        assert!(Instant::now() < deadline, "the setting is not made");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
