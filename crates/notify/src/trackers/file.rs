@@ -21,6 +21,8 @@ pub(crate) enum Reading {
     Fresh,
     /// The file has not changed for a while.
     Confirmed,
+    /// No change was reported: `slow_command > FILE` may keep it empty for any time.
+    Unprompted,
 }
 
 /// The result of reading a file.
@@ -109,8 +111,11 @@ impl FileTracker {
             }
             read => value_of(read),
         };
+        if matches!(content, FileContent::Empty) && reading == Reading::Unprompted {
+            return ReadResult::Unchanged;
+        }
         if matches!(content, FileContent::Empty | FileContent::Missing)
-            && reading == Reading::Fresh
+            && reading != Reading::Confirmed
             && self.value.is_some_and(|value| value != 0)
         {
             return ReadResult::Doubtful;

@@ -213,8 +213,14 @@ impl Slots {
         if let Some(watch) = &mut self.watch {
             watch.watch(self.slots.iter().map(|slot| slot.tracker.config().path.as_path()));
         }
-        for (slot, _) in self.slots.iter_mut().zip(fresh).filter(|(_, fresh)| *fresh) {
-            slot.read(Reading::Confirmed, outbox, now);
+        for (slot, is_fresh) in self.slots.iter_mut().zip(fresh) {
+            if is_fresh {
+                slot.read(Reading::Confirmed, outbox, now);
+            } else if slot.doubtful.is_none() {
+                // The kernel reports neither a mount, nor a write by another path, nor one of a file that stays open.
+                slot.silent |= watch::is_silent(slot.path());
+                slot.read(Reading::Unprompted, outbox, now);
+            }
         }
     }
 
@@ -268,6 +274,21 @@ impl FileSlot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reload_reads_a_file_again_unless_it_is_empty() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("f");
+        let configs = [TrackFile { path: path.clone(), ..TrackFile::new("f".into()) }];
+        let (mut files, now) = (Slots::default(), Instant::now());
+        let mut outbox = Outbox::new(sys::queue::channel().0, Box::new(|| ()));
+        for (text, value) in [("1", 1), ("7", 7), ("", 7), ("0", 0)] {
+            std::fs::write(&path, text).unwrap();
+            files.configure(&configs, Occasion::Reload, &KnownTrackers::new(), &mut outbox, now);
+            let slot = &files.slots[0];
+            assert_eq!((slot.tracker.value(), slot.doubtful), (Some(value), None));
+        }
+    }
 
     #[test]
     fn files_are_polled_if_they_cannot_be_read_or_watched() {
