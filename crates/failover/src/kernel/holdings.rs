@@ -45,7 +45,7 @@ pub(super) struct Piece {
     pub(super) asked: bool,
     pub(super) repaired: u32,
     /// The netlink port of who removed it last, if the kernel told, and when.
-    pub(super) removed: Option<(u32, Time)>,
+    pub(super) removed: Option<(Option<u32>, Time)>,
     pub(super) budget: Budget,
     /// The last error, so that it is logged once.
     pub(super) complaint: Option<String>,

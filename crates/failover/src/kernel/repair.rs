@@ -193,9 +193,12 @@ impl KernelState {
             piece.repaired += 1;
             let slowed = !piece.budget.take(now);
             let may_be_ifdown = piece.hinders_ifup();
-            let before = std::mem::replace(&mut piece.removed, by.map(|port| (port, now)));
+            // The kernel never tells who has removed an IPv6 address: the time alone decides.
+            let is_ipv6 = matches!(&form, Form::Address(address) if address.ip.is_ipv6());
+            let removal = (by.is_some() || is_ipv6).then_some((by, now));
+            let before = std::mem::replace(&mut piece.removed, removal);
             let is_flushed = matches!(form, Form::Address(_))
-                && before.is_some_and(|(port, at)| Some(port) == by && now.since(at) < FLUSH_ROUND);
+                && before.is_some_and(|(port, at)| port == by && now.since(at) < FLUSH_ROUND);
             if !slowed || piece.repaired % TELL_EVERY == 0 || piece.repaired == AT_ONCE + 1 {
                 let (text, times) = (piece.text.clone(), piece.repaired);
                 self.told.push(KernelNotice::Removed { owner, text, times, slowed, by });

@@ -370,6 +370,23 @@ fn a_flush_comes_to_its_end() {
     }
 }
 
+/// The kernel does not tell who removes these.
+#[test]
+fn a_flush_of_ipv6_comes_to_its_end() {
+    for (apart, back) in [(5, 205), (100, 100)] {
+        let mut bench = Bench::new();
+        bench.state.define(A, vips(&["2001:db8::7/64"]));
+        bench.state.hold(A);
+        bench.settle(at(1));
+        let after = |millis: u64| Time::from_millis(2000 + millis);
+        for now in [after(0), after(apart)] {
+            bench.remove("2001:db8::7", 64, now);
+        }
+        assert_eq!(bench.pursue(after(apart)), after(back), "{apart}");
+        assert_eq!(bench.addresses(), set(&["2001:db8::7/64@1"]));
+    }
+}
+
 #[test]
 fn the_machine_takes_its_own_address_over() {
     for (priority, left) in [(255, 1), (100, 0)] {
