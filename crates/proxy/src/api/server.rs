@@ -219,8 +219,10 @@ fn port(text: &str) -> Result<u16, String> {
     text.parse().map_err(|_| "provided port is not an integer\n".to_owned())
 }
 
+/// It may have brackets, as in a `server` line and in `show stat`.
 fn address(text: &str) -> Result<IpAddr, String> {
-    text.parse().map_err(|_| format!("invalid addr '{text}'\n"))
+    let bare = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
+    bare.parse().map_err(|_| format!("invalid addr '{text}'\n"))
 }
 
 /// `set server … agent-addr`, `agent-port`, `agent-send`
@@ -284,13 +286,13 @@ fn secure(call: &Call<'_>, it: &Named, wanted: &str) -> Answer {
 }
 
 /// `set server … addr`: only where the server is changes, at once.
-fn move_to(call: &Call<'_>, it: &Named, address: &str, word: &str, port: &str) -> Answer {
-    if address.is_empty() {
+fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) -> Answer {
+    if wanted.is_empty() {
         let usage = "set server <b>/<s> addr requires an address and optionally a port.\n";
         return Err(usage.to_owned());
     }
-    let Ok(ip) = address.parse::<IpAddr>() else {
-        return Ok(format!("Invalid addr '{address}' by 'stats socket command'\n"));
+    let Ok(ip) = address(wanted) else {
+        return Ok(format!("Invalid addr '{wanted}' by 'stats socket command'\n"));
     };
     let old_port = it.server.port();
     let mut now = it.server.address.write().unwrap_or_else(PoisonError::into_inner);
