@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use balance::Time;
 use balance::hash::digest;
-use balance::stick::{Data, Key, Removed, Row, Shown, Table};
+use balance::stick::{Data, Key, KeyType, Removed, Row, Shown, Table};
 use haproxy_cfg::model::bind::Level;
 
 use super::command::{Answer, Call, DENIED};
@@ -101,8 +101,13 @@ impl Filter {
     }
 
     fn key(table: &Table, text: &str) -> Result<Key, String> {
-        Key::from_bytes(table.settings().kind, &sample::raw::show(text.as_bytes()))
-            .ok_or_else(|| "Invalid key\n".to_owned())
+        let bytes = sample::raw::show(text.as_bytes());
+        let key = match table.settings().kind {
+            // As in rules, what follows the address does not count: a mask, or a port from a log.
+            KeyType::Ip => sample::Value::Text(bytes).key(KeyType::Ip),
+            kind => Key::from_bytes(kind, &bytes),
+        };
+        key.ok_or_else(|| "Invalid key\n".to_owned())
     }
 
     fn rows<'a>(&'a self, table: &'a Table, now: Time) -> Box<dyn Iterator<Item = Row> + 'a> {
