@@ -12,6 +12,7 @@ use haproxy_cfg::model::server::Host;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::command::{Answer, Call, DENIED};
+use super::limit::is_named;
 use super::talk::write;
 use crate::build::{first_port, is_service};
 use crate::listen::address;
@@ -215,7 +216,8 @@ pub(super) fn schema(_: &mut Call<'_>) -> Answer {
 fn chosen<'a>(call: &'a Call<'_>) -> Result<Vec<&'a ProxyState>, String> {
     let wanted = call.word(0);
     let is_chosen = |proxy: &&ProxyState| {
-        proxy.config.kind.is_backend() && (wanted.is_empty() || *proxy.config.name == *wanted)
+        proxy.config.kind.is_backend()
+            && (wanted.is_empty() || is_named(wanted, proxy.config.id, &proxy.config.name))
     };
     let found: Vec<_> = call.world.proxies.iter().map(|it| &**it).filter(is_chosen).collect();
     if found.is_empty() && !wanted.is_empty() {
