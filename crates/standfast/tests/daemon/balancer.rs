@@ -3,14 +3,13 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
-use std::process::Command;
 
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, send, text, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("two_roles_start_and_stop", two_roles),
@@ -235,7 +234,7 @@ fn waiting(stage: &mut Stage) {
     // Another daemon's process stands in the balancer's pid file and stays.
     stage.write("/run/other.conf", "");
     let other = ["-n", "-G", "-f", "/run/other.conf", "-p", "/run/other.pid"];
-    let _other = crate::stage::Reaped(stage.spawn("keepalived", &other, &[]));
+    let _other = Reaped(stage.spawn("keepalived", &other, &[]));
     let pid = stage.wait_pid("/run/other.pid");
     stage.write(PID_FILE, &format!("{pid}\n"));
     stage.launch(&both(), &[]);
@@ -379,12 +378,7 @@ fn suspended(stage: &mut Stage) {
 
 /// Kills the balancer. The next ones fail at this call to the system, until the log has this line.
 fn restart_without(stage: &Stage, call: &str, line: &str) {
-    let daemon = stage.wait_pid("/run/keepalived.pid").to_string();
-    let fault = format!("inject={call}:error=ENFILE");
-    let words = ["-qf", "-o", "/dev/null", "-e", &fault, "-p", &daemon];
-    let _tracer = Reaped(Command::new("strace").args(words).spawn().expect("strace"));
-    let status = || std::fs::read_to_string(format!("/proc/{daemon}/status")).ok();
-    wait_until(LIMIT, || status().filter(|it| !it.contains("TracerPid:\t0"))).expect("a tracer");
+    let _tracer = deny(stage.wait_pid("/run/keepalived.pid"), call);
     send(stage.wait_pid(PID_FILE), Signal::SIGKILL);
     stage.wait_line(line);
 }
@@ -583,8 +577,7 @@ fn questions(stage: &mut Stage) {
 fn follow(stage: &mut Stage) {
     let (_, balancer) = start_both(stage);
     wait_real(stage, SICK, |r| r["state"] == "DOWN");
-    let mut child =
-        crate::stage::Reaped(stage.spawn("standfast", &["events", "-f", "--json"], &[]));
+    let mut child = Reaped(stage.spawn("standfast", &["events", "-f", "--json"], &[]));
     let output = child.0.stdout.take().expect("its output");
     let lines = lab::journal::Journal::<String>::default();
     let seen = lines.clone();

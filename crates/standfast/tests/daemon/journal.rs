@@ -9,13 +9,14 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, send, text, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_life_is_told_when_no_daemon_runs", life),
     ("two_nodes_have_one_timeline", nodes),
     ("a_daemon_that_is_killed_is_told_by_the_next_one", killed),
     ("a_webhook_gets_what_happened_while_it_was_away", webhook),
+    ("webhooks_and_mail_that_got_no_thread_are_tried_again", late_alerts),
     ("a_proxy_and_its_successor_count_together", succession),
     ("the_proxy_calls_the_webhooks_that_the_daemon_has_in_force", followed),
 ];
@@ -150,6 +151,35 @@ fn webhook(stage: &mut Stage) {
     assert!(kinds.contains(&"transition".to_owned()) && kinds.contains(&"stopped".to_owned()));
     assert!(numbers.windows(2).all(|pair| pair[0] < pair[1]), "{numbers:?}");
     assert_eq!(stage.stop(), 0);
+}
+
+fn late_alerts(stage: &mut Stage) {
+    const ALERTS: &str = "global_defs {
+    webhook http://127.0.0.1:8080/
+    webhook_secret /run/secret
+    smtp_server 127.0.0.1
+    smtp_alert
+    notification_email {
+        admin@example.org
+    }
+}
+";
+    stage.write("/run/secret", "a secret\n");
+    let events = receive(stage, 8080);
+    let mail = stage.lab.node(1).run(|| TcpListener::bind("127.0.0.1:25")).expect("a port");
+    mail.set_nonblocking(true).expect("a socket");
+    stage.start(CONFIG);
+    let shortage = deny(stage.wait_pid("/run/vrrp.pid"), "clone3");
+    stage.reload(&format!("{ALERTS}{CONFIG}"));
+    stage.wait_line("no alerts can be mailed");
+    stage.wait_line("webhooks cannot be called yet");
+    stage.wait_line("Reload complete");
+    drop(shortage);
+
+    stage.lab.node(1).command("ip link set eth0 down").expect("ip");
+    // An event from the time of the shortage.
+    while events.recv_timeout(LIMIT).expect("an event")["event"]["kind"] != "reloaded" {}
+    wait_until(LIMIT, || mail.accept().ok()).expect("a connection for the alert");
 }
 
 /// A server for webhooks: the signed events that it gets.

@@ -237,6 +237,20 @@ pub(crate) fn hold(pid: i32) -> Reaped {
     tracer
 }
 
+/// While the result lives, this call to the system fails in the process and in those that it starts.
+pub(crate) fn deny(pid: i32, call: &str) -> Reaped {
+    let fault = format!("inject={call}:error=ENFILE");
+    let words = ["-qf", "-o", "/dev/null", "-e", &fault, "-p", &pid.to_string()];
+    let tracer = Reaped(Command::new("strace").args(words).spawn().expect("strace"));
+    let all_traced = || {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
+        let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("status")));
+        states.all(|it| !it.contains("TracerPid:\t0")).then_some(())
+    };
+    wait_until(LIMIT, all_traced).expect("a tracer");
+    tracer
+}
+
 pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

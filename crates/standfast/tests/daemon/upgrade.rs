@@ -33,6 +33,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("what_changes_during_an_upgrade_waits_for_a_reload", changing),
     ("nobody_waits_for_a_program_that_hangs", hanging),
     ("nobody_waits_for_a_daemon_that_has_stopped", stopped),
+    ("a_program_that_vanishes_after_its_trial_is_refused", vanished),
     ("a_program_that_misses_more_does_not_take_over", missing),
     ("a_new_role_that_cannot_work_leaves_no_address", unable),
     ("a_stop_before_the_new_role_runs_leaves_no_address", no_process),
@@ -427,6 +428,18 @@ fn stopped(stage: &mut Stage) {
     let told = stage.run("client", &["upgrade"]);
     assert!(!told.status.success());
     assert_eq!(stage.exit_status(), 0);
+}
+
+fn vanished(stage: &mut Stage) {
+    // The program is a mount point, which cannot be deleted.
+    const PROGRAM: &str = "#!/bin/sh\n/run/lab/keepalived \"$@\" && mount -t tmpfs none /run/lab\n";
+    stage.start(CONFIG);
+    install(stage, PROGRAM);
+    assert!(!stage.run("client", &["upgrade"]).status.success());
+    stage.wait_line("no upgrade: /run/lab/standfast: No such file");
+    stage.wait_advert();
+    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.stop(), 0);
 }
 
 /// The first instance comes after the upgrade, and is to begin in maintenance.
