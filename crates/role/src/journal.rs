@@ -17,6 +17,8 @@
 mod file;
 mod limits;
 
+use std::cell::Cell;
+use std::fmt;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -57,7 +59,6 @@ pub struct Routers {
 }
 
 /// The handle to the thread. Its methods do not wait, but for [`Journal::end`].
-#[derive(Debug)]
 pub struct Journal {
     queue: SyncSender<Item>,
     lost: Arc<AtomicU64>,
@@ -65,7 +66,18 @@ pub struct Journal {
     last: u64,
     is_new_file: Arc<AtomicBool>,
     ended: Receiver<()>,
+    /// Kept until there is a thread for it.
+    work: Cell<Option<Work>>,
 }
+
+impl fmt::Debug for Journal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Journal").field("lost", &self.lost).finish_non_exhaustive()
+    }
+}
+
+/// All that the thread does.
+type Work = Box<dyn FnOnce() + Send>;
 
 /// Small, because the queue has its whole memory from the start.
 enum Item {
@@ -94,20 +106,35 @@ pub struct Origin {
 }
 
 impl Journal {
-    /// Starts the thread.
-    ///
-    /// # Errors
-    /// Out of threads.
-    pub fn start(origin: Origin) -> io::Result<Self> {
+    /// Starts the thread. While threads are short, entries wait in the queue, and each one tries again.
+    pub fn start(origin: Origin) -> Self {
         let (queue, items) = sync_channel(QUEUE);
         let (lost, is_new_file) = (Arc::default(), Arc::default());
         let (end, ended) = sync_channel(0);
         let writer = (Arc::clone(&lost), Arc::clone(&is_new_file));
-        thread::Builder::new().name("journal".into()).stack_size(STACK).spawn(move || {
+        let work: Work = Box::new(move || {
             Writer::new(origin, writer.0, writer.1).run(&items);
             drop(end);
-        })?;
-        Ok(Self { queue, lost, last: 0, is_new_file, ended })
+        });
+        let work = Cell::new(Some(work));
+        let journal = Self { queue, lost, last: 0, is_new_file, ended, work };
+        if let Err(error) = journal.ensure_thread() {
+            log::warn!("the journal cannot be written yet: {error}");
+        }
+        journal
+    }
+
+    fn ensure_thread(&self) -> io::Result<()> {
+        let Some(work) = self.work.take() else { return Ok(()) };
+        // `spawn` drops its closure when it fails, so the work follows later.
+        let (give, given) = sync_channel::<Work>(1);
+        let builder = thread::Builder::new().name("journal".into()).stack_size(STACK);
+        if let Err(error) = builder.spawn(move || given.recv().map(|work| work())) {
+            self.work.set(Some(work));
+            return Err(error);
+        }
+        let _ = give.send(work);
+        Ok(())
     }
 
     /// Adds an event of somebody who does not number them. `lost`: others before it were lost.
@@ -133,6 +160,8 @@ impl Journal {
     }
 
     fn put(&self, item: Item) {
+        // The first failure is in the log.
+        let _ = self.ensure_thread();
         if self.queue.try_send(item).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
@@ -140,6 +169,9 @@ impl Journal {
 
     /// Writes what is queued and ends, if the disk lets it.
     pub fn end(self) {
+        if let Err(error) = self.ensure_thread() {
+            return log::warn!("the last events are not in the journal: {error}");
+        }
         let Self { queue, ended, .. } = self;
         drop(queue);
         if ended.recv_timeout(LAST_LINES) == Err(RecvTimeoutError::Timeout) {
@@ -160,10 +192,7 @@ impl Frame {
             is_first: self.launch.restarts == 0 && !self.launch.release && !self.launch.continues,
             earlier: self.records.all(),
         };
-        match Journal::start(origin) {
-            Ok(journal) => self.journal = Some(journal),
-            Err(error) => return log::warn!("there is no journal: {error}"),
-        }
+        self.journal = Some(Journal::start(origin));
         self.set_up_webhooks(webhooks);
         self.tell_start();
     }

@@ -24,7 +24,7 @@ fn record(kind: &str, message: &str) -> Record {
 
 /// A process writes these and ends; planned, if the last one says so.
 fn life(path: &Path, boot: &str, kinds: &[&str]) {
-    let journal = Journal::start(origin(path, boot, true)).unwrap();
+    let journal = Journal::start(origin(path, boot, true));
     for kind in kinds {
         let up = Timestamp::from_micros(7);
         let (record, routers) = (record(kind, kind), Routers::default());
@@ -67,12 +67,12 @@ fn what_a_killed_process_did_not_write_is_written_by_the_next_one() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("failover.journal");
     let numbered = |seq, kind: &str| Record { seq, ..record(kind, kind) };
-    let journal = Journal::start(origin(&path, "b", true)).unwrap();
+    let journal = Journal::start(origin(&path, "b", true));
     let (up, routers) = (Timestamp::from_micros(7), Routers::default());
     journal.put(Item::Event(Box::new((numbered(5, "started"), up, routers))));
     journal.end();
     let earlier = vec![numbered(5, "started"), numbered(6, "transition")];
-    Journal::start(Origin { earlier, ..origin(&path, "b", false) }).unwrap().end();
+    Journal::start(Origin { earlier, ..origin(&path, "b", false) }).end();
     assert_eq!(events(&path), [(1, "started".to_owned()), (2, "transition".to_owned())]);
 }
 

@@ -78,14 +78,10 @@ impl History {
             is_first: !continues,
             earlier: Vec::new(),
         };
-        match Journal::start(origin) {
-            Ok(journal) => {
-                journal.follow_webhooks(published_webhooks(options));
-                self.journal = Some(journal);
-                self.call_webhooks(options);
-            }
-            Err(error) => log::warn!("there is no journal: {error}"),
-        }
+        let journal = Journal::start(origin);
+        journal.follow_webhooks(published_webhooks(options));
+        self.journal = Some(journal);
+        self.call_webhooks(options);
     }
 
     /// Events go to the webhooks of keepalived.conf, as those of the daemon do.

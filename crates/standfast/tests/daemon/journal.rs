@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_daemon_that_is_killed_is_told_by_the_next_one", killed),
     ("a_webhook_gets_what_happened_while_it_was_away", webhook),
     ("webhooks_and_mail_that_got_no_thread_are_tried_again", late_alerts),
+    ("a_journal_that_got_no_thread_is_tried_again", late_journal),
     ("a_proxy_and_its_successor_count_together", succession),
     ("the_proxy_calls_the_webhooks_that_the_daemon_has_in_force", followed),
 ];
@@ -151,6 +152,16 @@ fn webhook(stage: &mut Stage) {
     assert!(kinds.contains(&"transition".to_owned()) && kinds.contains(&"stopped".to_owned()));
     assert!(numbers.windows(2).all(|pair| pair[0] < pair[1]), "{numbers:?}");
     assert_eq!(stage.stop(), 0);
+}
+
+fn late_journal(stage: &mut Stage) {
+    stage.start(CONFIG);
+    // The journal has the first thread of a role.
+    let _shortage = deny(stage.wait_pid("/run/keepalived.pid"), "clone3:when=1");
+    send(stage.wait_pid("/run/vrrp.pid"), Signal::SIGKILL);
+    stage.wait_line("the journal cannot be written yet");
+    let told = || stage.lab.read(1, JOURNAL).contains("the failover role died").then_some(());
+    wait_until(LIMIT, told).expect("the death in the journal");
 }
 
 fn late_alerts(stage: &mut Stage) {
