@@ -266,7 +266,10 @@ impl Role {
         if let Some(process) = &self.process
             && let Err(error) = process.tell(what)
         {
-            log::warn!("the {} role does not listen: {error}", self.kind.word);
+            // The end of a process has a message of its own, unless it was planned.
+            let has_ended = error.kind() == io::ErrorKind::BrokenPipe;
+            let level = if has_ended { log::Level::Debug } else { log::Level::Warn };
+            log::log!(level, "the {} role does not listen: {error}", self.kind.word);
         }
     }
 
