@@ -8,10 +8,12 @@
 //! | `routes` | which backends get other clients |
 //! | `warning` | the orders that stay |
 //! | `moved` | sessions at a server's former address |
+//! | `pools` | slots and queues that stay with the old file |
 //! | `demoted`, `tables` | entries of stick tables: their servers, and their counts |
 
 pub(crate) mod demoted;
 mod moved;
+pub(crate) mod pools;
 mod roles;
 mod routes;
 mod tables;

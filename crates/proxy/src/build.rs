@@ -16,7 +16,7 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 use haproxy_cfg::model::stick::StickTable;
 use haproxy_cfg::model::{Config, Global, Proxy};
 
-use crate::afresh::{self, demoted};
+use crate::afresh::{self, demoted, pools};
 use crate::cache::Cache;
 use crate::edit::Edit;
 use crate::spoe::EngineState;
@@ -272,12 +272,7 @@ fn state(
         .collect();
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
     let offered = if proxy.disabled { &[][..] } else { &servers };
-    // Without any of its servers the name may stand for another application now, as when two backends swap names.
-    // Backups tell only where there are no others: many backends have the same one.
-    let only_backups = proxy.servers.iter().all(|it| it.backup);
-    let mut telling = proxy.servers.iter().zip(&known).filter(|(it, _)| only_backups || !it.backup);
-    let is_another = is_reload
-        && !telling.any(|(it, known)| known.is_some_and(|(_, before)| goes_on(before, it)));
+    let is_another = is_reload && pools::is_another_application(proxy, &known);
     let (pool, waiters) = match old {
         Some(old) => {
             let mut pool = lock(&old.pool);
@@ -295,14 +290,14 @@ fn state(
                 .collect();
             // The old rules may still send requests here, as when their bodies have come.
             let is_awaited = is_reload || pool.queued_anywhere() > 0;
-            if is_another || is_awaited && pool.would_strand(members.iter().map(|it| &it.0)) {
+            let strands = is_awaited && pool.would_strand(members.iter().map(|it| &it.0));
+            let kept = members.iter().filter_map(|it| it.2);
+            if is_another || strands || is_reload && pools::would_mislead(old, &pool, kept) {
                 // Those who wait keep the old pool, and its servers answer them.
                 own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
             } else {
                 pool.renew(settings, members);
-                for (place, server) in offered.iter().enumerate() {
-                    pool.set_throttle(place, lock(&server.health).throttle(time()));
-                }
+                pools::follow_slow_starts(&mut pool);
                 drop(pool);
                 old.serve_queue();
                 (Arc::clone(&old.pool), Arc::clone(&old.waiters))
@@ -377,7 +372,9 @@ fn own_pool(
     settings: select::Settings,
     members: impl Iterator<Item = (Member, Arc<ServerState>)>,
 ) -> (Arc<Mutex<Servers>>, Arc<Mutex<Waiters>>) {
-    (Arc::new(Mutex::new(Pool::of(settings, members))), Arc::default())
+    let mut pool = Pool::of(settings, members);
+    pools::follow_slow_starts(&mut pool);
+    (Arc::new(Mutex::new(pool)), Arc::default())
 }
 
 /// Numbers its sockets; those that were there count on.

@@ -1,0 +1,51 @@
+//! When a backend gets a new pool at a reload. Requests from before keep the old one, and its servers answer them.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::proxy::ServerChoice;
+
+use crate::build::goes_on;
+use crate::state::{ProxyState, ServerState, Servers, lock};
+use crate::transaction::time;
+
+/// Without any of its servers the name may stand for another application now, as when two backends swap names.
+/// `known`: for each line, the server that it goes on with.
+pub(crate) fn is_another_application(
+    proxy: &Proxy,
+    known: &[Option<(usize, &Arc<ServerState>)>],
+) -> bool {
+    // Backups tell only where there are no others: many backends have the same one.
+    let only_backups = proxy.servers.iter().all(|it| it.backup);
+    let mut telling = proxy.servers.iter().zip(known).filter(|(it, _)| only_backups || !it.backup);
+    !telling.any(|(it, known)| known.is_some_and(|(_, before)| goes_on(before, it)))
+}
+
+/// Whether requests that belong to one server would get another one, if only these places of the pool were `kept`. They
+/// wait for it, or an old `use-server` may yet name it. It may well live on: by another name, or in another backend.
+pub(crate) fn would_mislead(
+    old: &ProxyState,
+    pool: &Servers,
+    kept: impl Iterator<Item = usize>,
+) -> bool {
+    let is_named = |place: usize| {
+        old.config.use_server.iter().any(|(choice, _)| match choice {
+            ServerChoice::Known(named) => *named == place,
+            ServerChoice::Named(_) => true,
+        })
+    };
+    let kept: HashSet<usize> = kept.collect();
+    let mut lost = (0..old.servers.len()).filter(|place| !kept.contains(place));
+    lost.any(|place| pool.queued_at(place) > 0 || is_named(place))
+}
+
+/// Slow starts go on, in whichever pool.
+pub(crate) fn follow_slow_starts(pool: &mut Servers) {
+    let mut place = 0;
+    while let Some(server) = pool.who(place) {
+        let throttle = lock(&server.health).throttle(time());
+        pool.set_throttle(place, throttle);
+        place += 1;
+    }
+}
