@@ -36,9 +36,17 @@ pub(crate) fn configured_checks(server: &Server) -> String {
     format!("{}:{}", address.map(|it| it.to_string()).unwrap_or_default(), port.unwrap_or(0))
 }
 
+/// Orders that had changed the configuration of the worker before. They also count when files are read again for the new one.
+pub(crate) fn restore_settings(config: &mut Config, states: Option<&str>) {
+    restore_checks(config, states);
+    haproxy_cfg::restore_tls(config, states);
+    restore_clear_text(config, states);
+    haproxy_cfg::restore_publication(config, states);
+}
+
 /// Checks ask where orders to the worker before had sent them, unless the line has changed since: the server keeps its
 /// ordered address too.
-pub(crate) fn restore_checks(config: &mut Config, states: Option<&str>) {
+fn restore_checks(config: &mut Config, states: Option<&str>) {
     let told = States::parse(states.unwrap_or_default());
     for proxy in &mut config.proxies {
         for place in 0..proxy.servers.len() {
@@ -56,7 +64,7 @@ pub(crate) fn restore_checks(config: &mut Config, states: Option<&str>) {
 }
 
 /// The same for `set server … ssl off`: the port that was ordered with it speaks no TLS.
-pub(crate) fn restore_clear_text(config: &mut Config, states: Option<&str>) {
+fn restore_clear_text(config: &mut Config, states: Option<&str>) {
     let told = States::parse(states.unwrap_or_default());
     for proxy in &mut config.proxies {
         for place in 0..proxy.servers.len() {

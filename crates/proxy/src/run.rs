@@ -111,10 +111,7 @@ impl Proxy {
         let process = Arc::new(process);
         process.allow(options.maxconn.max(1));
         process.memory.store(options.memory.unwrap_or(0), Ordering::Relaxed);
-        restore::restore_checks(&mut config, options.states.as_deref());
-        haproxy_cfg::restore_tls(&mut config, options.states.as_deref());
-        restore::restore_clear_text(&mut config, options.states.as_deref());
-        haproxy_cfg::restore_publication(&mut config, options.states.as_deref());
+        restore::restore_settings(&mut config, options.states.as_deref());
         let config = Arc::new(config);
         let openings = openings(&config, &listeners, &process.sockets).map_err(StartError)?;
         let world = Arc::new(World::new(Arc::clone(&config), Arc::clone(&process), None, 1));
@@ -169,6 +166,9 @@ impl Proxy {
         unheeded::warn_anew(&before.config, &config);
         let running = (!States::of(&config).is_empty()).then(|| api::states(&before));
         let alone = lock(&self.0.changing);
+        if cause == Cause::Renewal {
+            restore::restore_settings(&mut config, Some(&api::states(&self.world())));
+        }
         self.0.process.stapling.pass_on(&mut config);
         self.0.go_over(config, listeners, cause, maxconn)?;
         drop(alone);
