@@ -437,7 +437,7 @@ fn new_counters() -> Arc<Counters> {
 /// the other: what checks and operators have said of the last one is not true of the next. And a server of `add server`
 /// has not begun as a file says.
 pub(crate) fn goes_on(old: &ServerState, server: &Server) -> bool {
-    let is_same = server.renamed
+    let is_same = server.renamed_from.is_some()
         || old.config.address == server.address
         || has_same_name(&old.config, server)
         || first_address(server).is_some_and(|at| old.address() == Some(at));
@@ -471,7 +471,8 @@ fn server_state(
     if let Some(same) = old.filter(|old| Arc::ptr_eq(&old.config, server)) {
         return Arc::clone(same);
     }
-    let same_host = old.filter(|old| server.renamed || has_same_name(&old.config, server));
+    let same_host =
+        old.filter(|old| server.renamed_from.is_some() || has_same_name(&old.config, server));
     let port = same_host.map_or_else(|| first_port(server), |old| old.port());
     let first = || first_address(server).map(|at| SocketAddr::new(at.ip(), port));
     // Who changes the section during an outage, as by a longer `hold`, counts on `init-addr`.

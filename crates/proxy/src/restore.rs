@@ -23,6 +23,8 @@ const PORT: usize = 27;
 const ORDERED_TLS: usize = 28;
 /// One more of them: [`configured_checks`], or a dash where no order has moved the checks.
 const CHECKS: usize = 30;
+/// The host in the file, or a dash where no order has given another name.
+const HOST: usize = 31;
 
 /// The address in the file.
 pub(crate) fn configured(server: &Server) -> String {
@@ -38,10 +40,31 @@ pub(crate) fn configured_checks(server: &Server) -> String {
 
 /// Orders that had changed the configuration of the worker before. They also count when files are read again for the new one.
 pub(crate) fn restore_settings(config: &mut Config, states: Option<&str>) {
+    // First: without its name a server would pass for another machine.
+    restore_names(config, states);
     restore_checks(config, states);
     haproxy_cfg::restore_tls(config, states);
     restore_clear_text(config, states);
     haproxy_cfg::restore_publication(config, states);
+}
+
+/// `set server … fqdn` counts unless the line has changed since.
+fn restore_names(config: &mut Config, states: Option<&str>) {
+    let told = States::parse(states.unwrap_or_default());
+    for proxy in &mut config.proxies {
+        for place in 0..proxy.servers.len() {
+            let server = &proxy.servers[place];
+            let Some(line) = told.line(&proxy.name, &server.name) else { continue };
+            let Some(&host) = line.get(HOST).filter(|it| **it != "-") else { continue };
+            let is_same = server.host_in_file().as_deref() == Some(host);
+            if is_same && server.resolvers.is_some() && !has_other_port(server, line) {
+                // That of a service has a column of its own.
+                let name = if line[19] == "-" { line[17] } else { line[19] };
+                let ip = line[4].parse::<IpAddr>().ok();
+                Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]).rename(name, ip);
+            }
+        }
+    }
 }
 
 /// Checks ask where orders to the worker before had sent them, unless the line has changed since: the server keeps its

@@ -49,8 +49,8 @@ pub struct Server {
     pub counts_octets: bool,
     /// It is in no file: `add server` made it.
     pub added: bool,
-    /// The name of its host is in no file: `set server … fqdn` gave it.
-    pub renamed: bool,
+    /// The name of its host is in no file: `set server … fqdn` gave it. This is [`Self::host_in_file`] then.
+    pub renamed_from: Option<String>,
     /// `cookie`: its value.
     pub cookie: Option<String>,
     /// `maxconn`, `minconn`, `maxqueue`; 0: without limit.
@@ -137,6 +137,22 @@ impl Server {
         if !version.is_at_least("3.2") {
             self.check.tls = Some(self.is_checked_by_tls());
         }
+    }
+
+    /// The name or IP address in its line.
+    #[must_use]
+    pub fn host_in_file(&self) -> Option<String> {
+        self.renamed_from.clone().or_else(|| match &self.address.host {
+            Host::Name(name, _) => Some(name.clone()),
+            Host::Ip(ip) => Some(ip.to_string()),
+            _ => None,
+        })
+    }
+
+    /// `set server … fqdn`. It stays at `ip` until the new name is answered.
+    pub fn rename(&mut self, name: &str, ip: Option<IpAddr>) {
+        self.renamed_from = self.host_in_file();
+        self.address.host = Host::Name(name.to_owned(), ip);
     }
 
     /// `set server … check-port` and `check-addr`

@@ -257,9 +257,8 @@ fn rename(call: &Call<'_>, it: &Named, name: &str) -> Answer {
             return Err(text.to_owned());
         }
     };
-    // It stays where it is until the new name is answered.
-    let host = Host::Name(name.to_owned(), it.server.address().map(|at| at.ip()));
-    it.change(call, |server| (server.address.host, server.renamed) = (host, true))?;
+    let ip = it.server.address().map(|at| at.ip());
+    it.change(call, |server| server.rename(name, ip))?;
     let server = format!("{}/{}", it.proxy.config.name, it.server.config.name);
     Ok(format!("{server} changed its FQDN from {old} to {name} by 'stats socket command'\n"))
 }

@@ -249,8 +249,9 @@ pub(super) fn state(call: &mut Call<'_>) -> Answer {
 
 /// What a process knows of its servers, for the next one: see [`crate::restore`].
 pub(crate) fn states(world: &World) -> String {
-    let mut out =
-        format!("1\n{STATE_HEADER} configured own configured_port ordered_ssl backup checks\n");
+    let mut out = format!(
+        "1\n{STATE_HEADER} configured own configured_port ordered_ssl backup checks host\n"
+    );
     for proxy in &world.proxies {
         out.extend(haproxy_cfg::publication_line(&proxy.config));
         for (place, server) in proxy.servers.iter().enumerate() {
@@ -264,10 +265,11 @@ pub(crate) fn states(world: &World) -> String {
             let port = first_port(&server.config);
             let tls = u8::from(server.config.is_tls_ordered);
             let backup = u8::from(server.config.backup);
+            let host = server.config.renamed_from.as_deref().unwrap_or("-");
             let checks = server.config.check.moved_from.map(|_| configured_checks(&server.config));
             let (checks, address) = (checks.as_deref().unwrap_or("-"), configured(&server.config));
             // Writing to a string cannot fail.
-            let _ = writeln!(out, " {address} {own} {port} {tls} {backup} {checks}");
+            let _ = writeln!(out, " {address} {own} {port} {tls} {backup} {checks} {host}");
         }
     }
     out
