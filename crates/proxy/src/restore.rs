@@ -244,6 +244,14 @@ fn set_weight(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Opti
     Some(())
 }
 
+/// Whether the saved port is one for clear text, while the server's line has one for TLS. No state file switches that off.
+fn has_got_tls(server: &Server, fields: &[&str]) -> bool {
+    server.tls.as_ref().is_some_and(|tls| tls.traffic)
+        && matches!(server.address.port, Port::Fixed(_))
+        // No SRV record, and no TLS.
+        && matches!(fields.get(19..21), Some(&["-", "0" | "-1"]))
+}
+
 /// Where it was. What the configuration says today is right: for a name, `init-addr last` has taken the address of this
 /// file already. Masters know more.
 fn put_back(server: &ServerState, fields: &[&str]) {
@@ -254,7 +262,8 @@ fn put_back(server: &ServerState, fields: &[&str]) {
     let port = fields.get(18).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     // For a line with `:+1` a file has the offset there.
     let has_offset = matches!(server.config.address.port, Port::Offset(offset) if offset != 0);
-    let port = port.filter(|_| !has_offset || fields.get(CONFIGURED).is_some());
+    let fits = !has_offset && !has_got_tls(&server.config, fields);
+    let port = port.filter(|_| fits || fields.get(CONFIGURED).is_some());
     let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
     // The C library finds any of a name's addresses first; the states belong to the one that `resolvers` chose.
     let is_followed = server.config.resolvers.is_some() && has_same_name(&server.config, fields);

@@ -237,3 +237,15 @@ fn only_a_reload_lets_one_check_bring_a_server_up() {
         assert_eq!(lock(&after.proxies[0].servers[0].health).has_chance(), expected, "{cause:?}");
     }
 }
+
+#[test]
+fn a_line_that_has_got_ssl_takes_no_port_for_clear_text_from_the_state_file() {
+    let text = "global\n server-state-file state\nbackend x\n load-server-state-from-file global\n \
+                server s 192.0.2.1:443 ssl verify none\n";
+    for (tls, port) in [(-1, 443), (0, 443), (1, 80)] {
+        let state = format!("1\n1 x 1 s 192.0.2.1 2 0 1 1 9 1 0 2 0 0 0 0 - 80 - {tls} 0 - - 0\n");
+        let started = world_of(Memory::new().with("h.cfg", text).with("state", state), None);
+        crate::restore::restore(&started, None);
+        assert_eq!(started.proxies[0].servers[0].port(), port, "{tls}");
+    }
+}
