@@ -421,9 +421,9 @@ async fn ask(
 ) -> Result<Vec<Action>, Code> {
     let world = &txn.world;
     let back = world.backend(&engine.config.backend).ok_or(Code::TIME)?;
-    let stream = txn.record.number + 1;
+    let request = txn.record.number;
     let ask_shared = async |line: &Line| {
-        let answer = line.ask(stream, payload).await;
+        let answer = line.ask(request, payload).await;
         line.make_way();
         answer
     };
@@ -440,7 +440,7 @@ async fn ask(
             }
             Way::Own(link, slot) => {
                 let _session = Counted::begin(&back.back);
-                ask_alone(engine, link, &slot, stream, payload).await
+                ask_alone(engine, link, &slot, request, payload).await
             }
         };
         times.answered = answer.is_ok().then(clock::now);
@@ -456,10 +456,10 @@ async fn ask_alone(
     engine: &EngineState,
     mut link: Held,
     slot: &Slot,
-    stream: u64,
+    request: u64,
     payload: &[u8],
 ) -> Result<Vec<Action>, Code> {
-    let of = (stream, link.uses.into());
+    let of = frame::ids(request, link.uses.into());
     let Ok(question) = frame::notify(of, payload, link.agreed) else {
         engine.keep(link, slot.server());
         return Err(Code::TOO_BIG);

@@ -180,6 +180,13 @@ pub(super) fn message<'v>(
     }
 }
 
+/// The ids of stream and frame, from the number of a request and that of a question on its connection. They wrap around:
+/// agents keep them in 32 bits, perhaps with a sign, and would answer larger ones under other ids. Stream 0 is for hellos.
+pub(super) fn ids(request: u64, question: u64) -> (u64, u64) {
+    const LARGEST: u64 = 0x7fff_ffff;
+    (request % LARGEST + 1, question % LARGEST)
+}
+
 /// A notification, in parts if the agent takes them.
 ///
 /// # Errors
@@ -387,6 +394,16 @@ mod tests {
             assert_eq!(out.len(), length, "{value}");
             assert_eq!(Reader(&out).number(), Some(value));
             assert_eq!(Reader(&out[..length - 1]).number(), None);
+        }
+    }
+
+    #[test]
+    fn ids_fit_into_31_bits_after_billions_of_requests() {
+        assert_eq!(ids(0, 0), (1, 0));
+        for number in [1_u64 << 31, 1 << 32, 1 << 40].into_iter().flat_map(|it| it - 3..it + 3) {
+            let ((stream, frame), next) = (ids(number, number), ids(number + 1, number + 1));
+            assert!(stream > 0 && i32::try_from(stream.max(frame)).is_ok(), "{number}");
+            assert!(stream != next.0 && frame != next.1, "{number}");
         }
     }
 

@@ -126,15 +126,15 @@ impl Line {
         self.slot.server().idle.emptied() == self.emptied
     }
 
-    /// Asks a question of this stream.
+    /// Asks a question about the request with this number.
     ///
     /// # Errors
     /// It is too large, or the connection has ended.
-    pub(super) async fn ask(&self, stream: u64, payload: &[u8]) -> Result<Vec<Action>, Code> {
+    pub(super) async fn ask(&self, request: u64, payload: &[u8]) -> Result<Vec<Action>, Code> {
         let (sender, answer) = oneshot::channel();
         {
             let mut state = self.state.borrow_mut();
-            let of = (stream, state.next);
+            let of = frame::ids(request, state.next);
             let question = frame::notify(of, payload, self.agreed).map_err(|_| Code::TOO_BIG)?;
             state.next += 1;
             state.out.extend_from_slice(&question);
