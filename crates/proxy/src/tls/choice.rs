@@ -261,7 +261,7 @@ impl Acceptor {
         if let Some(issuer) = issuer
             && !own.iter().flatten().any(|list| list.iter().any(|choice| fits(&choice)))
         {
-            return issuer.choice(&name, self.default.first()?);
+            return issuer.choice(&name, self.default.first()?, sys::clock::unix_now().as_secs());
         }
         let own = own.into_iter().flatten().map(|list| list.iter().filter(fits));
         let Some(found) = best(own.clone().map(Iterator::collect), hello) else {
@@ -393,5 +393,22 @@ mod tests {
         let acceptor = Acceptor::new(config.proxies[0].binds[0].tls.as_ref().unwrap()).unwrap();
         let of = |name: &str| acceptor.names[name][0].config.crypto_provider();
         assert!(Arc::ptr_eq(of("a"), of("c")) && !Arc::ptr_eq(of("a"), of("b")));
+    }
+
+    #[test]
+    fn a_generated_certificate_is_not_used_outside_its_time() {
+        let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
+        let line = "bind :443 ssl crt /pem generate-certificates ca-sign-file /pem";
+        let here = Memory::new()
+            .with("/pem", temporary(&key, &[Subject::Host("a".to_owned())], 0).unwrap())
+            .with("/cfg", format!("frontend f\n {line}\n"));
+        let config =
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let acceptor = Acceptor::new(config.proxies[0].binds[0].tls.as_ref().unwrap()).unwrap();
+        let (issuer, model) = (acceptor.issuer.as_ref().unwrap(), &acceptor.default[0]);
+        let on = |day: u64| issuer.choice("b", model, (20_000 + day) * 86_400).unwrap();
+        assert!(Arc::ptr_eq(&on(0), &on(1)));
+        assert!(!Arc::ptr_eq(&on(1), &on(365)));
+        assert!(!Arc::ptr_eq(&on(365), &on(2)), "the clock was set back");
     }
 }

@@ -16,6 +16,8 @@ use super::choice::Choice;
 use crate::state::lock;
 
 const DAY: u64 = 24 * 60 * 60;
+/// A certificate is valid for a year, and is made anew after so many seconds.
+const KEPT: u64 = 30 * DAY;
 /// Certificates that are kept; then everything begins anew.
 const MOST: usize = 1000;
 
@@ -44,7 +46,8 @@ const ALGORITHMS: [(SignatureScheme, &[u8]); 5] = [
 #[derive(Debug)]
 pub(super) struct Issuer {
     authority: CertifiedKey,
-    made: Mutex<HashMap<String, Arc<Choice>>>,
+    /// Each with the time at which it was signed.
+    made: Mutex<HashMap<String, (u64, Arc<Choice>)>>,
 }
 
 impl Issuer {
@@ -56,12 +59,14 @@ impl Issuer {
         Ok(Self { authority: certified(pem)?, made: Mutex::default() })
     }
 
-    /// What a client gets who asks for this name; `model` has key and settings.
-    pub(super) fn choice(&self, name: &str, model: &Choice) -> Option<Arc<Choice>> {
-        if let Some(known) = lock(&self.made).get(name) {
+    /// What a client gets who asks for this name; `model` has key and settings. `now`: seconds since 1970.
+    pub(super) fn choice(&self, name: &str, model: &Choice, now: u64) -> Option<Arc<Choice>> {
+        if let Some((signed, known)) = lock(&self.made).get(name)
+            && now.checked_sub(*signed).is_some_and(|age| age < KEPT)
+        {
             return Some(Arc::clone(known));
         }
-        let der = CertificateDer::from(self.sign(name, &model.own)?);
+        let der = CertificateDer::from(self.sign(name, &model.own, now)?);
         let chain = [&[der], &self.authority.cert[..]].concat();
         let key = CertifiedKey::new(chain, Arc::clone(&model.key.key));
         let choice = Arc::new(model.with(key));
@@ -69,17 +74,16 @@ impl Issuer {
         if made.len() >= MOST {
             made.clear();
         }
-        made.insert(name.to_owned(), Arc::clone(&choice));
+        made.insert(name.to_owned(), (now, Arc::clone(&choice)));
         Some(choice)
     }
 
     /// A certificate for a name, with the key of another one.
-    fn sign(&self, name: &str, of: &[u8]) -> Option<Vec<u8>> {
+    fn sign(&self, name: &str, of: &[u8], now: u64) -> Option<Vec<u8>> {
         let authority = Certificate::parse(self.authority.cert.first()?)?;
         let schemes = ALGORITHMS.map(|(scheme, _)| scheme);
         let signer = self.authority.key.choose_scheme(&schemes)?;
         let (_, algorithm) = ALGORITHMS.iter().find(|(scheme, _)| *scheme == signer.scheme())?;
-        let now = sys::clock::unix_now().as_secs();
         let own = Certificate::parse(of)?;
         let content = element(
             SEQUENCE,
