@@ -178,7 +178,7 @@ function Reply:set_status(status, reason)
     self.status, self.reason = status, reason
     return true
 end
-function Reply:set_body(body) self.body = body return true end
+function Reply:set_body(body) self.body = type(body) == "number" and tostring(body) or body return true end
 function Reply:del_header(name) self.headers[name:lower()] = nil return true end
 function Reply:add_header(name, value)
     name = name:lower()
@@ -206,11 +206,12 @@ TXN.set_fc_tos, TXN.set_fc_mark = TXN.set_tos, TXN.set_mark
 function TXN:set_priority_class(class) return call("set priority class", class) end
 function TXN:set_priority_offset(offset) return call("set priority offset", offset) end
 
+-- As in HAProxy what has the wrong type is passed over: an error would let the request pass that the reply is to refuse.
 function TXN:reply(fields)
-    fields = fields or {}
+    if type(fields) ~= "table" then fields = {} end
     local new = reply { status = fields.status or 200, reason = fields.reason, headers = {}, body = fields.body }
     -- Copies: the script may make the replies to other clients of the same table.
-    for name, values in pairs(fields.headers or {}) do
+    for name, values in pairs(type(fields.headers) == "table" and fields.headers or {}) do
         for _, value in pairs(type(values) == "table" and values or { values }) do new:add_header(name, value) end
     end
     return new
