@@ -2,6 +2,15 @@
 local inner = ...
 local call, await = inner.call, inner.await
 
+-- A converter whose argument is 0 or 1 takes truth values too; as in HAProxy both are 0.
+-- Not so the others: `false` must not become a key or a name.
+local function with_flag(convert)
+    return function(self, value, flag)
+        if type(flag) == "boolean" then flag = 0 end
+        return convert(self, value, flag)
+    end
+end
+
 -- Fetches and converters are found when they are first used.
 local function found(class, kind, as_text)
     local meta = { __tostring = function() return "HAProxy class " .. class end }
@@ -10,6 +19,7 @@ local function found(class, kind, as_text)
         local real = call("name of " .. kind, name)
         if not real then return nil end
         local func = function(_, ...) return call(kind, as_text, real, ...) end
+        if real == "url_dec" then func = with_flag(func) end
         known[name] = func
         return func
     end })
