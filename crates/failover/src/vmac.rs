@@ -11,7 +11,7 @@ use netlink::{AddMode, Kernel as _, Link, LinkFlags, LinkKind, Netlink, Request}
 use vrrp::RouterId;
 use wire::Family;
 
-use self::wanted::{Device, Kind};
+use self::wanted::Device;
 pub(crate) use self::wanted::{is_on, wanted};
 use crate::kernel::{KernelState, Owner};
 
@@ -165,7 +165,7 @@ impl Devices {
                 if self.appeared.contains(&parent.index) {
                     self.settings_below(device);
                 }
-                return Ok(false);
+                return complete_address(device, kernel).map(|()| false);
             }
             self.delete(kernel, device.name)?;
         }
@@ -186,8 +186,7 @@ impl Devices {
         let mut requests = vec![Request::WithoutLinkLocal { ifindex }];
         requests.extend(vrf.map(|master| Request::SetMaster { ifindex, master }));
         requests.push(Request::SetLinkUp { ifindex });
-        if let Kind::Ipvlan { address: Some(own), .. } = device.kind {
-            let address = netlink::Address::new(ifindex, own.address, own.prefix);
+        if let Some(address) = device.address(ifindex) {
             requests.push(Request::AddAddress { address, mode: AddMode::Replace });
         }
         let answers = kernel.kernel().apply(&requests);
@@ -531,6 +530,15 @@ impl Devices {
     }
 }
 
+/// Gives an existing ipvlan its own address if it lacks it: a reload may have brought another one.
+fn complete_address(device: &Device<'_>, kernel: &mut KernelState) -> Result<(), String> {
+    let own = kernel.index_of(device.name).and_then(|ifindex| device.address(ifindex));
+    let missing = own.filter(|own| kernel.addresses_of(device.name).all(|it| it.ip != own.ip));
+    let Some(address) = missing else { return Ok(()) };
+    let request = Request::AddAddress { address, mode: AddMode::Replace };
+    kernel.kernel().apply(&[request]).pop().unwrap_or(Ok(())).map_err(|error| error.to_string())
+}
+
 /// Changes a kernel setting and returns the previous value. In a container /proc/sys is read-only, but netlink takes
 /// the IPv4 settings of an interface.
 fn swap(key: &str, value: &str) -> std::io::Result<String> {
@@ -579,6 +587,23 @@ mod tests {
         devices.inherit(&["v1".to_owned()], Vec::new());
         assert!(devices.create(&model, &mut kernel));
         assert!(!devices.made("v1"));
+    }
+
+    #[test]
+    fn an_existing_ipvlan_gets_the_address_of_a_new_configuration() {
+        let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 51
+ use_ipvlan v1 198.51.100.5\n virtual_ipaddress {\n 198.51.100.100\n }\n}\n";
+        let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
+        let model = lower(&loaded.tree, &BuiltinNames).model;
+        let mut kernel = FakeKernel::with_links(1);
+        let ipvlan = Request::CreateIpvlan { parent: 1, name: "v1".into(), flags: 0, group: None };
+        assert_eq!(kernel.apply(&[ipvlan]), [Ok(())]);
+        let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
+        let own = (kernel.index_of("v1").unwrap(), std::net::IpAddr::from([198, 51, 100, 5]));
+        let mut devices = Devices::default();
+        devices.inherit(&["v1".to_owned()], Vec::new());
+        assert!(devices.create(&model, &mut kernel));
+        assert!(kernel.kernel().addresses().unwrap().iter().any(|it| (it.ifindex, it.ip) == own));
     }
 
     #[test]

@@ -99,6 +99,12 @@ impl Device<'_> {
         matches!(self.kind, Kind::Vmac(_))
     }
 
+    /// The address of its own that an ipvlan may have.
+    pub(super) fn address(&self, ifindex: u32) -> Option<netlink::Address> {
+        let Kind::Ipvlan { address, .. } = self.kind else { return None };
+        address.map(|own| netlink::Address::new(ifindex, own.address, own.prefix))
+    }
+
     /// The request that creates it, by default in the group of the interface below.
     pub(super) fn request(&self, parent: &Link) -> Request {
         let (name, group) = (self.name.to_owned(), self.group.or(Some(parent.group)));
