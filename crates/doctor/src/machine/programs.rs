@@ -136,10 +136,40 @@ fn untracked(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     }
 }
 
+/// Whether a daemon runs as this service.
+fn serves(facts: &Facts, service: &str) -> bool {
+    facts.programs.iter().any(|it| it.service.as_deref() == Some(service))
+}
+
+/// A check that was given our name of the service during a migration, while the proxy has the old one again.
+fn misdirected(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+    if !serves(subject.facts, "haproxy") || serves(subject.facts, "standfast-proxy") {
+        return;
+    }
+    for check in &subject.model.scripts {
+        let line = check.script.words.join(" ");
+        let names = |service: &str| {
+            line.split_whitespace().any(|word| word.trim_end_matches(".service") == service)
+        };
+        if names("standfast-proxy") && !names("haproxy") {
+            found.push(
+                Complaint::error(
+                    "checks-another-service",
+                    "a vrrp_script asks for standfast-proxy.service, and the proxy runs as haproxy.service",
+                    "The check fails though the proxy serves. When that is so on all nodes, none may have the virtual IP.",
+                )
+                .mend("in keepalived.conf: `systemctl is-active haproxy standfast-proxy`, which is content with either; then reload"),
+            );
+            return;
+        }
+    }
+}
+
 pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let facts = subject.facts;
     absent(facts, found);
     untracked(subject, found);
+    misdirected(subject, found);
     for (original, own) in SERVICES {
         without_file(facts, original, found);
         without_file(facts, own, found);
@@ -208,6 +238,9 @@ pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             left_behind(facts, original, own, found);
         } else if serving == Some(own) || facts.enabled.contains(own) {
             left_behind(facts, own, original, found);
+        } else if serves(facts, original) {
+            // The way back.
+            still_needed(facts, original, own, found);
         }
     }
 }
@@ -225,6 +258,11 @@ fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complain
             .mend(format!("systemctl edit {used}     # see migrate.md, step 1")),
         );
     }
+    still_needed(facts, used, former, found);
+}
+
+/// Units that depend on the `former` service.
+fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complaint>) {
     let mut tied = facts.tied.iter().filter(|(service, _)| service != former);
     if let Some((service, _)) = tied.find(|(_, needed)| *needed == former) {
         found.push(

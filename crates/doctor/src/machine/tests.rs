@@ -276,6 +276,35 @@ fn track_proxy_needs_our_daemon() {
 }
 
 #[test]
+fn our_names_of_services_are_found_on_the_way_back() {
+    let machine = |service: &str| Facts {
+        programs: vec![Program {
+            role: "haproxy",
+            service: Some(service.to_owned()),
+            ..Program::default()
+        }],
+        ..healthy()
+    };
+    for (service, asked, is_told) in [
+        ("haproxy", "standfast-proxy", true),
+        ("haproxy", "--quiet standfast-proxy.service", true),
+        ("haproxy", "haproxy standfast-proxy", false),
+        ("standfast-proxy", "standfast-proxy", false),
+    ] {
+        let tracked = VRRP.replace("priority 150", "track_script {\n up\n }");
+        let text = format!(
+            "vrrp_script up {{\n script \"/bin/systemctl is-active {asked}\"\n}}\n{tracked}"
+        );
+        let said = names(&machine(service), &text, None);
+        assert_eq!(said.contains(&"checks-another-service"), is_told, "{asked}");
+    }
+    let tied = vec![("exporter".to_owned(), "standfast-proxy")];
+    assert!(
+        names(&Facts { tied, ..machine("haproxy") }, VRRP, None).contains(&"needs-another-service")
+    );
+}
+
+#[test]
 fn new_variables_need_a_restart() {
     assert_eq!(said(|it| it.unloaded_variables = vec!["A".into()]), ["variables-not-loaded"]);
 }
