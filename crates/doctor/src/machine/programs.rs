@@ -73,6 +73,27 @@ fn without_file(facts: &Facts, service: &str, found: &mut Vec<Complaint>) {
     );
 }
 
+/// Our unit starts also with an empty file, as a full disk or a failed deployment leaves it.
+fn idle(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+    let Subject { facts, model, .. } = *subject;
+    let Some(file) = &facts.unwritten_file else { return };
+    let has_work = !(model.vrrp.is_empty()
+        && model.virtual_servers.is_empty()
+        && model.announcements.is_empty());
+    // A file that is gone has a complaint of its own.
+    let is_gone = facts.programs.iter().any(|it| it.lost_file.is_some());
+    if (serves(facts, "standfast") || serves(facts, "keepalived")) && !has_work && !is_gone {
+        found.push(
+            Complaint::warning(
+                "configuration-empty",
+                format!("the daemon runs, and {} is empty", file.display()),
+                "Once it has started with this file, the node takes over no virtual IP.",
+            )
+            .mend("restore the file from the other node or a backup, then reload"),
+        );
+    }
+}
+
 /// A version was installed, and the daemon has not gone over to it.
 fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
     let mut ours = facts.programs.iter().filter(|it| it.role == role && it.is_ours).peekable();
@@ -168,6 +189,7 @@ fn misdirected(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
 pub(super) fn rivals(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     let facts = subject.facts;
     absent(facts, found);
+    idle(subject, found);
     untracked(subject, found);
     misdirected(subject, found);
     for (original, own) in SERVICES {

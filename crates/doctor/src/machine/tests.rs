@@ -305,6 +305,16 @@ fn our_names_of_services_are_found_on_the_way_back() {
 }
 
 #[test]
+fn a_daemon_with_an_empty_file_is_not_fine() {
+    let service = Some("standfast".to_owned());
+    let programs =
+        vec![Program { role: "keepalived", is_ours: true, service, ..Program::default() }];
+    let facts = Facts { programs, unwritten_file: Some("/k.conf".into()), ..healthy() };
+    assert!(names(&facts, "", None).contains(&"configuration-empty"));
+    assert!(!names(&facts, VRRP, None).contains(&"configuration-empty"));
+}
+
+#[test]
 fn new_variables_need_a_restart() {
     assert_eq!(said(|it| it.unloaded_variables = vec!["A".into()]), ["variables-not-loaded"]);
 }
