@@ -59,9 +59,9 @@ fn restore_names(config: &mut Config, states: Option<&str>) {
             let is_same = server.host_in_file().as_deref() == Some(host);
             if is_same && server.resolvers.is_some() && !has_other_port(server, line) {
                 // That of a service has a column of its own.
-                let name = if line[19] == "-" { line[17] } else { line[19] };
+                let name = String::from(if line[19] == "-" { line[17] } else { line[19] });
                 let ip = line[4].parse::<IpAddr>().ok();
-                Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]).rename(name, ip);
+                Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]).rename(&name, ip);
             }
         }
     }
