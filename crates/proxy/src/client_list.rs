@@ -4,7 +4,7 @@
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
 use std::net::{Ipv6Addr, SocketAddr};
-use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering, fence};
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Waker};
 
@@ -50,8 +50,8 @@ impl Eq for ByNumber {}
 pub struct Served {
     /// Its number.
     pub number: u64,
-    /// When it was accepted.
-    pub since: Millis,
+    /// See [`Self::since`]. Six bytes last for 8,900 years.
+    since: [u8; 6],
     /// See [`Self::client`].
     client: (Ipv6Addr, u16),
     /// The frontend that has accepted it. Not all of that: it may stay over many reloads.
@@ -61,8 +61,8 @@ pub struct Served {
     /// [`ServerState::identity`] of its server; before it has one [`ProxyState::identity`] of its backend, or
     /// [`UNDECIDED`]; 0 between two requests. Their numbers would not do: a reload may count them anew.
     at: AtomicUsize,
-    /// The low bits of the number of the configuration that it goes by.
-    generation: AtomicU16,
+    /// The low bits of the number of the configuration that it goes by. Each `add server` makes another one.
+    generation: AtomicU32,
     /// The thread that serves it.
     pub thread: u16,
     /// [`SERVED`], [`BEHIND`], [`LAGGING`], [`PARTING`] or [`ENDED`].
@@ -103,9 +103,10 @@ impl ClientList {
         client: Option<SocketAddr>,
         thread: u32,
     ) -> Arc<Served> {
+        let [since @ .., _, _] = clock::now().to_le_bytes();
         let served = Arc::new(Served {
             number: self.next.fetch_add(1, Ordering::Relaxed) + 1,
-            since: clock::now(),
+            since,
             client: match client {
                 Some(SocketAddr::V4(client)) => (client.ip().to_ipv6_mapped(), client.port()),
                 Some(SocketAddr::V6(client)) => (*client.ip(), client.port()),
@@ -114,7 +115,7 @@ impl ClientList {
             front: Arc::clone(&front.label),
             socket,
             at: AtomicUsize::new(UNDECIDED),
-            generation: AtomicU16::new(generation as u16),
+            generation: AtomicU32::new(generation as u32),
             // There are never so many.
             thread: u16::try_from(thread).unwrap_or(u16::MAX),
             state: AtomicU8::new(SERVED),
@@ -190,6 +191,13 @@ impl Drop for Listed {
 }
 
 impl Served {
+    /// When it was accepted.
+    pub fn since(&self) -> Millis {
+        let mut bytes = [0; 8];
+        bytes[..6].copy_from_slice(&self.since);
+        Millis::from_le_bytes(bytes)
+    }
+
     /// Its client; `None`: of a unix socket.
     pub(crate) fn client(&self) -> Option<SocketAddr> {
         let (address, port) = self.client;
@@ -198,12 +206,12 @@ impl Served {
 
     /// It has gone over to the configuration with this number.
     pub(crate) fn goes_by(&self, generation: u64) {
-        self.generation.store(generation as u16, Ordering::Relaxed);
+        self.generation.store(generation as u32, Ordering::Relaxed);
     }
 
     /// Whether it goes by a configuration before the one with this number.
     pub(crate) fn is_older(&self, than: u64) -> bool {
-        (than as u16).wrapping_sub(self.generation.load(Ordering::Relaxed)).cast_signed() > 0
+        (than as u32).wrapping_sub(self.generation.load(Ordering::Relaxed)).cast_signed() > 0
     }
 
     /// Another request begins to come.

@@ -126,7 +126,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let mut out = String::new();
     for served in all {
         let (back, server) = place(&call.world, &served);
-        let age = Duration::from_millis(clock::tick().saturating_sub(served.since));
+        let age = Duration::from_millis(clock::tick().saturating_sub(served.since()));
         if !filter.takes(&served, age, back, server) {
             continue;
         }
@@ -150,7 +150,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
                 out,
                 "{number:#x}: [{}] proto={protocol} source={client}\n  frontend={} (id={} mode={})\n  \
                  backend={} (id={} mode={})\n  server={} (id={}) addr={}\n  age={age}s\n",
-                accept_date(clock::date(served.since)),
+                accept_date(clock::date(served.since())),
                 front.name,
                 front.id,
                 word(front.mode),

@@ -249,3 +249,15 @@ fn a_line_that_has_got_ssl_takes_no_port_for_clear_text_from_the_state_file() {
         assert_eq!(started.proxies[0].servers[0].port(), port, "{tls}");
     }
 }
+
+#[test]
+fn a_hard_stop_tells_old_sessions_from_new_ones_after_many_orders() {
+    let world = world("backend x\n server s 192.0.2.5:80\n", None);
+    let clients = &world.process.clients;
+    let enter = |generation| clients.enter(generation, &world.proxies[0], None, None, 0);
+    let began = crate::clock::now();
+    let (old, new) = (enter(1), enter(80_000));
+    assert!((began..=crate::clock::now()).contains(&new.since()));
+    assert_eq!(clients.hard_stop(Some(40_000)), 1);
+    assert_eq!((old.cause(), new.cause()), (Some(b'K'), None));
+}
