@@ -575,17 +575,15 @@ impl Stream {
         }
     }
 
-    /// The other side has neither closed it nor said anything, whatever an event loop knows by now. Through TLS
-    /// it may have sent tickets.
+    /// The other side has neither closed it nor said anything, whatever an event loop knows by now. A late ticket
+    /// of TLS counts too: unread, it looks like an answer.
     pub fn is_silent(&self) -> bool {
         if let Self::Http2(stream) = self {
             return stream.is_waiting();
         }
         let Some(socket) = self.options() else { return false };
-        match socket.peek(&mut [MaybeUninit::uninit()]) {
-            Ok(length) => length > 0 && matches!(self, Self::Tls(..)),
-            Err(error) => error.kind() == io::ErrorKind::WouldBlock,
-        }
+        let peeked = socket.peek(&mut [MaybeUninit::uninit()]);
+        peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// It is plain TCP outside of the event loop, and keeps no bytes. A read that finds nothing would take it in.
