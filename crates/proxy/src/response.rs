@@ -419,8 +419,30 @@ impl Session {
         }
     }
 
+    /// When a server has broken off or timed out, TLS may still hold the last of what it said. That goes on as long as
+    /// the client takes something.
+    pub(crate) async fn flush_client(&mut self) {
+        if !matches!(self.client.stream, Stream::Tls(..)) {
+            return;
+        }
+        let longest = self.txn.client_timeout().min(LAST_PAUSE);
+        let Self { client, timer, .. } = self;
+        let mut deadline = client.moved() + longest;
+        loop {
+            let flushed = poll_fn(|context| client.stream.poll_flush(context));
+            if timer.within(deadline, flushed).await.is_ok() || timer.cut().is_some() {
+                return;
+            }
+            deadline = client.last_taken().map_or(0, |took| took + longest);
+            if deadline <= clock::now() {
+                return;
+            }
+        }
+    }
+
     /// Ends the connection after its last request.
     pub(crate) async fn after_last(&mut self, rest: &Rest, was_served: bool) {
+        self.flush_client().await;
         self.part_after(rest.unread, rest.is_upload).await;
         if was_served && rest.unread {
             self.see_off().await;

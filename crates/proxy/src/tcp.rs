@@ -142,6 +142,9 @@ impl Session {
             Err(Halt::ClientTimeout | Halt::ServerTimeout) if back.config.mode == Mode::Udp => {}
             Err(halt @ (Halt::ClientTimeout | Halt::ServerTimeout)) => {
                 self.halted(halt, b'D');
+                if halt == Halt::ServerTimeout {
+                    self.flush_client().await;
+                }
                 self.client.stream.say_farewell();
             }
             Err(halt) => self.halted(halt, b'D'),
