@@ -163,8 +163,8 @@ impl Session {
             let bytes = Bytes { data: &data, complete };
             let opening = self.txn.opening;
             if delay.is_some() && self.txn.record.http && !complete {
-                // As for a request: rules that look at the body wait for it, up to `inspect-delay`.
-                self.txn.opening = Opening::Headed;
+                // A test of `res.body` that does not match waits for more, up to `inspect-delay`.
+                self.txn.opening = Opening::Answered;
             }
             let mut verdict = match least {
                 Some(_) if !enough => Verdict::Wait,

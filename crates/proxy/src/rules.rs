@@ -160,7 +160,7 @@ pub fn run<'a>(
         let is_awaited = match txn.opening {
             Opening::Unread => rule.needs.intersects(Needs::HEAD),
             Opening::Headed => rule.needs.intersects(Needs::BODY),
-            Opening::Settled | Opening::Partial | Opening::Whole => false,
+            Opening::Settled | Opening::Partial | Opening::Whole | Opening::Answered => false,
         };
         if is_awaited {
             return Verdict::Wait;

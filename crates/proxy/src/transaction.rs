@@ -252,6 +252,8 @@ pub enum Opening {
     Headed,
     /// All of it is there, and `wait_end` waits for the end of `inspect-delay` all the same: since HAProxy 2.8.
     Whole,
+    /// The head of its response is there, and more of that body may be waited for.
+    Answered,
 }
 
 /// Whose addresses `set-src` and its siblings change.
@@ -497,7 +499,10 @@ impl Transaction {
             server_name: self.server.as_ref().map(|server| &*server.config.name),
             request: Some(&self.request).filter(|request| !request.method().is_empty()),
             request_follows: self.opening == Opening::Partial,
-            body_follows: matches!(self.opening, Opening::Headed | Opening::Whole),
+            body_follows: matches!(
+                self.opening,
+                Opening::Headed | Opening::Whole | Opening::Answered
+            ),
             response: Some(&self.response).filter(|response| response.status() != 0),
             body,
             payload,

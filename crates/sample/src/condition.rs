@@ -170,7 +170,9 @@ impl<'i, 'a> Series<'i, 'a> {
 
     fn test(&mut self, test: &'a Test) -> Holds {
         let needs = test.expression.needs();
-        let mut is_final = !needs.contains(Needs::MAY_CHANGE);
+        // Only the rules of `inspect-delay` wait for more of a body.
+        let grows = needs.contains(Needs::PAYLOAD) || self.inputs.body_follows;
+        let mut is_final = !(grows && needs.contains(Needs::MAY_CHANGE));
         let mut matches = |value: &Value<'_>| {
             is_final |= needs.contains(Needs::DECIDES);
             test.patterns.matches(value)

@@ -42,7 +42,7 @@ pub struct Inputs<'a> {
     pub request: Option<&'a Head>,
     /// There is none yet, but the stream may begin with one: what looks at it waits.
     pub request_follows: bool,
-    /// Its body, or the end of `inspect-delay`, may still be waited for: `wait_end` does so.
+    /// Its body, that of its response, or the end of `inspect-delay`, may still be waited for: `wait_end` does so.
     pub body_follows: bool,
     /// The response, likewise.
     pub response: Option<&'a Head>,

@@ -251,7 +251,7 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["req.body"], Binary, |inputs, _| request_body(inputs).map(binary).into())
         .needs(Needs::BODY),
     Row::new(&["res.body"], Binary, |inputs, _| response_body(inputs).map(binary).into())
-        .needs(Needs::BODY),
+        .needs(Needs::BODY.union(Needs::MAY_CHANGE)),
     Row::new(&["req.body_len"], Int, |inputs, _| request_body(inputs).map(length).into())
         .needs(Needs::BODY),
     Row::new(&["res.body_len"], Int, |inputs, _| response_body(inputs).map(length).into())
