@@ -82,7 +82,10 @@ fn idle(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         && model.announcements.is_empty());
     // A file that is gone has a complaint of its own.
     let is_gone = facts.programs.iter().any(|it| it.lost_file.is_some());
-    if (serves(facts, "standfast") || serves(facts, "keepalived")) && !has_work && !is_gone {
+    // Where Keepalived looks for its file depends on how it was built.
+    let mut ours = facts.programs.iter().filter(|it| it.is_ours);
+    let runs = ours.any(|it| matches!(it.service.as_deref(), Some("standfast" | "keepalived")));
+    if runs && !has_work && !is_gone {
         found.push(
             Complaint::warning(
                 "configuration-empty",

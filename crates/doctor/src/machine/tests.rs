@@ -312,6 +312,9 @@ fn a_daemon_with_an_empty_file_is_not_fine() {
     let facts = Facts { programs, unwritten_file: Some("/k.conf".into()), ..healthy() };
     assert!(names(&facts, "", None).contains(&"configuration-empty"));
     assert!(!names(&facts, VRRP, None).contains(&"configuration-empty"));
+    let service = Some("keepalived".to_owned());
+    let programs = vec![Program { role: "keepalived", service, ..Program::default() }];
+    assert!(!names(&Facts { programs, ..facts }, "", None).contains(&"configuration-empty"));
 }
 
 #[test]
