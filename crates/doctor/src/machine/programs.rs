@@ -170,10 +170,12 @@ fn misdirected(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     if !serves(subject.facts, "haproxy") || serves(subject.facts, "standfast-proxy") {
         return;
     }
-    for check in &subject.model.scripts {
+    let tracked = subject.model.tracks().flat_map(|it| &it.scripts);
+    for check in tracked.filter_map(|it| subject.model.script(&it.name.text)) {
         let line = check.script.words.join(" ");
         let names = |service: &str| {
-            line.split_whitespace().any(|word| word.trim_end_matches(".service") == service)
+            let mut words = line.split([' ', '\t', ';', '|', '&', '>', ')']);
+            words.any(|word| word.trim_end_matches(".service") == service)
         };
         if names("standfast-proxy") && !names("haproxy") {
             found.push(

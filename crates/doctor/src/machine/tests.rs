@@ -289,6 +289,7 @@ fn our_names_of_services_are_found_on_the_way_back() {
         ("haproxy", "standfast-proxy", true),
         ("haproxy", "--quiet standfast-proxy.service", true),
         ("haproxy", "haproxy standfast-proxy", false),
+        ("haproxy", "standfast-proxy haproxy>/dev/null", false),
         ("standfast-proxy", "standfast-proxy", false),
     ] {
         let tracked = VRRP.replace("priority 150", "track_script {\n up\n }");
@@ -297,6 +298,8 @@ fn our_names_of_services_are_found_on_the_way_back() {
         );
         let said = names(&machine(service), &text, None);
         assert_eq!(said.contains(&"checks-another-service"), is_told, "{asked}");
+        let unused = text.replace(&tracked, VRRP);
+        assert!(!names(&machine(service), &unused, None).contains(&"checks-another-service"));
     }
     let tied = vec![("exporter".to_owned(), "standfast-proxy")];
     assert!(
