@@ -40,66 +40,56 @@ pub(crate) fn configured_checks(server: &Server) -> String {
 
 /// Orders that had changed the configuration of the worker before. They also count when files are read again for the new one.
 pub(crate) fn restore_settings(config: &mut Config, states: Option<&str>) {
+    let (told, version) = (States::parse(states.unwrap_or_default()), config.global.written_for);
     // First: without its name a server would pass for another machine.
-    restore_names(config, states);
-    restore_checks(config, states);
+    change_servers(config, &told, ordered_name, |it, (name, ip)| it.rename(&name, ip));
+    change_servers(config, &told, ordered_checks, |it, (port, ip)| {
+        it.move_checks(port, ip, version)
+    });
     haproxy_cfg::restore_tls(config, states);
-    restore_clear_text(config, states);
+    change_servers(config, &told, ordered_clear_text, |it, ()| it.switch_tls(false, version));
     haproxy_cfg::restore_publication(config, states);
 }
 
-/// `set server … fqdn` counts unless the line has changed since.
-fn restore_names(config: &mut Config, states: Option<&str>) {
-    let told = States::parse(states.unwrap_or_default());
+/// Changes each server in whose saved line `find` finds an order. Only those are copied.
+fn change_servers<T>(
+    config: &mut Config,
+    told: &States<'_>,
+    find: fn(&Server, &[&str]) -> Option<T>,
+    change: impl Fn(&mut Server, T),
+) {
     for proxy in &mut config.proxies {
         for place in 0..proxy.servers.len() {
             let server = &proxy.servers[place];
-            let Some(line) = told.line(&proxy.name, &server.name) else { continue };
-            let Some(&host) = line.get(HOST).filter(|it| **it != "-") else { continue };
-            let is_same = server.host_in_file().as_deref() == Some(host);
-            if is_same && server.resolvers.is_some() && !has_other_port(server, line) {
-                // That of a service has a column of its own.
-                let name = String::from(if line[19] == "-" { line[17] } else { line[19] });
-                let ip = line[4].parse::<IpAddr>().ok();
-                Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]).rename(&name, ip);
+            let line = told.line(&proxy.name, &server.name);
+            if let Some(order) = line.and_then(|line| find(server, line)) {
+                change(Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]), order);
             }
         }
     }
+}
+
+/// `set server … fqdn` counts unless the line has changed since.
+fn ordered_name(server: &Server, line: &[&str]) -> Option<(String, Option<IpAddr>)> {
+    let &host = line.get(HOST).filter(|it| **it != "-")?;
+    let is_same = server.host_in_file().as_deref() == Some(host) && !has_other_port(server, line);
+    // That of a service has a column of its own.
+    let name = if line[19] == "-" { line[17] } else { line[19] };
+    (is_same && server.resolvers.is_some()).then(|| (name.to_owned(), line[4].parse().ok()))
 }
 
 /// Checks ask where orders to the worker before had sent them, unless the line has changed since: the server keeps its
 /// ordered address too.
-fn restore_checks(config: &mut Config, states: Option<&str>) {
-    let told = States::parse(states.unwrap_or_default());
-    for proxy in &mut config.proxies {
-        for place in 0..proxy.servers.len() {
-            let server = &proxy.servers[place];
-            let Some(line) = told.line(&proxy.name, &server.name) else { continue };
-            let is_moved = line.get(CHECKS).is_some_and(|it| *it == configured_checks(server));
-            if is_moved && !is_of_another(server, line) {
-                let port = line[21].parse::<u16>().ok().filter(|port| *port > 0);
-                let address = line[22].parse::<IpAddr>().ok();
-                let server = Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]);
-                server.move_checks(port, address, config.global.written_for);
-            }
-        }
-    }
+fn ordered_checks(server: &Server, line: &[&str]) -> Option<(Option<u16>, Option<IpAddr>)> {
+    let is_moved = *line.get(CHECKS)? == configured_checks(server);
+    let port = line[21].parse().ok().filter(|port| *port > 0);
+    (is_moved && !is_of_another(server, line)).then(|| (port, line[22].parse().ok()))
 }
 
 /// The same for `set server … ssl off`: the port that was ordered with it speaks no TLS.
-fn restore_clear_text(config: &mut Config, states: Option<&str>) {
-    let told = States::parse(states.unwrap_or_default());
-    for proxy in &mut config.proxies {
-        for place in 0..proxy.servers.len() {
-            let server = &proxy.servers[place];
-            let Some(line) = told.line(&proxy.name, &server.name) else { continue };
-            let is_off = number(line, ORDERED_TLS) == Some(1) && line[20] == "0";
-            if is_off && !is_of_another(server, line) {
-                let server = Arc::make_mut(&mut Arc::make_mut(proxy).servers[place]);
-                server.switch_tls(false, config.global.written_for);
-            }
-        }
-    }
+fn ordered_clear_text(server: &Server, line: &[&str]) -> Option<()> {
+    let is_off = number(line, ORDERED_TLS)? == 1 && line[20] == "0";
+    (is_off && !is_of_another(server, line)).then_some(())
 }
 
 /// Gives the servers of a configuration that has just been built their old state: `states`, or what files say.
