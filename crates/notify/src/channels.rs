@@ -59,7 +59,13 @@ impl Channels {
     }
 
     /// Sends an event to all channels.
-    pub(crate) fn tell(&mut self, event: &Notification, outbox: &mut Outbox, now: Instant) {
-        self.pipes.write(&event.line(), outbox, now);
+    pub(crate) fn tell(
+        &mut self,
+        event: &Notification,
+        jobs: &mut Jobs<Purpose>,
+        outbox: &mut Outbox,
+        now: Instant,
+    ) {
+        self.pipes.write(&event.line(), jobs, outbox, now);
     }
 }

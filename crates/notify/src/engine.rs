@@ -247,7 +247,7 @@ impl Engine {
     fn deliver(&mut self, notification: &Notification) {
         let now = Instant::now();
         if notification.fifo && !self.config.channels.fifos.is_empty() {
-            self.channels.tell(notification, &mut self.outbox, now);
+            self.channels.tell(notification, &mut self.jobs, &mut self.outbox, now);
             self.notified = Some(now);
         }
         for command in notification.commands() {

@@ -384,6 +384,31 @@ fn a_fifo_that_somebody_removed_is_made_again() {
 }
 
 #[test]
+fn the_reader_of_a_removed_fifo_still_gets_lines() {
+    for with_folder in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (folder, out) = (dir.path().join("run"), dir.path().join("out"));
+        std::fs::create_dir(&folder).unwrap();
+        let path = folder.join("fifo");
+        let mut config = FifoConfig::new(&path);
+        // It never sees the end of the file.
+        config.reader = Some(shell(r#"exec cat <> "$2" >> "$1""#, [out.to_str().unwrap()]));
+        let harness = Harness::start(with_fifos(vec![config]));
+        await_true("the reader has the FIFO", || out.exists());
+        std::fs::remove_file(&path).unwrap();
+        if with_folder {
+            std::fs::remove_dir(&folder).unwrap();
+        }
+        // The path is looked at once per second at most.
+        std::thread::sleep(Duration::from_millis(1100));
+        harness.worker.notify(event(1));
+        await_true("the line arrives", || read(&out).contains("MASTER"));
+        assert_eq!(path.exists(), !with_folder);
+        let _ = harness.stop(PATIENCE);
+    }
+}
+
+#[test]
 fn a_stop_does_not_wait_for_a_reader_that_fails_again_and_again() {
     for reader in [shell("exit 1", [""]), ScriptCommand::new("/nonexistent/reader")] {
         let dir = tempfile::tempdir().unwrap();

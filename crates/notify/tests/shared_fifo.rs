@@ -101,6 +101,29 @@ fn when_the_one_with_the_reader_goes_another_takes_over_and_the_fifo_stays() {
 }
 
 #[test]
+fn a_fifo_that_is_made_again_gets_one_reader() {
+    let shared = Shared::new();
+    let first = shared.worker();
+    first.worker.notify(up("before"));
+    shared.await_line("VS before UP");
+    let second = shared.worker();
+    await_open(&second, &shared.fifo);
+    std::fs::remove_file(&shared.fifo).unwrap();
+    await_true("it is there again", || {
+        first.worker.notify(up("meanwhile"));
+        shared.fifo.exists()
+    });
+    // It has no line to write, but gets the lock on the old pipe.
+    await_open(&second, &shared.fifo);
+    second.worker.notify(up("after"));
+    shared.await_line("VS after UP");
+    assert_eq!(shared.readers(), 2, "one for each pipe");
+    first.worker.stop(PATIENCE);
+    let _ = second.stop(PATIENCE);
+    first.worker.join();
+}
+
+#[test]
 fn the_user_s_own_fifo_stays_when_all_have_gone() {
     let shared = Shared::new();
     let mode = nix::sys::stat::Mode::from_bits_truncate(0o600);

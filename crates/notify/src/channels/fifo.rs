@@ -129,7 +129,7 @@ impl Fifo {
     }
 
     /// Adds a line, which is written as soon as there is room.
-    pub(crate) fn push(&mut self, line: String, now: Instant, events: &mut Vec<FifoEvent>) {
+    pub(crate) fn push(&mut self, line: String, events: &mut Vec<FifoEvent>) {
         if self.queue.len() >= self.config.queue.max(1) {
             // The first dropped line is reported at once, the others afterwards.
             if std::mem::replace(&mut self.dropping, true) {
@@ -141,25 +141,34 @@ impl Fifo {
         }
         let waiting = !self.queue.is_empty();
         self.queue.push_back(line);
-        if self.pipe.is_some() && now.saturating_duration_since(self.checked) >= RECHECK {
-            self.recheck(now, events);
-            self.flush(events);
-        } else if !waiting {
+        if !waiting {
             self.flush(events);
         }
     }
 
-    /// The FIFO may have been removed or replaced: lines would never be read.
-    fn recheck(&mut self, now: Instant, events: &mut Vec<FifoEvent>) {
+    /// Whether to call [`Fifo::recheck`] before the next line.
+    pub(crate) fn is_check_due(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.checked) >= RECHECK
+    }
+
+    /// The FIFO may have been removed or replaced: a new reader would get no lines. Returns whether we now write to one
+    /// that we, or a process that shares it, have made again.
+    pub(crate) fn recheck(&mut self, now: Instant, events: &mut Vec<FifoEvent>) -> bool {
         self.checked = now;
         let there = identity(&self.config.path).ok();
-        if there.is_none() || there != self.pipe.as_ref().map(|pipe| pipe.identity) {
-            self.pipe = None;
-            // The rest of a line would confuse a new reader.
-            self.written = 0;
-            self.created = false;
-            self.open(now, events);
+        let Some(old) = self.pipe.take_if(|pipe| Some(pipe.identity) != there) else {
+            return false;
+        };
+        let created = std::mem::take(&mut self.created);
+        self.open(now, events);
+        if self.pipe.is_none() {
+            // Its folder may be gone too. Who has the old pipe open still gets the lines.
+            (self.pipe, self.created, self.retry_at) = (Some(old), created, None);
+            return false;
         }
+        // The rest of a line would confuse a new reader.
+        self.written = 0;
+        self.created
     }
 
     /// Writes as many lines as the pipe accepts.

@@ -56,7 +56,7 @@ enum Reader {
     None,
     /// To be started at this time; the delay is that of the next restart.
     Due { at: Instant, next_delay: Duration },
-    /// Running. `replaced`: a reload configured another one, which is started next.
+    /// Running. `replaced`: a reload configured another one, or the FIFO is new. The next one starts without delay.
     Running { job: JobId, next_delay: Duration, replaced: bool },
 }
 
@@ -124,11 +124,20 @@ impl Pipes {
     }
 
     /// Writes a line to all FIFOs.
-    pub(crate) fn write(&mut self, line: &str, outbox: &mut Outbox, now: Instant) {
+    pub(crate) fn write(
+        &mut self,
+        line: &str,
+        jobs: &mut Jobs<Purpose>,
+        outbox: &mut Outbox,
+        now: Instant,
+    ) {
         for slot in &mut self.slots {
             if !slot.removed && matches!(slot.retire, None | Some(Retire::Draining { .. })) {
+                if slot.fifo.is_check_due(now) {
+                    slot.recheck(jobs, outbox, now);
+                }
                 let mut events = Vec::new();
-                slot.fifo.push(line.to_owned(), now, &mut events);
+                slot.fifo.push(line.to_owned(), &mut events);
                 slot.report(events, outbox);
             }
         }
@@ -255,13 +264,29 @@ impl Slot {
         }
     }
 
+    /// Follows the path. A reader that does not end at the end of the file would stay with the old pipe for ever.
+    fn recheck(&mut self, jobs: &mut Jobs<Purpose>, outbox: &mut Outbox, now: Instant) {
+        let mut events = Vec::new();
+        if self.fifo.recheck(now, &mut events)
+            && let Reader::Running { job, replaced, .. } = &mut self.reader
+        {
+            *replaced = true;
+            jobs.terminate(*job, now);
+        }
+        self.report(events, outbox);
+    }
+
     /// Starts the reader if it is due and the FIFO is open.
     fn start_reader(&mut self, jobs: &mut Jobs<Purpose>, outbox: &mut Outbox, now: Instant) {
         let Reader::Due { at, next_delay } = self.reader else { return };
-        let Some(reader) = &self.fifo.config().reader else { return };
         if at > now || !self.fifo.is_open() {
             return;
         }
+        if self.fifo.lead() {
+            // The reader opens the path: only the lock on the FIFO that is there now counts.
+            self.recheck(jobs, outbox, now);
+        }
+        let Some(reader) = &self.fifo.config().reader else { return };
         if !self.fifo.lead() {
             // Another process's reader reads the FIFO, and may end before us.
             self.reader = Reader::Due { at: now + LEADER_CHECK, next_delay };
