@@ -29,6 +29,18 @@ pub fn masked(line: &str) -> String {
     out
 }
 
+/// Likewise for the words of a command.
+pub fn masked_words(words: &[String]) -> Vec<String> {
+    let line = masked(&words.join(" "));
+    // Masking keeps the length.
+    let mut start = 0;
+    let shown = |word: &String| {
+        start += word.len() + 1;
+        line[start - word.len() - 1..start - 1].to_owned()
+    };
+    words.iter().map(shown).collect()
+}
+
 /// The name of a file with a secret, as it may be shown.
 pub fn file_of_secret(path: &Path) -> Cow<'_, str> {
     let name = path.to_string_lossy();

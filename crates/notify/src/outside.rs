@@ -14,7 +14,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use keepalived_conf::arguments::{file_of_secret, names_file};
+use keepalived_conf::arguments::{file_of_secret, masked, names_file};
 use keepalived_conf::model::checker::CheckerKind;
 use keepalived_conf::model::command::{Command, Fifo};
 use keepalived_conf::model::outside::{Absence, Kind, Metadata, UserEntry};
@@ -169,7 +169,7 @@ impl Queries {
                 lacks.extend(finding.may_pass().then(|| finding.to_string()));
                 refuses |= !finding.may_pass();
                 if command.guards {
-                    let name = command.words.first().map_or("", String::as_str);
+                    let name = masked(command.words.first().map_or("", String::as_str));
                     unusable.push((format!("the check {name} cannot be run"), finding.to_string()));
                 }
             }

@@ -1,5 +1,6 @@
 //! Resolves the scripts and FIFOs of a configuration under its policy, once per configuration.
 
+use keepalived_conf::arguments::masked;
 use keepalived_conf::model::command::Fifo;
 use keepalived_conf::model::{Command, Global, Model, ScriptUser};
 
@@ -33,6 +34,8 @@ impl<'a> Resolver<'a> {
             if matches!(finding, Finding::RunsAsRoot | Finding::FoundInPath { .. }) {
                 continue;
             }
+            // It may name the first word, which may be `PGPASSWORD=…`.
+            let what = masked(what);
             let consequence = if finding.is_fatal() { "; it is not run" } else { "" };
             notices.push(format!("{what}: {finding}{consequence}. Remedy: {}", finding.remedy()));
         }

@@ -11,6 +11,7 @@ use std::fmt;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use keepalived_conf::arguments::{masked, masked_words};
 pub use keepalived_conf::model::outside::{Kind, Listed, Metadata, UserEntry};
 use serde::{Deserialize, Serialize};
 pub use sys::script::Weakness;
@@ -100,7 +101,7 @@ pub struct Resolved {
     pub findings: Vec<Finding>,
 }
 
-/// A finding about a script line.
+/// A finding about a script line. Its words are masked: a password may stand in the place of a program or a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
     /// The line is empty. Fatal.
@@ -336,8 +337,9 @@ pub fn resolve(
             if !is_shell_line(program, args) {
                 findings.extend(
                     args.iter()
-                        .filter(|word| is_shell_syntax(word))
-                        .map(|word| Finding::ShellSyntax { word: word.clone() }),
+                        .zip(masked_words(words).into_iter().skip(1))
+                        .filter(|(word, _)| is_shell_syntax(word))
+                        .map(|(_, word)| Finding::ShellSyntax { word }),
                 );
             }
             locate(program, &runner, system, &mut findings)
@@ -426,7 +428,7 @@ fn runner(
         }
         // With script security, root does not replace a missing user.
         Ok(None) => {
-            findings.push(Finding::UnknownUser(name.to_owned()));
+            findings.push(Finding::UnknownUser(masked(name)));
             None
         }
         Err(error) => {
@@ -444,7 +446,7 @@ fn runner(
     if let Some(name) = wanted.and_then(|wanted| wanted.group.as_deref()) {
         match system.group(name) {
             Ok(Some(id)) => gid = id,
-            Ok(None) => findings.push(Finding::UnknownGroup(name.to_owned())),
+            Ok(None) => findings.push(Finding::UnknownGroup(masked(name))),
             Err(error) => findings
                 .push(Finding::NoAnswer { name: name.to_owned(), reason: error.to_string() }),
         }
@@ -493,7 +495,7 @@ fn locate(
     }
     findings.push(match &found {
         Some(found) => Finding::FoundInPath { name: program.to_owned(), program: found.clone() },
-        None => Finding::NotInPath { name: program.to_owned(), searched },
+        None => Finding::NotInPath { name: masked(program), searched },
     });
     found
 }

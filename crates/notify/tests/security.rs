@@ -383,6 +383,22 @@ fn the_search_passes_over_what_cannot_be_executed() {
 }
 
 #[test]
+fn findings_quote_no_password() {
+    let fake = Fake::new();
+    for (line, user) in [
+        ("/usr/bin/check --password=xyz`1", "root"),
+        ("/usr/bin/check redis-cli -a xyz;", "root"),
+        ("PGPASSWORD=xyz psql", "root"),
+        ("/usr/bin/check", "--password=xyz"),
+    ] {
+        let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+        let user = UserName { user: Some(user.to_owned()), group: None };
+        let said = format!("{:?}", resolve(&words, Some(&user), &policy(), &fake).findings);
+        assert!(said.contains("***") && !said.contains("xyz"), "{said}");
+    }
+}
+
+#[test]
 fn shell_syntax_without_a_shell_is_told() {
     let mut fake = Fake::new();
     let told = |fake: &mut Fake, line: &str| -> Vec<String> {

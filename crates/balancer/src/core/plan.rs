@@ -482,7 +482,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
                 };
                 self.plan.notes.push(format!(
                     "the MISC_CHECK `{}` of {server} cannot be run and {consequence}",
-                    misc.command.program(),
+                    keepalived_conf::arguments::masked(misc.command.program()),
                 ));
                 if !checker.schedule.alpha {
                     return None;

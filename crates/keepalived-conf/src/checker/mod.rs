@@ -107,7 +107,7 @@ impl CheckerKind {
             }
             Self::Dns(dns) => format!("{} at {}", dns.name, dns.target),
             Self::Misc(misc) => misc.script.as_ref().map_or_else(
-                || misc.command.program().to_owned(),
+                || crate::arguments::masked(misc.command.program()),
                 |script| script.program.display().to_string(),
             ),
             Self::File(file) => file.file.to_string(),

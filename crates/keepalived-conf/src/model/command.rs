@@ -32,14 +32,7 @@ impl Command {
 
     /// Its words as others may see them: without passwords.
     pub fn shown(&self) -> Vec<String> {
-        let line = crate::arguments::masked(&self.words.join(" "));
-        // Masking keeps the length.
-        let mut start = 0;
-        let shown = |word: &String| {
-            start += word.len() + 1;
-            line[start - word.len() - 1..start - 1].to_owned()
-        };
-        self.words.iter().map(shown).collect()
+        crate::arguments::masked_words(&self.words)
     }
 }
 
