@@ -90,7 +90,7 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
         let meant = match (&line[words[0].clone()], place) {
             ("user", 2..) => closest(written, ["password", "insecure-password"]),
             ("stats", 1) => closest(written, ["auth"]),
-            ("tcp-check", 1) if begins_login(name) => closest(written, ["send", "send-lf"]),
+            ("tcp-check", 1) if login(name).is_some() => closest(written, ["send", "send-lf"]),
             (_, 0) => closest(written, FIRST_WORDS),
             (first, _) if first.starts_with("http-") && names_secret(name) => {
                 closest(written, HEADER_WORDS)
@@ -131,8 +131,8 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
                 hidden.extend(assigned(line, action, next(1)));
             }
             // `tcp-check send AUTH\ PASSWORD\r\n`
-            "send" | "send-lf" if begins_login(name) => {
-                hidden.extend(behind(line, next(1), ' '));
+            "send" | "send-lf" if let Some(at) = login(&line[next(1)]) => {
+                hidden.push(next(1).start + at..next(1).end);
             }
             // `acl ok req.hdr(X-Api-Key) -m str KEY`
             text if fetches_secret(text) => hidden.extend(patterns(line, &words[place + 1..])),
@@ -272,9 +272,17 @@ fn behind(line: &str, word: Range<usize>, sign: char) -> Option<Range<usize>> {
     Some(word.start + at + sign.len_utf8()..word.end)
 }
 
-fn begins_login(text: &str) -> bool {
-    let word = text.split(['\\', ' ']).next().unwrap_or_default();
-    ["auth", "pass", "login"].iter().any(|it| word.eq_ignore_ascii_case(it))
+/// Where the credentials begin in what a check sends: `AUTH\ …`, `a1\ LOGIN\ …`, `*2\r\n$4\r\nAUTH\r\n…`.
+fn login(word: &str) -> Option<usize> {
+    let lower = word.to_ascii_lowercase();
+    let commands = ["auth", "pass", "login"].into_iter().flat_map(|it| lower.match_indices(it));
+    let credentials = commands.filter_map(|(at, command)| {
+        let (before, rest) = (&word[..at], &word[at + command.len()..]);
+        let begins = at == 0 || before.ends_with([' ', '"', '\'']) || before.ends_with(r"\n");
+        let rest = [" ", r"\ ", r"\r\n"].into_iter().find_map(|it| rest.strip_prefix(it))?;
+        begins.then_some(word.len() - rest.len())
+    });
+    credentials.min()
 }
 
 #[cfg(test)]
@@ -345,6 +353,10 @@ mod tests {
                 "http-request set-header X-Token %[var(txn.t)]",
             ),
             (r"tcp-check send AUTH\ xyz\r\n", r"tcp-check send AUTH\ *******"),
+            (r"tcp-check send a1\ LOGIN\ me\ xyz", r"tcp-check send a1\ LOGIN\ *******"),
+            (r"tcp-check send HELLO\ 3\ AUTH\ me\ x", r"tcp-check send HELLO\ 3\ AUTH\ *****"),
+            (r"send *2\r\n$4\r\nAUTH\r\n$1\r\nx", r"send *2\r\n$4\r\nAUTH\r\n*******"),
+            (r"tcp-check send GET\ /login\ HTTP/1.0", r"tcp-check send GET\ /login\ HTTP/1.0"),
             (r#"tcp-check send "PING\r\n""#, r#"tcp-check send "PING\r\n""#),
             (
                 r"option httpchk GET / HTTP/1.1\r\nAuthorization:\ x",

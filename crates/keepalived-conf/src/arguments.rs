@@ -10,6 +10,7 @@ use findings::render::{names_secret, tokens_of_url};
 const OPTIONS: &[(&str, &str)] = &[
     ("sshpass", "-p"),
     ("check_mysql", "-p"),
+    ("check_http", "-a"),
     ("mongo", "-p"),
     ("redis-cli", "-a"),
     ("valkey-cli", "-a"),
@@ -114,13 +115,18 @@ fn end(line: &str, part: &str) -> usize {
 /// `--password`, `PGPASSWORD=` before a quote, the name of a header such as `X-Auth-Token:`.
 fn announces_secret(word: &str) -> bool {
     let is_option = word.starts_with("--") && !word.contains('=');
-    (is_option || word.ends_with([':', '='])) && names_secret(word)
+    (is_option || word.ends_with([':', '='])) && is_secret(word)
+}
+
+/// Whether the name of an option, a variable or a header stands for a secret.
+fn is_secret(name: &str) -> bool {
+    names_secret(name) || matches!(name.trim_end_matches('='), "REDISCLI_AUTH" | "VALKEYCLI_AUTH")
 }
 
 /// The value of `--password=X` or `PGPASSWORD=X`, unless it is a path.
 fn assigned(text: &str) -> Option<&str> {
     let (name, value) = text.split_once('=')?;
-    (names_secret(name) && !value.starts_with('/')).then_some(value)
+    (is_secret(name) && !value.starts_with('/')).then_some(value)
 }
 
 /// What stands behind the `u` of `-sku` or `-ume:password`. Only switches without a value may come before it.
@@ -154,6 +160,8 @@ mod tests {
             "/bin/sh -c \"PGPASSWORD=XX psql -p 5432\"",
             "check --password=XX --token XX --password='XX' --key /a --key=/a --no-password -q",
             "redis-cli -p 6379 -a XX ping",
+            "env REDISCLI_AUTH=XX VALKEYCLI_AUTH='XX' redis-cli ping",
+            "check_http -H host -a XX",
             "sshpass -p XX ssh root@host",
             "curl -u me:XX https://me:XX@host:8443/a?b=c&token=XX http://host:80/@me",
             "/usr/bin/curl -sku me:XX https://host -ume:XX -fsSume:XX -o/out:1 -Huser:me",
