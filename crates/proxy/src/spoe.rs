@@ -54,6 +54,8 @@ pub struct EngineState {
     freed: Notify,
     /// See [`SPARES`].
     spares: Semaphore,
+    /// Until then questions that could reach no agent do not try again: another one has just tried in vain.
+    next_try: AtomicU64,
     /// Errors in the last second.
     errors: Rate,
     /// Answers in the last second.
@@ -74,6 +76,7 @@ impl EngineState {
             connections: Mutex::default(),
             freed: Notify::new(),
             spares: Semaphore::new(SPARES),
+            next_try: AtomicU64::default(),
             errors: Rate::default(),
             answers: Rate::default(),
             busy: AtomicU32::default(),

@@ -3,6 +3,7 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ use crate::worker::here;
 
 /// A question without a connection looks again after the first time, then ever more rarely up to the second.
 const PAUSES: [Millis; 2] = [2, 128];
+/// When one question has reached no agent, all that wait take its word for so long.
+const BETWEEN_TRIES: Millis = 20;
 /// So many connections that no question waits for are made at a time.
 pub(super) const SPARES: usize = 16;
 /// Each is given up after this time, also without `timeout hello`.
@@ -103,7 +106,7 @@ impl Search<'_> {
     /// The first connection that can be had.
     ///
     /// # Errors
-    /// No agent can be reached.
+    /// All agents are down, or none can be reached in time.
     pub(super) async fn find(&self) -> Result<Way, Code> {
         if self.since.is_none()
             && let Some(line) = Line::find(self.engine, None)
@@ -130,25 +133,43 @@ impl Search<'_> {
         None
     }
 
-    /// One to the agent that the backend chooses, or to the next one if that cannot be reached.
+    /// One to the agent that the backend chooses, or to the next one if that cannot be reached. If none can, they are
+    /// tried again: they may be restarting.
     async fn chosen(&self) -> Result<Way, Code> {
         let (mut wish, mut missed, mut pause) = (Wish::default(), Vec::new(), PAUSES[0]);
+        let (deadline, next_try) = (self.deadline(), &self.engine.next_try);
         loop {
             let call = self.call(&wish, clock::NEVER).await.ok_or(Code::TIME)?;
             let place = call.slot.seat().0;
             match call.reach(self.since.is_none()).await {
-                Err(Code::NONE_FREE) if !self.engine.is_away() => {
-                    Timer::default().until(clock::now() + pause).await;
-                    pause = PAUSES[1].min(2 * pause);
+                Err(Code::NONE_FREE) if clock::now() < deadline || !self.engine.is_away() => {
+                    back_off(&mut pause).await;
                 }
-                // When the same one is missed again, there is no other.
                 Err(code) if code != Code::NONE_FREE && !missed.contains(&place) => {
                     missed.push(place);
                     wish.server = fastrand::choice(self.agents(|it| !missed.contains(&it)));
                 }
+                // When the same one is missed again, there is no other.
+                Err(_) if clock::now() < deadline => {
+                    missed.clear();
+                    wish.server = None;
+                    next_try.store(clock::now() + BETWEEN_TRIES, Ordering::Relaxed);
+                    while clock::now() < deadline.min(next_try.load(Ordering::Relaxed)) {
+                        back_off(&mut pause).await;
+                    }
+                }
                 way => return way,
             }
         }
+    }
+
+    /// Until when agents that cannot be reached are tried. `timeout processing` ends the whole question; without
+    /// it they get a second for each of `retries`.
+    fn deadline(&self) -> Millis {
+        if self.engine.config.timeouts[2].is_some() {
+            return clock::NEVER;
+        }
+        clock::now() + 1000 * Millis::from(self.back.config.retries)
     }
 
     /// Waits until one to any agent is free.
@@ -201,6 +222,12 @@ impl Search<'_> {
         let (world, back, engine) = (Arc::clone(&txn.world), Arc::clone(back), Arc::clone(engine));
         Some(Call { world, back, engine, slot, spec })
     }
+}
+
+/// Waits for `pause`, and makes the next one longer.
+async fn back_off(pause: &mut Millis) {
+    Timer::default().until(clock::now() + *pause).await;
+    *pause = PAUSES[1].min(2 * *pause);
 }
 
 /// The largest frame that we take.
