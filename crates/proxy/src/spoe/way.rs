@@ -106,7 +106,7 @@ impl Search<'_> {
     /// The first connection that can be had.
     ///
     /// # Errors
-    /// All agents are down, or none can be reached in time.
+    /// All agents are down and no connection is left, or none can be reached in time.
     pub(super) async fn find(&self) -> Result<Way, Code> {
         if self.since.is_none()
             && let Some(line) = Line::find(self.engine, None)
@@ -139,7 +139,19 @@ impl Search<'_> {
         let (mut wish, mut missed, mut pause) = (Wish::default(), Vec::new(), PAUSES[0]);
         let (deadline, next_try) = (self.deadline(), &self.engine.next_try);
         loop {
-            let call = self.call(&wish, clock::NEVER).await.ok_or(Code::TIME)?;
+            let Some(call) = self.call(&wish, clock::NEVER).await else {
+                // All are down, but connections may be left. One that has a question now is free soon.
+                let is_busy = || self.back.back.sessions.load(Ordering::Relaxed) > 0;
+                let was_busy = is_busy();
+                if let Some(way) = self.unused().await {
+                    return Ok(way);
+                }
+                if self.since.is_none() && clock::now() < deadline && (was_busy || is_busy()) {
+                    back_off(&mut pause).await;
+                    continue;
+                }
+                return Err(Code::TIME);
+            };
             let place = call.slot.seat().0;
             match call.reach(self.since.is_none()).await {
                 Err(Code::NONE_FREE) if clock::now() < deadline || !self.engine.is_away() => {
@@ -182,19 +194,37 @@ impl Search<'_> {
             if let Some(line) = Line::find(self.engine, self.since) {
                 return Way::Shared(line);
             }
-            let has_one =
-                |at: usize| self.back.servers.get(at).is_some_and(|it| it.idle.count() > 0);
-            for place in self.agents(|at| self.since.is_none() && has_one(at)) {
-                let wish = Wish { server: Some(place), ..Wish::default() };
-                if let Some(call) = self.call(&wish, clock::now()).await
-                    && let Some(link) = call.waiting()
-                {
-                    return Way::Own(link, call.slot);
-                }
+            if let Some(way) = self.unused().await {
+                return way;
             }
             let _ = timer.within(clock::now() + pause, self.engine.freed.notified()).await;
             pause = PAUSES[1].min(2 * pause);
         }
+    }
+
+    /// One that waits at any agent that gets questions. If all are down, at any of those: checks also fail because each
+    /// worker of an agent has a connection.
+    async fn unused(&self) -> Option<Way> {
+        if self.since.is_some() {
+            return None;
+        }
+        let servers = &self.back.servers;
+        let has_one = |at: usize| servers.get(at).is_some_and(|it| it.idle.count() > 0);
+        let force = lock(&self.back.pool).in_use().is_empty();
+        let places: Vec<usize> = if force {
+            (0..servers.len()).filter(|at| has_one(*at)).collect()
+        } else {
+            self.agents(has_one)
+        };
+        for place in places {
+            let wish = Wish { server: Some(place), force, ..Wish::default() };
+            if let Some(call) = self.call(&wish, clock::now()).await
+                && let Some(link) = call.waiting()
+            {
+                return Some(Way::Own(link, call.slot));
+            }
+        }
+        None
     }
 
     /// The places of the wanted ones among the agents that get questions now.
