@@ -1,5 +1,5 @@
 //! Finds out whether this machine's own firewall drops adverts, when another router falls silent or does not
-//! seem to hear us. A ruleset can be large, so a thread reads it.
+//! seem to hear us, or when ours cannot be sent. A ruleset can be large, so a thread reads it.
 
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
@@ -39,6 +39,11 @@ struct News {
 impl Barriers {
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.again
+    }
+
+    /// Asks for a look, but not at once: a firewall that is being loaded drops everything for a moment.
+    pub(crate) fn look_soon(&mut self, now: Time) {
+        self.again.get_or_insert(now + AGAIN);
     }
 
     /// Those that concern an instance.

@@ -212,6 +212,9 @@ impl Role {
                 format!("({name}) {failure}"),
                 Some(hint.to_owned()),
             );
+            // A MASTER that hears nothing either has no other reason to look.
+            let now = self.now().mono;
+            self.barriers.look_soon(now);
         }
         let now = self.now().mono;
         self.store.put_adverts(transmits, now, (&self.engine, &self.routers));

@@ -10,6 +10,7 @@ use crate::stage::{CONFIG, LIMIT, Reaped, Stage, VIP, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_firewall_that_drops_vrrp", firewall),
+    ("a_firewall_that_closes_around_the_master", enclosed),
     ("an_address_of_two_machines", duplicate),
     ("an_interface_that_is_down", interface),
     ("a_default_route_that_is_gone", gateway),
@@ -69,6 +70,24 @@ fn firewall(stage: &mut Stage) {
     let is_closed = |port| said.contains(&format!("drops clients of {VIP}:{port}:"));
     assert_eq!([80, 443, 8404, 3306].map(is_closed), [false, true, false, true], "{said}");
     assert!(said.contains("--add-port=443/tcp") && !said.contains("--reload"), "{said}");
+}
+
+fn enclosed(stage: &mut Stage) {
+    stage.start(CONFIG);
+    stage.wait_advert();
+    let node = stage.lab.node(1);
+    let wait_told = |wanted: &str| {
+        let said = || text(&stage.run("standfast", &["status", "--check"]).stdout);
+        let told = wait_until(LIMIT, || said().contains(wanted).then_some(()));
+        assert!(told.is_some(), "{}", said());
+    };
+    wait_told("OK: ");
+    let rules = "table inet filter {\n chain output {\n \
+                 type filter hook output priority 0; policy drop;\n }\n}\n";
+    node.feed(&["nft", "-f", "-"], rules).expect("nft");
+    wait_told("CRITICAL: A: the firewall drops adverts that leave");
+    node.command("nft delete table inet filter").expect("nft");
+    wait_told("OK: ");
 }
 
 fn duplicate(stage: &mut Stage) {
