@@ -21,7 +21,7 @@ use super::confinement::Confinement;
 use super::history::History;
 use super::keeper::{Heard, Vault};
 use super::orders::{self, Shared};
-use super::passing::Generation;
+use super::passing::{self, Generation};
 use super::programs::{self, Programs};
 use super::record::Record;
 use super::relief::Relief;
@@ -76,6 +76,8 @@ pub(super) struct Master {
     is_replaced: bool,
     /// Why the next worker gets the configuration before the last reload.
     undone: Option<String>,
+    /// Why the last reload was refused. The worker tells it to those who ask, and so must its successor.
+    pub(super) refusal: Option<String>,
     /// The state for clients of the master's runtime API.
     pub(super) overview: Shared,
     /// The sockets of that API.
@@ -172,6 +174,7 @@ pub(super) fn run(
         is_behind: false,
         is_replaced: false,
         undone,
+        refusal: None,
         options,
         listeners,
         events,
@@ -329,6 +332,10 @@ impl Master {
             }
         }
         orders::lock(&self.overview).put_in_charge(child.id(), ours.try_clone()?);
+        if self.is_behind {
+            // This worker gets the program and the files that were held back.
+            self.refusal = None;
+        }
         (self.worker, self.is_behind) = (Some(worker), false);
         Ok(())
     }
@@ -489,7 +496,8 @@ impl Master {
                     worker.is_loading = false;
                     orders::lock(&self.overview).reloads.1 += 1;
                     self.return_to_before();
-                    self.history.refused("the log says why".to_owned());
+                    let reason = self.refusal.insert("the log says why".to_owned());
+                    self.history.refused(reason.clone());
                     tell_of_failure();
                     orders::confirm(&self.overview, Err("the log says why"));
                 }
@@ -518,6 +526,9 @@ impl Master {
     fn serving(&mut self) -> Result<(), String> {
         let is_reloaded = self.before.take().is_some();
         let undone = self.undone.take().filter(|_| !is_reloaded);
+        if is_reloaded && !self.generation.is_renewal {
+            self.refusal = None;
+        }
         self.history.serves(is_reloaded);
         // Before the former worker hears that it is to stop.
         if let Some(watched) =
@@ -558,6 +569,9 @@ impl Master {
             orders::lock(&self.overview).reloads.1 += 1;
             log::error!("{reason}; the configuration before it is in force: reload again");
             self.stays(reason);
+        } else if let (Some(reason), Some(worker)) = (&self.refusal, &self.worker) {
+            passing::tell_refusal(reason, &worker.channel);
+            tell_of_failure();
         }
         if std::mem::take(&mut self.is_replaced) {
             self.renew_files();

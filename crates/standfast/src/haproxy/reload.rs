@@ -166,6 +166,7 @@ impl Master {
         if let Some(worker) = &self.worker {
             passing::tell_refusal(&reason, &worker.channel);
         }
+        self.refusal = Some(reason.clone());
         self.history.refused(reason);
     }
 

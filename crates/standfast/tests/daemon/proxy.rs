@@ -314,6 +314,25 @@ fn a_deleted_socket_is_made_again(play: &Play) {
     assert!(!play.has_moved(since), "{}", play.cluster.late("the address stays"));
 }
 
+/// The part that serves dies, and the master starts another one: no failover. A refused reload is not forgotten.
+fn a_dead_worker_is_replaced(play: &Play) {
+    let program = play.cluster.program(1, "haproxy").expect("it runs");
+    let (lab, file) = (play.cluster.lab(), &program.subject().config);
+    let is_told = || play.get("/v1/node").contains("clent").then_some(());
+    lab.write(1, file, &proxy(1).replace("timeout client", "timeout clent")).expect("a file");
+    program.reload();
+    wait_until(LIMIT, is_told).expect("the reload is refused");
+    let since = play.now();
+    for worker in program.roles() {
+        send(worker, Signal::SIGKILL);
+    }
+    assert!(program.wait_line("Loading success", since, LIMIT).is_some());
+    play.settled(1, play.now());
+    assert!(!play.has_moved(since), "the address moved");
+    wait_until(LIMIT, is_told).expect("the new worker knows of the refusal");
+    lab.write(1, file, &proxy(1)).expect("a file");
+}
+
 pub(crate) fn the_address_follows_the_proxy() {
     let mut play = Play::start();
     parts_are_explained(&play);
@@ -337,15 +356,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(wait_until(LIMIT, is_absent).is_some(), "{}", play.get("/v1/node"));
     play.start_proxy();
 
-    // The part that serves dies, and the master starts another one: no failover.
-    let since = play.now();
-    let proxy = play.cluster.program(1, "haproxy").expect("it runs");
-    for worker in proxy.roles() {
-        send(worker, Signal::SIGKILL);
-    }
-    assert!(proxy.wait_line("Loading success", since, LIMIT).is_some());
-    play.settled(1, play.now());
-    assert!(!play.has_moved(since), "the address moved");
+    a_dead_worker_is_replaced(&play);
 
     // The whole proxy dies.
     let since = play.now();
