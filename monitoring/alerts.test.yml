@@ -148,3 +148,15 @@ tests:
         exp_samples:
           - { labels: '{alertname="MasterWithoutVirtualIp", instance="lb2"}', value: 1 }
           - { labels: '{alertname="AnnouncedWithoutVirtualIp", instance="lb3"}', value: 1 }
+
+  - name: a node has started with an empty file
+    interval: 5s
+    input_series:
+      - { series: 'standfast_config_generation{instance="lb1"}', values: "1x20" }
+      - { series: 'standfast_role_up{instance="lb1", role="failover"}', values: "1x20" }
+      - { series: 'standfast_config_generation{instance="lb2"}', values: "1x20" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 90s
+        exp_samples:
+          - { labels: '{alertname="NothingConfigured", instance="lb2"}', value: 1 }

@@ -97,6 +97,15 @@ groups:
           summary: "{{ $labels.instance }}: the {{ $labels.role }} role does not run, or does not answer"
           action: "standfast status; journalctl -u standfast -u keepalived -n 50"
 
+      # An empty file, or an `include` that finds nothing: there are no metrics for the other rules.
+      - alert: NothingConfigured
+        expr: standfast_config_generation unless ignoring (role) standfast_role_up{role=~"failover|balancer"}
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }}: keepalived.conf gives it no virtual IP or server"
+          action: "standfast check"
+
       - alert: RoleCrashed
         expr: increase(standfast_role_crashes_total[10m]) > 0
         labels: { severity: warning }

@@ -16,7 +16,7 @@ pub(crate) fn answer(mut problems: Vec<String>, tells: bool) -> Answer {
 
 /// Why this node cannot do its work.
 pub(crate) fn of_node(status: &Status) -> Vec<String> {
-    let mut problems = Vec::new();
+    let mut problems: Vec<String> = status.daemon.idleness().into_iter().collect();
     for role in status.daemon.roles.iter().filter(|role| role.name != "console") {
         match role.state {
             RoleState::Running => {}

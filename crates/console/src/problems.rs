@@ -98,6 +98,11 @@ fn problem(weight: Weight, subject: &str, what: impl Into<String>) -> Problem {
 }
 
 fn daemon(status: &Status, found: &mut Vec<Problem>) {
+    // Beside a proxy the daemon may run only for its page.
+    if let Some(what) = status.daemon.idleness().filter(|_| status.proxies.is_empty()) {
+        let command = "standfast check".to_owned();
+        found.push(Problem { command, ..problem(Weight::Degraded, "", what) });
+    }
     for role in status.daemon.roles.iter().filter(|role| role.name != "console") {
         let what = match role.state {
             RoleState::Running if role.crashes == 0 => continue,

@@ -163,6 +163,17 @@ pub struct Daemon {
     pub roles: Vec<Role>,
 }
 
+impl Daemon {
+    /// Says so if none of its roles has addresses or servers, as after a start with an empty file.
+    #[must_use]
+    pub fn idleness(&self) -> Option<String> {
+        let works = |role: &Role| matches!(&*role.name, "failover" | "balancer");
+        // One that runs has its console at least.
+        let is_idle = !self.roles.is_empty() && !self.roles.iter().any(works);
+        is_idle.then(|| format!("{} gives this node no virtual IP or server", self.config_file))
+    }
+}
+
 /// A role of the daemon.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Role {

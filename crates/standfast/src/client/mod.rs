@@ -210,6 +210,9 @@ fn overview(api: &Api, status: &Status) -> String {
         }
         out.push_str(&status::text::balancing::status(balancing));
     }
+    if let Some(what) = status.daemon.idleness() {
+        out.push_str(&format!("! {what}\n"));
+    }
     for role in &status.daemon.roles {
         let name = &role.name;
         match role.state {

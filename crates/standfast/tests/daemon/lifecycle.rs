@@ -466,6 +466,9 @@ fn empty_file(stage: &mut Stage) {
     stage.wait_line("no configuration to run");
     assert!(stage.daemon().running());
     assert_eq!(stage.daemon().roles(), Vec::<i32>::new());
+    let said = || text(&stage.run("standfast", &["status", "--check"]).stdout);
+    let told = wait_until(LIMIT, || said().contains("no virtual IP").then_some(()));
+    assert!(told.is_some(), "{}", said());
     // The first instance may come by a reload.
     stage.reload(CONFIG);
     stage.wait_vip();
