@@ -40,7 +40,7 @@ use crate::connect::connect_tcp;
 use crate::deadline;
 use crate::outcome::Cause;
 use crate::target::Target;
-pub use key::{KeyError, Password};
+pub use key::{KeyError, Password, plain_key};
 
 /// Interval for checking certificate files for changes.
 const FRESH: Duration = Duration::from_secs(60);

@@ -35,7 +35,7 @@ use rustls::client::{
 };
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{
@@ -75,9 +75,7 @@ fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
     if chain.iter().any(|der| x509::Certificate::parse(der).is_none()) {
         return Err("a certificate in it cannot be read".to_owned());
     }
-    let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| "no private key in it".to_owned())?;
-    // Some tools write PKCS#8 under the label `RSA PRIVATE KEY`.
-    let key = PrivateKeyDer::try_from(key.secret_der().to_vec()).unwrap_or(key);
+    let key = probe::tls::plain_key(pem).ok_or("no private key in it")?;
     let key = PROVIDER.key_provider.load_private_key(key).map_err(|error| error.to_string())?;
     // The library compares them only where it can read the certificate, which it cannot in version 1.
     let own = chain.first().and_then(|der| x509::Certificate::parse(der));

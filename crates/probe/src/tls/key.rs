@@ -48,6 +48,14 @@ pub enum KeyError {
     Unknown,
 }
 
+/// The first private key of a text in PEM, where it has no password.
+#[must_use]
+pub fn plain_key(text: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    let key = PrivateKeyDer::from_pem_slice(text).ok()?;
+    // Some tools write PKCS#8 under the label `RSA PRIVATE KEY`.
+    Some(PrivateKeyDer::try_from(key.secret_der().to_vec()).unwrap_or(key))
+}
+
 /// The first private key of a text in PEM.
 pub(super) fn read(
     text: &[u8],
@@ -55,9 +63,7 @@ pub(super) fn read(
 ) -> Result<PrivateKeyDer<'static>, KeyError> {
     let found = String::from_utf8_lossy(text);
     let Some(block) = encrypted(&found) else {
-        let key = PrivateKeyDer::from_pem_slice(text).map_err(|_| KeyError::Missing)?;
-        // Some tools write PKCS#8 under the label `RSA PRIVATE KEY`.
-        return Ok(PrivateKeyDer::try_from(key.secret_der().to_vec()).unwrap_or(key));
+        return plain_key(text).ok_or(KeyError::Missing);
     };
     let Password(password) = password.ok_or(KeyError::NoPassword)?;
     let der = match block.old {
