@@ -70,6 +70,8 @@ fn replace_with(
 /// do the mode and the access control list of a file that had a key. Any other is for its owner alone: its mode was not
 /// chosen for a secret. An administrator's link goes on leading there.
 ///
+/// Who may not give a file to root or its group keeps it: root can read it anyway. With another group it is for its owner alone.
+///
 /// # Errors
 /// The system's error; `PermissionDenied` if another user's link leads to a folder that is not that user's.
 pub fn replace_key(path: &Path, contents: &[u8]) -> io::Result<()> {
@@ -85,9 +87,13 @@ pub fn replace_key(path: &Path, contents: &[u8]) -> io::Result<()> {
             open(&beside, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_DSYNC)?;
         if let Ok(old) = open(&name, OFlag::O_RDONLY | OFlag::O_NONBLOCK) {
             let was = old.metadata()?;
-            fchown(&new, Some(was.uid()), Some(was.gid()))?;
+            let ids = [Some(was.uid()), Some(was.gid())];
+            if fchown(&new, ids[0], ids[1]).is_err() {
+                let [uid, gid] = ids.map(|id| id.filter(|id| *id != 0));
+                fchown(&new, uid, gid)?;
+            }
             let had_key = io::read_to_string(&old).is_ok_and(|it| it.contains("PRIVATE KEY-----"));
-            if had_key && acl::copy(&old, &new).is_ok() {
+            if had_key && new.metadata()?.gid() == was.gid() && acl::copy(&old, &new).is_ok() {
                 new.set_permissions(Permissions::from_mode(was.mode() & 0o777))?;
             }
         }
