@@ -273,6 +273,10 @@ fn question(txn: &Transaction, service: &AuthRequest) -> Head {
         let client = client.ip().to_string();
         say(b"x-forwarded-for", client.as_bytes());
         say(b"x-real-ip", client.as_bytes());
+    } else if !service.trusts {
+        // A client of a unix socket has no address, and must not choose one.
+        head.remove(b"x-forwarded-for");
+        head.remove(b"x-real-ip");
     }
     let scheme = head.get(b"x-forwarded-proto").unwrap_or(scheme);
     let host = head.get(b"x-forwarded-host").unwrap_or(host);
