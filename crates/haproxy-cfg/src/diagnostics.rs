@@ -48,6 +48,7 @@ findings::family! {
         Certificate = "SH0313" "certificate": "A certificate is expired, or not valid yet: clients will refuse it.";
         Unused = "SH0312" "unused": "No frontend leads to this backend, or no rule names this ACL. Often its name is written differently where it should stand.";
         Unreachable = "SH0310" "unreachable": "A rule stands after one that always ends the list.";
+        Warned = "SH0314" "zero-warning": "With `zero-warning` in `global`, a warning of `haproxy -c` prevents the start, and a reload is refused. The place is that of the first such warning.";
     }
 }
 findings::family! {

@@ -186,12 +186,7 @@ impl Loaded {
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let Some(config) = &self.config else { return Verdict::Wrong };
-        let strict = self.zero_warning || config.global.zero_warning;
-        // HAProxy 2.6 has no doubt about its version, and starts.
-        let counts = |it: &Finding| {
-            it.class == HaproxyLevel::Warning && it.code != diagnostics::Syntax::Version.into()
-        };
-        if strict && self.findings.iter().any(counts) {
+        if self.refused_warnings().is_some() {
             Verdict::Wrong
         } else if !config.listens() {
             Verdict::NoListener
@@ -200,11 +195,28 @@ impl Loaded {
         }
     }
 
+    /// The error that `zero-warning` makes of warnings. It is not among the findings: a worker has to load what its
+    /// master has accepted, also if a warning has come with time.
+    #[must_use]
+    pub fn refused_warnings(&self) -> Option<Finding> {
+        let strict = self.config.as_ref()?.global.zero_warning || self.zero_warning;
+        // HAProxy 2.6 has no doubt about its version, and starts.
+        let counts = |it: &&Finding| {
+            it.class == HaproxyLevel::Warning && it.code != diagnostics::Syntax::Version.into()
+        };
+        let first = self.findings.iter().find(counts).filter(|_| strict)?;
+        let message = "Some warnings were found and 'zero-warning' is set";
+        let mut finding = Finding::error(diagnostics::Consistency::Warned, message);
+        finding.primary.clone_from(&first.primary);
+        Some(finding)
+    }
+
     /// The findings as HAProxy writes them to stderr, a line each (and what explains it below).
     #[must_use]
     pub fn lines(&self, pid: u32) -> String {
         let mut out = String::new();
-        for finding in &self.findings {
+        let refusal = self.refused_warnings();
+        for finding in self.findings.iter().chain(&refusal) {
             let label = match finding.class {
                 HaproxyLevel::Nothing => continue,
                 HaproxyLevel::Notice => "[NOTICE]  ",

@@ -126,7 +126,10 @@ fn judge_proxy(
     let options = haproxy_cfg::Options { ignore_unresolved: scope.elsewhere, ..Default::default() };
     let files = [&[path.to_owned()], more].concat();
     let loaded = haproxy_cfg::load(&files, &options, &world);
+    // Another machine may know the names that get a warning here.
+    let refusal = loaded.refused_warnings().filter(|_| !scope.elsewhere);
     let mut findings = loaded.findings;
+    findings.extend(refusal);
     findings.extend(loaded.not_acted_on.iter().map(|it| {
         let message = format!("'{}' has no effect here", it.word);
         Finding::advice(Usage::NotActedOn, message).at(it.place, "")
