@@ -14,6 +14,7 @@ findings::family! {
         Unreadable = "SH0102" "unreadable": "A file that the configuration needs cannot be read.";
         Conditional = "SH0103" "conditional": "A line that begins with `.` (`.if`, `.elif`, `.else`, `.endif`) is not understood, or not closed.";
         NoFinalNewline = "SH0104" "no-final-newline": "The last line does not end with a newline. The file may have been cut off on its way here, as by a full disk: `maxconn 1` may have been `maxconn 1000`.";
+        Empty = "SH0108" "empty-haproxy-cfg": "The file is empty, as after it was saved on a full disk. A proxy that serves refuses it at a reload; after the next start nothing is served.";
         OutsideSections = "SH0105" "outside-sections": "A line stands before the first section of its file.";
         Message = "SH0106" "message": "A message of the file itself: `.notice`, `.warning`, `.alert` or `.diag`.";
         Version = "SH0107" "version": "Standfast reads haproxy.cfg as HAProxy 2.6.12 does, unless the variable STANDFAST_HAPROXY_VERSION names another version. A line with `.if` that a later version decides otherwise may leave out a rule that somebody relies on. Write `setenv STANDFAST_HAPROXY_VERSION 3.2` (or whichever version ran this file) as the first line of `global`: HAProxy reads that line too.";

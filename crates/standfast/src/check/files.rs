@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use findings::render;
 use findings::source::SourceMap;
-use haproxy_cfg::diagnostics::Usage;
+use haproxy_cfg::diagnostics::{Syntax, Usage};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::{Finding, outages};
 use keepalived_conf::Loaded;
@@ -135,6 +135,11 @@ fn judge_proxy(
         Finding::advice(Usage::NotActedOn, message).at(it.place, "")
     }));
     if let Some(config) = &loaded.config {
+        let contents = loaded.sources.texts();
+        if !contents.is_empty() && contents.iter().all(|it| it.trim().is_empty()) {
+            let message = format!("{} is empty: there is nothing to listen on", path.display());
+            findings.push(Finding::error(Syntax::Empty, message));
+        }
         findings.extend(outages::find(config, &world));
         findings.extend(outages::privileged(config));
         // With a keepalived.conf, both together tell more.

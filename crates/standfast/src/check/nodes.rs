@@ -67,7 +67,10 @@ pub(crate) fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
                 continue;
             }
         };
-        match texts.peek(&path, is_haproxy) {
+        // Of an empty file only the name tells.
+        let is_named = path.ends_with("haproxy.cfg");
+        let is_proxy = |text: &[u8]| is_haproxy(text) || is_named && text.trim_ascii().is_empty();
+        match texts.peek(&path, is_proxy) {
             Ok(true) => found.nodes.push(Node { proxy: Some(path), ..Node::default() }),
             Ok(false) => match refusal(&path).filter(|_| !texts.has(&path)) {
                 Some(error) => found.unreadable.push((path, error)),
