@@ -77,34 +77,43 @@ pub(crate) fn run(args: &[String]) -> u8 {
 
 /// Whether the program could run with these options: 0, or another status and errors.
 pub(crate) fn could_run(args: &[String]) -> u8 {
-    let Ok(Action::Run(options)) = parse(args) else { return 1 };
+    let Err(reason) = try_options(args) else { return 0 };
+    println!("{reason}");
+    1
+}
+
+fn try_options(args: &[String]) -> Result<(), String> {
+    let Ok(Action::Run(options)) = parse(args) else {
+        return Err("it does not understand the command line".to_owned());
+    };
     let options = Options { quiet: true, verbose: false, ..*options };
-    let Some(read) = examine(&options) else { return 1 };
+    let read = examine(&options)?;
     // The master would keep such a file for each later worker, though the one before goes on.
     let too_many = || start::connections(&options, &read.config).err();
     match confinement::Confinement::of(&read.config).obstacle().or_else(too_many) {
-        Some(obstacle) => {
-            println!("no new worker could start: {obstacle}");
-            1
-        }
-        None => read.verdict.exit_code(),
+        Some(obstacle) => Err(format!("no new worker could start: {obstacle}")),
+        None if read.verdict == Verdict::Good => Ok(()),
+        None => Err("there is nothing to listen on".to_owned()),
     }
 }
 
-/// Reads the configuration and prints its messages; `None` if it is invalid.
-fn examine(options: &Options) -> Option<ManuallyDrop<start::Read>> {
+/// Reads the configuration and prints its messages.
+///
+/// # Errors
+/// The first one that it has.
+fn examine(options: &Options) -> Result<ManuallyDrop<start::Read>, String> {
     say::start(options.quiet && !options.verbose, false);
     say::wait_for_reader();
     if !start::enter_directory(options) {
-        return None;
+        return Err("the directory of -C cannot be entered".to_owned());
     }
     // The process exits anyway: do not free memory piece by piece.
-    start::read(options, &System).ok().map(ManuallyDrop::new)
+    start::read(options, &System).map(ManuallyDrop::new)
 }
 
 /// `-c`: 0 if the configuration is valid, 1 if not, 2 if it has no listeners.
 fn check(options: &Options) -> u8 {
-    let Some(read) = examine(options) else { return 1 };
+    let Ok(read) = examine(options) else { return 1 };
     let text = match read.verdict {
         Verdict::NoListener => {
             "Configuration file has no error but will not start (no listener) => exit(2).\n"
