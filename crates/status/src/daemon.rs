@@ -159,6 +159,9 @@ pub struct Daemon {
     pub config_generation: u64,
     /// Level of detail in the log: 0 normal, 1 details, 2 everything.
     pub log_detail: u8,
+    /// How many upgrades this program has accepted, and then could not carry out.
+    #[serde(default)]
+    pub failed_upgrades: u32,
     /// Its roles, except those that the configuration does not need.
     pub roles: Vec<Role>,
 }

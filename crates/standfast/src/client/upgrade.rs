@@ -38,11 +38,14 @@ pub(crate) fn upgrade(target: Target) -> Result<String, Error> {
     };
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
-        if let Ok(now) = state()
-            && now.started != before.started
-            && works(&now)
-        {
-            return Ok(format!("version {} runs; it was {}\n", now.version, before.version));
+        if let Ok(now) = state() {
+            if now.started != before.started && works(&now) {
+                return Ok(format!("version {} runs; it was {}\n", now.version, before.version));
+            }
+            if now.failed_upgrades > before.failed_upgrades {
+                let text = format!("version {} goes on: the daemon's log says why", now.version);
+                return Err(Error::InVain(text));
+            }
         }
         if was_seen && !is_seen() && state().is_err_and(|error| error.nobody_listens()) {
             return Err(Error::InVain("the daemon has stopped; see its log".to_owned()));

@@ -109,6 +109,8 @@ pub(crate) struct Supervisor {
     directory: PathBuf,
     /// Another program is about to take over.
     upgrading: Option<Upgrading>,
+    /// Upgrades that failed after their client had its answer.
+    failed_upgrades: u32,
     started: Timestamp,
     events: EventLoop,
     signals: Signals,
@@ -368,6 +370,7 @@ impl Supervisor {
             generation: predecessor.as_ref().map_or(1, |predecessor| predecessor.generation + 1),
             directory,
             upgrading: None,
+            failed_upgrades: 0,
             started: ::role::timestamp(sys::clock::unix_now()),
             events,
             signals,

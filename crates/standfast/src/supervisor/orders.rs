@@ -271,6 +271,7 @@ impl Supervisor {
             config_file: self.options.config.display().to_string(),
             config_generation: self.generation,
             log_detail: self.options.detail,
+            failed_upgrades: self.failed_upgrades,
             roles: roles.collect(),
         }
     }

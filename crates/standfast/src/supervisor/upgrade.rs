@@ -214,10 +214,10 @@ impl Supervisor {
             }
             Some(Upgrading::Decided { at, program }) if at <= now => {
                 // A reload that was ordered in the meantime may be one of another text.
-                let may = !self.reload_again || self.can_be_replaced().is_ok();
-                if may && !self.stopping {
-                    log::info!("becomes {}", program.display());
-                    let reason = self.become_program(&program);
+                let obstacle = if self.reload_again { self.can_be_replaced().err() } else { None };
+                if !self.stopping {
+                    let reason = obstacle.unwrap_or_else(|| self.become_program(&program));
+                    self.failed_upgrades += 1;
                     log::error!("{}: {reason}; this program goes on", program.display());
                 }
             }
@@ -253,6 +253,7 @@ impl Supervisor {
 
     /// Returns only on failure.
     fn become_program(&mut self, program: &Path) -> String {
+        log::info!("becomes {}", program.display());
         self.interrupt();
         let abandoned = self.known.abandoned();
         let left = |kind: Kind| {

@@ -34,6 +34,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("nobody_waits_for_a_program_that_hangs", hanging),
     ("nobody_waits_for_a_daemon_that_has_stopped", stopped),
     ("a_program_that_vanishes_after_its_trial_is_refused", vanished),
+    ("nobody_waits_for_a_program_that_cannot_be_executed", not_executable),
     ("a_program_that_misses_more_does_not_take_over", missing),
     ("a_new_role_that_cannot_work_leaves_no_address", unable),
     ("a_stop_before_the_new_role_runs_leaves_no_address", no_process),
@@ -437,6 +438,18 @@ fn vanished(stage: &mut Stage) {
     install(stage, PROGRAM);
     assert!(!stage.run("client", &["upgrade"]).status.success());
     stage.wait_line("no upgrade: /run/lab/standfast: No such file");
+    stage.wait_advert();
+    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.stop(), 0);
+}
+
+fn not_executable(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/sh\n/run/lab/keepalived \"$@\" && chmod 644 /run/program\n";
+    stage.start(CONFIG);
+    install(stage, PROGRAM);
+    let told = text(&stage.run("client", &["upgrade"]).stderr);
+    assert!(told.contains("goes on: the daemon's log says why"), "{told}");
+    stage.wait_line("cannot execute the file");
     stage.wait_advert();
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
