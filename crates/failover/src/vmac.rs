@@ -58,7 +58,8 @@ impl Devices {
         self.changed = changed;
     }
 
-    /// An interface has appeared. One that is back from another namespace still has its VMACs, but not its settings.
+    /// An interface has appeared. One that is back from another namespace still has its VMACs, but neither its settings
+    /// nor their MACs and groups in its filters. So they are made anew.
     pub(crate) fn note_appeared(&mut self, index: u32) {
         self.appeared.insert(index);
     }
@@ -160,11 +161,9 @@ impl Devices {
             let is_it = device.is(there, &parent) && there.master == vrf;
             // One that is off may be half made. If we have completed it, somebody wants it to be off.
             let is_complete = there.flags.contains(LinkFlags::UP) || self.made(device.name);
-            if is_it && is_complete && !has_lost_ipv6(there, &parent) {
+            let is_damaged = has_lost_ipv6(there, &parent) || self.appeared.contains(&parent.index);
+            if is_it && is_complete && !is_damaged {
                 self.created.insert(device.name.to_owned());
-                if self.appeared.contains(&parent.index) {
-                    self.settings_below(device);
-                }
                 return complete_address(device, kernel).map(|()| false);
             }
             self.delete(kernel, device.name)?;

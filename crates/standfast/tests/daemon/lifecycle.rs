@@ -533,6 +533,9 @@ fn returned_interface(stage: &mut Stage) {
     let settings = || shell(stage, "cd /proc/sys/net/ipv4/conf/wan && cat arp_ignore arp_filter");
     let are_back = wait_until(LIMIT, || (settings() == "1\n1\n").then_some(()));
     assert!(are_back.is_some(), "{}", settings());
+    let filter = || shell(stage, "bridge fdb show dev wan");
+    let has_vmac = wait_until(LIMIT, || filter().contains("00:00:5e:00:01:").then_some(()));
+    assert!(has_vmac.is_some(), "{}", filter());
 }
 
 fn first_process(stage: &mut Stage) {
