@@ -111,6 +111,22 @@ mod tests {
     }
 
     #[test]
+    fn a_vmac_that_was_left_makes_way_for_the_ipvlan_of_its_router() {
+        let text = "vrrp_instance A {\n interface eth0\n virtual_router_id 51
+ use_ipvlan v1 198.51.100.5\n virtual_ipaddress {\n 198.51.100.100\n }\n}\n";
+        let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
+        for (parent, mac, stays) in [(1, MAC, false), (2, MAC, true), (1, [2; 6], true)] {
+            let mut model = lower(&loaded.tree, &BuiltinNames).model;
+            let mut kernel = FakeKernel::with_links(2);
+            let left = Request::CreateMacvlan { parent, name: "left".into(), mac, group: None };
+            assert_eq!(kernel.apply(&[left]), [Ok(())]);
+            let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
+            Devices::default().settle(&mut model, &mut kernel);
+            assert_eq!(kernel.link("left").is_some(), stays, "{mac:?} on {parent}");
+        }
+    }
+
+    #[test]
     fn a_vmac_on_the_macvlan_of_a_container_is_ours() {
         let text = "vrrp_instance A {\n interface mv0\n virtual_router_id 51\n use_vmac\n}\n";
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());

@@ -124,12 +124,25 @@ impl Device<'_> {
         is_it && is_on(link, parent)
     }
 
-    /// Whether an interface has the place that this one needs: the kernel takes a MAC once on each interface. One
-    /// that the configuration wants there too is not to go.
+    /// Whether an interface has the place that this one needs: the kernel takes a MAC once on each interface, and no
+    /// ipvlan beside the VMAC that the router had before. One that the configuration wants there too is not to go.
     pub(super) fn is_blocked_by(&self, link: &Link, parent: &Link, wanted: &[Self]) -> bool {
+        if !self.is_vmac() {
+            let is_wanted = |it: &Self| it.parent == self.parent && it.is(link, parent);
+            return self.is_former_vmac(link, parent) && !wanted.iter().any(is_wanted);
+        }
         let is_other =
             |it: &Self| it.name == link.name && it.parent == self.parent && it.kind == self.kind;
-        self.is_vmac() && self.is(link, parent) && !wanted.iter().any(is_other)
+        self.is(link, parent) && !wanted.iter().any(is_other)
+    }
+
+    /// Whether an interface is a macvlan right on `parent`, with the MAC of this virtual router.
+    fn is_former_vmac(&self, link: &Link, parent: &Link) -> bool {
+        let mac = self.families.first().map(|&it| wire::vrrp::virtual_mac(it, self.vrid));
+        link.kind == LinkKind::Macvlan
+            && parent.kind != LinkKind::Macvlan
+            && is_on(link, parent)
+            && mac.is_some_and(|mac| link.hw_address == mac)
     }
 }
 
