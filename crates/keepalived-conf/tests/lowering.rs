@@ -419,6 +419,19 @@ fn duplicates() {
 }
 
 #[test]
+fn one_id_twice_without_an_interface() {
+    let texts = ["red", "blue"].map(|vrf| {
+        format!(
+            "vrrp_instance {vrf} {{\n vrf {vrf}\n virtual_router_id 5\n unicast_src_ip 192.0.2.1
+ unicast_peer {{\n 192.0.2.2\n }}\n}}\n"
+        )
+    });
+    let lowered = read(&texts.concat());
+    let said = "`red` and `blue` both are IPv4 virtual router 5 without an interface";
+    assert_eq!(lowered.model.vrrp[1].broken.as_deref(), Some(said));
+}
+
+#[test]
 fn an_unknown_block_is_skipped_as_a_whole() {
     let lowered = read(&router("foo {\n bar 1\n priority 7\n }\nadvert_int 3"));
     assert_eq!(codes(&lowered), [Language::UnknownKeyword]);

@@ -276,19 +276,28 @@ impl Context<'_> {
             others.push(index);
             let Some(clash) = clash else { continue };
             let (vrid, family) = (instance.vrid, instance.family);
-            let place = instance.interface.as_ref().map_or("", |n| &n.text);
+            let (place, help) = match &instance.interface {
+                Some(name) => (
+                    format!("on {}", name.text),
+                    "give each instance on an interface its own virtual_router_id",
+                ),
+                None => (
+                    "without an interface".to_owned(),
+                    "give each its own virtual_router_id or `interface`, also in different VRFs",
+                ),
+            };
             let span = instance.place("virtual_router_id");
             let other = &instances[clash];
             let other_span = other.place("virtual_router_id");
             let message = format!(
-                "`{}` and `{}` both are {family} virtual router {vrid} on {place}",
+                "`{}` and `{}` both are {family} virtual router {vrid} {place}",
                 other.name, instance.name
             );
             Language::DuplicateVrid
                 .error(message.clone())
                 .at(span, "stays in FAULT")
                 .also(other_span, "first used here")
-                .help("give each instance on an interface its own virtual_router_id")
+                .help(help)
                 .report_to(self);
             instances[index].broken = Some(message);
         }
