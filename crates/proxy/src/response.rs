@@ -251,7 +251,9 @@ impl Session {
                     let client = (&mut self.client, may_leave);
                     let time = (&mut self.timer, deadline.min(silent));
                     match flow::more(client, coming.server, coming.up, time).await {
-                        Ok(Some(1..)) if delay.is_some() => at = rules::first_reader(rules, at),
+                        Ok(Some(1..)) if delay.is_some() => {
+                            at = rules::first_answer_reader(rules, at);
+                        }
                         Ok(Some(length)) => over = length == 0,
                         Ok(None) => {
                             self.halted(Halt::Client, b'H');

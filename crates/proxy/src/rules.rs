@@ -230,6 +230,12 @@ pub(crate) fn first_reader(rules: &[Rule], at: usize) -> usize {
     rules[..at].iter().position(reads).unwrap_or(at)
 }
 
+/// As [`first_reader`], for an answer: unlike those of a request, its rules do not wait for all of the body.
+pub(crate) fn first_answer_reader(rules: &[Rule], at: usize) -> usize {
+    let at = first_reader(rules, at);
+    rules[..at].iter().position(|rule| rule.needs.intersects(Needs::BODY)).unwrap_or(at)
+}
+
 /// Runs a list on a connection of which nothing is read yet, and nothing will be before the next list.
 pub fn run_early<'a>(rules: &'a [Rule], at: &mut usize, txn: &mut Transaction) -> Verdict<'a> {
     let payload = Bytes { data: b"", complete: true };
