@@ -575,6 +575,13 @@ mod tests {
 
     use super::*;
 
+    /// Settings do not go to a `FakeKernel` but to /proc/sys, where the machine's own `eth0` is. So the test's thread
+    /// gets a network namespace. An ordinary user gets none, and cannot write settings either.
+    pub(super) fn isolated() -> Devices {
+        let _ = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET);
+        Devices::default()
+    }
+
     #[test]
     fn an_interface_that_went_with_its_parent_is_forgotten() {
         let text = "vrrp_instance A {\n interface gone\n virtual_router_id 51\n use_vmac v1
@@ -582,7 +589,7 @@ mod tests {
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
         let model = lower(&loaded.tree, &BuiltinNames).model;
         let mut kernel = KernelState::new(Box::new(FakeKernel::with_links(1))).unwrap();
-        let mut devices = Devices::default();
+        let mut devices = isolated();
         devices.inherit(&["v1".to_owned()], Vec::new());
         assert!(devices.create(&model, &mut kernel));
         assert!(!devices.made("v1"));
@@ -599,7 +606,7 @@ mod tests {
         assert_eq!(kernel.apply(&[ipvlan]), [Ok(())]);
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
         let own = (kernel.index_of("v1").unwrap(), std::net::IpAddr::from([198, 51, 100, 5]));
-        let mut devices = Devices::default();
+        let mut devices = isolated();
         devices.inherit(&["v1".to_owned()], Vec::new());
         assert!(devices.create(&model, &mut kernel));
         assert!(kernel.kernel().addresses().unwrap().iter().any(|it| (it.ifindex, it.ip) == own));
@@ -615,7 +622,7 @@ mod tests {
             assert_eq!(kernel.apply(&[vmac]), [Ok(())]);
         }
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-        let mut devices = Devices::default();
+        let mut devices = isolated();
         devices.inherit(&names, Vec::new());
         for left in [1, 0, 0] {
             assert_eq!(devices.retire(&Model::default(), &mut kernel), Some(left));

@@ -53,7 +53,7 @@ mod tests {
     use keepalived_conf::lower::{BuiltinNames, lower};
     use netlink::{FakeKernel, Kernel as _, Request};
 
-    use super::super::{Devices, wanted};
+    use super::super::wanted;
     use crate::kernel::KernelState;
 
     const MAC: [u8; 6] = [0, 0, 0x5e, 0, 1, 51];
@@ -72,7 +72,7 @@ mod tests {
             assert_eq!(kernel.apply(&[request]), [Ok(())]);
         }
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-        let mut devices = Devices::default();
+        let mut devices = isolated();
         devices.inherit(&made.iter().map(|&it| it.to_owned()).collect::<Vec<_>>(), Vec::new());
         devices.settle(&mut model, &mut kernel);
         let names: Vec<_> = wanted(&model).iter().map(|device| device.name).collect();
@@ -121,7 +121,7 @@ mod tests {
             let left = Request::CreateMacvlan { parent, name: "left".into(), mac, group: None };
             assert_eq!(kernel.apply(&[left]), [Ok(())]);
             let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-            Devices::default().settle(&mut model, &mut kernel);
+            isolated().settle(&mut model, &mut kernel);
             assert_eq!(kernel.link("left").is_some(), stays, "{mac:?} on {parent}");
         }
     }
@@ -136,7 +136,7 @@ mod tests {
             Request::CreateMacvlan { parent: 1, name: "mv0".into(), mac: [2; 6], group: None };
         assert_eq!(kernel.apply(&[own]), [Ok(())]);
         let mut kernel = KernelState::new(Box::new(kernel)).unwrap();
-        let mut devices = Devices::default();
+        let mut devices = isolated();
         for _ in 0..2 {
             devices.settle(&mut model, &mut kernel);
             devices.create(&model, &mut kernel);
@@ -153,7 +153,7 @@ mod tests {
         let other =
             Request::CreateMacvlan { parent: 1, name: "mv0".into(), mac: [2; 6], group: None };
         assert_eq!(kernel.kernel().apply(&[other]), [Ok(())]);
-        Devices::default().create(&model, &mut kernel);
+        isolated().create(&model, &mut kernel);
         assert_eq!((kernel.index_of("vrrp.51"), kernel.index_of("mv0")), (Some(3), None));
     }
 
@@ -164,7 +164,7 @@ mod tests {
         let loaded = keepalived_conf::load_text(text, &keepalived_conf::Options::default());
         let model = lower(&loaded.tree, &BuiltinNames).model;
         let mut kernel = KernelState::new(Box::new(FakeKernel::with_links(2))).unwrap();
-        let mut devices = Devices::default();
+        let mut devices = isolated();
         assert!(!devices.create(&model, &mut kernel));
         assert_eq!((kernel.index_of("eth1"), devices.troubles().len()), (None, 1));
         assert!(devices.remove(&mut kernel));
