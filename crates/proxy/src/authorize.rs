@@ -1,6 +1,7 @@
 //! `http-request auth-request`: a service of another backend decides whether a request may go on. It is
 //! asked with the request's head, as single sign-on services expect it of their proxy.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use balance::hash::digest;
@@ -269,15 +270,7 @@ fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     let uri = request.path_and_query();
     say(b"x-forwarded-proto", scheme);
     say(b"x-forwarded-host", host);
-    if let Some(client) = txn.client.source {
-        let client = client.ip().to_string();
-        say(b"x-forwarded-for", client.as_bytes());
-        say(b"x-real-ip", client.as_bytes());
-    } else if !service.trusts {
-        // A client of a unix socket has no address, and must not choose one.
-        head.remove(b"x-forwarded-for");
-        head.remove(b"x-real-ip");
-    }
+    name_client(&mut head, txn.client.source, service.trusts);
     let scheme = head.get(b"x-forwarded-proto").unwrap_or(scheme);
     let host = head.get(b"x-forwarded-host").unwrap_or(host);
     let url = [scheme, b"://", host, uri].concat();
@@ -288,6 +281,27 @@ fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     head.set(b"x-original-uri", uri);
     head.set(b"x-original-url", &url);
     head
+}
+
+/// Tells the client's address. Where a trusted proxy has told it, `source` is that proxy, whose network the service may
+/// let in without a login.
+fn name_client(head: &mut Head, source: Option<SocketAddr>, trusts: bool) {
+    if !trusts {
+        // Also for a client of a unix socket, which has no address.
+        head.remove(b"x-forwarded-for");
+        head.remove(b"x-real-ip");
+    }
+    // Only the service knows how much of such a list it believes.
+    if head.has(b"x-forwarded-for") {
+        return;
+    }
+    if let Some(client) = head.get(b"x-real-ip").map(<[u8]>::to_vec) {
+        head.add(b"x-forwarded-for", &client);
+    } else if let Some(client) = source {
+        let client = client.ip().to_string();
+        head.add(b"x-forwarded-for", client.as_bytes());
+        head.add(b"x-real-ip", client.as_bytes());
+    }
 }
 
 /// The name as many servers see it: they make one variable of `x-user`, `x_user` and, with PHP, `x.user`.
