@@ -267,7 +267,8 @@ fn question(txn: &Transaction, service: &AuthRequest) -> Head {
         }
     };
     let scheme: &[u8] = if txn.client.tls.is_some() { b"https" } else { b"http" };
-    let uri = request.path_and_query();
+    // For servers a URL that ends with its host means `/`.
+    let uri: &[u8] = if url::implies_root(request) { b"/" } else { request.path_and_query() };
     say(b"x-forwarded-proto", scheme);
     say(b"x-forwarded-host", host);
     name_client(&mut head, txn.client.source, service.trusts);
