@@ -53,6 +53,7 @@ mod tests {
     use keepalived_conf::lower::{BuiltinNames, lower};
     use netlink::{FakeKernel, Kernel as _, Request};
 
+    use super::super::tests::isolated;
     use super::super::wanted;
     use crate::kernel::KernelState;
 
