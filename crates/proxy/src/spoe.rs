@@ -56,6 +56,8 @@ pub struct EngineState {
     spares: Semaphore,
     /// Until then questions that could reach no agent do not try again: another one has just tried in vain.
     next_try: AtomicU64,
+    /// Questions that have a connection for themselves now.
+    alone: AtomicU32,
     /// Errors in the last second.
     errors: Rate,
     /// Answers in the last second.
@@ -77,6 +79,7 @@ impl EngineState {
             freed: Notify::new(),
             spares: Semaphore::new(SPARES),
             next_try: AtomicU64::default(),
+            alone: AtomicU32::default(),
             errors: Rate::default(),
             answers: Rate::default(),
             busy: AtomicU32::default(),
@@ -132,18 +135,18 @@ impl EngineState {
 }
 
 /// Counts a question until it is answered, or nobody waits any more.
-struct Busy<'a>(&'a EngineState);
+struct Busy<'a>(&'a AtomicU32);
 
 impl<'a> Busy<'a> {
-    fn begin(engine: &'a EngineState) -> Self {
-        engine.busy.fetch_add(1, Ordering::Relaxed);
-        Self(engine)
+    fn begin(questions: &'a AtomicU32) -> Self {
+        questions.fetch_add(1, Ordering::Relaxed);
+        Self(questions)
     }
 }
 
 impl Drop for Busy<'_> {
     fn drop(&mut self) {
-        self.0.busy.fetch_sub(1, Ordering::Relaxed);
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -260,7 +263,7 @@ impl Session {
         let began = clock::now();
         let Some(payload) = self.payload(config, news, body) else { return };
         count(&engine.asked);
-        let busy = Busy::begin(engine);
+        let busy = Busy::begin(&engine.busy);
         let limit = config.timeouts[2]
             .or_else(|| self.txn.world.backend(&config.backend)?.config.timeouts.server);
         let deadline = began.saturating_add(clock::span(limit));
@@ -442,6 +445,7 @@ async fn ask(
                 ask_shared(&Line::begin(engine, link, slot)).await
             }
             Way::Own(link, slot) => {
+                let _alone = Busy::begin(&engine.alone);
                 let _session = Counted::begin(&back.back);
                 ask_alone(engine, link, &slot, request, payload).await
             }

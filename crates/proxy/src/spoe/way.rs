@@ -140,8 +140,8 @@ impl Search<'_> {
         let (deadline, next_try) = (self.deadline(), &self.engine.next_try);
         loop {
             let Some(call) = self.call(&wish, clock::NEVER).await else {
-                // All are down, but connections may be left. One that has a question now is free soon.
-                let is_busy = || self.back.back.sessions.load(Ordering::Relaxed) > 0;
+                // All are down, but this engine may have connections left. One that has a question now is free soon.
+                let is_busy = || self.engine.alone.load(Ordering::Relaxed) > 0;
                 let was_busy = is_busy();
                 if let Some(way) = self.unused().await {
                     return Ok(way);
