@@ -342,6 +342,7 @@ impl Session {
             _ => headers::frame(&mut self.txn.response, Framing::Length(body.len() as u64)),
         }
         rest.keep_alive &= read
+            && !self.is_stopping()
             // Who is shut down gives up its place.
             && self.timer.cut() != Some(b'K')
             && !headers::closes(&self.txn.response)
