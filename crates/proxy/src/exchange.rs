@@ -137,9 +137,8 @@ impl Session {
             || (!upgraded && sent == Framing::UntilClose)
             // Chunks are not for HTTP/1.0: who sees them may not find their end.
             || (parsed.framing == Framing::Chunked
-                && self.txn.response.version() == http::Version::Http10)
-            || self.is_stopping();
-        rest.keep_alive &= !close && !upgraded;
+                && self.txn.response.version() == http::Version::Http10);
+        rest.keep_alive = rest.keep_alive && !close && !upgraded && self.may_stay();
         // Rules may have changed method and status, and with them whether the client expects a body.
         let status = self.txn.response.status();
         let mute = !upgraded && (rest.head_only || headers::is_bodiless(status));

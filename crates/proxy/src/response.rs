@@ -315,6 +315,12 @@ impl Session {
         self.after_rules(&both, body).err().unwrap_or(end)
     }
 
+    /// Whether an answer that begins now may invite another request: a stop or a reload may have come since its own.
+    pub(crate) fn may_stay(&mut self) -> bool {
+        let newer = self.txn.world.process.newer(&self.txn.world);
+        !self.is_stopping() && newer.is_none_or(|world| self.txn.front_in(&world).is_some())
+    }
+
     /// Sends an answer of our own.
     pub(crate) async fn answer(&mut self, end: End, rest: &mut Rest) {
         let before = self.txn.response.status();
@@ -342,11 +348,11 @@ impl Session {
             _ => headers::frame(&mut self.txn.response, Framing::Length(body.len() as u64)),
         }
         rest.keep_alive &= read
-            && !self.is_stopping()
             // Who is shut down gives up its place.
             && self.timer.cut() != Some(b'K')
             && !headers::closes(&self.txn.response)
             && (front.config.options.connection < ConnectionMode::Close || headers::keeps_alive(&self.txn.response));
+        rest.keep_alive = rest.keep_alive && self.may_stay();
         let body = if rest.head_only || bodiless { Vec::new() } else { body };
         let framing = Framing::Length(body.len() as u64);
         let counted = size(&self.txn.response) + body.len() as u64;

@@ -408,18 +408,7 @@ impl Transaction {
     pub fn renew(&mut self) -> bool {
         let Some(world) = self.world.process.newer(&self.world) else { return true };
         self.variables.get_mut().refresh();
-        let place = world.frontends.get(&self.front.config.name);
-        let front = place.map(|place| Arc::clone(&world.proxies[*place]));
-        let plain = self.client.tls.is_none();
-        let front = front.filter(|front| {
-            front.config.mode == self.front.config.mode
-                && self.leads_to(front)
-                && sets_up_alike(&self.world.config, &world.config)
-                && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
-                && counted_in(front, &world).eq(counted_in(&self.front, &self.world))
-                && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
-        });
-        let Some(front) = front else { return false };
+        let Some(front) = self.front_in(&world) else { return false };
         self.client.listener = self.socket_in(&front).unwrap_or(self.client.listener);
         if let Some(socket) = front.listening.iter().find(|it| it.id == self.client.listener) {
             self.client.listener_name.clone_from(&socket.name);
@@ -436,6 +425,21 @@ impl Transaction {
         self.front = front;
         self.world = world;
         true
+    }
+
+    /// Our frontend in a newer configuration, if this connection can [go over](Self::renew) to it.
+    pub(crate) fn front_in(&mut self, world: &World) -> Option<Arc<ProxyState>> {
+        let place = world.frontends.get(&self.front.config.name);
+        let front = place.map(|place| Arc::clone(&world.proxies[*place]));
+        let plain = self.client.tls.is_none();
+        front.filter(|front| {
+            front.config.mode == self.front.config.mode
+                && self.leads_to(front)
+                && sets_up_alike(&self.world.config, &world.config)
+                && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
+                && counted_in(front, world).eq(counted_in(&self.front, &self.world))
+                && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
+        })
     }
 
     /// The number of our socket in a newer frontend. Sockets are numbered by their place, which may be another one.
