@@ -14,6 +14,10 @@ use crate::stream::Stream;
 use crate::timer::Timer;
 use crate::transaction::{SessionState, Transaction};
 
+/// A connection that is to end stays so long after its last answer, which did not say so: a busy client is about to ask
+/// again. It is no round number, or the end would cross the requests of those who ask every second.
+const RESPITE: Millis = 700;
+
 /// A session without a request.
 #[derive(Debug)]
 pub(crate) struct Waiting {
@@ -67,13 +71,13 @@ impl Waiting {
         if let Poll::Ready(read) = input.poll_fill(context, &mut self.stream) {
             return Poll::Ready(matches!(read, Ok(1..)).then(|| std::mem::take(input)));
         }
-        // A request that is on its way already is answered: the client could not know that it was the last one.
-        if self.is_to_end() && !self.stream.has_unread() {
-            return Poll::Ready(None);
-        }
         let times = &self.state.front().config.timeouts;
         let client = clock::span(times.client);
-        let time = clock::span(times.keep_alive.or(times.request)).min(client);
+        let mut time = clock::span(times.keep_alive.or(times.request)).min(client);
+        // A request that is on its way already is answered: the client could not know that it was the last one.
+        if self.is_to_end() && !self.stream.has_unread() {
+            time = time.min(RESPITE);
+        }
         self.timer.poll(context, self.ready.saturating_add(time)).map(|_| None)
     }
 
