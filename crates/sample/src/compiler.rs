@@ -469,8 +469,8 @@ impl<'a> Compiler<'a> {
         if words.len() == 1 && !matches!(method, Method::Bool | Method::Found) {
             self.mentions.push(Mention::NoPattern(keyword.into()));
         }
-        // Addresses have no case, and so one index.
-        fold &= method != Method::Ip;
+        // Addresses have no case, and so one index. Groups whose names differ in case are different groups.
+        fold &= method != Method::Ip && users.is_none();
         let (mut lists, mut origins) = (Vec::new(), Vec::new());
         for (file, place) in files {
             let list = self.load(file, as_map, resolve && method == Method::Ip && !as_map);
