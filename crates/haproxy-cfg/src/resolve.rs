@@ -325,6 +325,17 @@ fn datagrams(proxy: &mut Proxy, context: &mut Context<'_>) {
         if bind.tls.is_some() || bind.accept_proxy {
             refuse(proxy.place, "'ssl' and no 'accept-proxy' on 'bind'");
         }
+        if bind.accept_netscaler.is_some() {
+            refuse(bind.place, "'accept-netscaler-cip'");
+        }
+    }
+    for rule in proxy.connection_rules.iter().chain(&proxy.content_rules.0) {
+        match rule.action {
+            Action::ExpectProxy => refuse(rule.place, "'expect-proxy'"),
+            Action::ExpectNetscaler => refuse(rule.place, "'expect-netscaler-cip'"),
+            Action::SwitchToHttp(_) => refuse(rule.place, "'switch-mode'"),
+            _ => {}
+        }
     }
     for server in &mut proxy.servers {
         // A client that goes on would never leave it.

@@ -561,6 +561,20 @@ fn options_that_servers_for_logs_and_names_do_not_take_are_named() {
 }
 
 #[test]
+fn mode_udp_refuses_what_needs_a_connection() {
+    for line in [
+        "bind :54 accept-netscaler-cip 1",
+        "tcp-request connection expect-proxy layer4",
+        "tcp-request connection expect-netscaler-cip layer4",
+        "tcp-request content switch-mode http",
+    ] {
+        let loaded = read(&format!("listen a\n mode udp\n bind :53\n {line}"));
+        assert!(loaded.config.is_none(), "{line}");
+        assert!(loaded.lines(1).contains("is in 'mode udp', which has no"), "{line}");
+    }
+}
+
+#[test]
 fn an_or_needs_no_acl_before_it() {
     listen("http-request deny if or FALSE || || FALSE or");
     assert_eq!(read("backend a\n http-request deny if or or").verdict(), Verdict::Wrong);
