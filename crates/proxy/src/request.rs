@@ -484,7 +484,7 @@ impl Session {
             if self.request_rules(proxy, &page.rules, rest).await? {
                 return Ok(());
             }
-            if service::reads_body(page, &self.txn.request) {
+            if service::reads_body(page, &self.txn) {
                 self.body(clock::span(config.timeouts.request), None, rest).await?;
             }
             self.answer_here();

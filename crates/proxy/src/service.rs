@@ -45,7 +45,7 @@ pub(crate) fn statistics(
     txn: &mut Transaction,
     body: Option<&[u8]>,
 ) -> Result<(), End> {
-    if !stats::is_authorized(settings, &txn.request) {
+    if !is_authorized(settings, txn) {
         txn.count(Data::ErrorCount, 1);
         return Err(End::Answer(answer::authenticate(txn, &settings.realm)));
     }
@@ -59,8 +59,12 @@ pub(crate) fn statistics(
 }
 
 /// Whether the statistics wait for the body of this request. Who has no password is refused at once.
-pub(crate) fn reads_body(settings: &Stats, request: &Head) -> bool {
-    request.method() == b"POST" && stats::is_authorized(settings, request)
+pub(crate) fn reads_body(settings: &Stats, txn: &Transaction) -> bool {
+    txn.request.method() == b"POST" && is_authorized(settings, txn)
+}
+
+fn is_authorized(settings: &Stats, txn: &Transaction) -> bool {
+    stats::is_authorized(settings, txn.request.get(txn.record.login_field()))
 }
 
 /// `use-service prometheus-exporter`

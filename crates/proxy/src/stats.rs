@@ -78,9 +78,9 @@ pub fn is_wanted(settings: &Stats, head: &Head) -> bool {
         && head.path_and_query().starts_with(settings.uri.as_bytes())
 }
 
-/// Whether the request names one of the users of `stats auth`, if there are any.
-pub fn is_authorized(settings: &Stats, head: &Head) -> bool {
-    let given = head.get(b"authorization").and_then(|value| {
+/// Whether the request names one of the users of `stats auth`, if there are any. `login`: the value of its field for that.
+pub fn is_authorized(settings: &Stats, login: Option<&[u8]>) -> bool {
+    let given = login.and_then(|value| {
         let (scheme, token) = value.split_at_checked(6)?;
         scheme.eq_ignore_ascii_case(b"basic ").then(|| base64(token.trim_ascii())).flatten()
     });
@@ -91,8 +91,8 @@ pub fn is_authorized(settings: &Stats, head: &Head) -> bool {
     settings.users.is_empty() || settings.users.iter().any(is_given)
 }
 
-/// Answers a request for which [`is_wanted`] holds. `body` is that of a POST, if it is whole; `admin` says
-/// whether one of the conditions of `stats admin` holds.
+/// Answers a request for which [`is_wanted`] and [`is_authorized`] hold. `body` is that of a POST, if it is whole;
+/// `admin` says whether one of the conditions of `stats admin` holds.
 pub(crate) fn answer(
     world: &World,
     proxy: &Arc<Proxy>,
@@ -101,14 +101,6 @@ pub(crate) fn answer(
     admin: bool,
 ) -> Option<Answer> {
     let settings = proxy.stats.as_ref()?;
-    if !is_authorized(settings, head) {
-        let page = "<html><body><h1>401 Unauthorized</h1>\n\
-                    You need a valid user and password to access this content.\n</body></html>\n";
-        let realm = format!("Basic realm=\"{}\"", settings.realm);
-        return Some(
-            Answer::new(401, "text/html", Body::Short(page)).with("www-authenticate", realm),
-        );
-    }
     let target = String::from_utf8_lossy(head.path_and_query()).into_owned();
     let wanted = Wanted::parse(target.strip_prefix(&settings.uri).unwrap_or_default());
     if head.method() == b"POST" {

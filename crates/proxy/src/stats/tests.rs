@@ -70,7 +70,7 @@ fn ask(world: &World, request: &Head, body: &str, admin: bool) -> Answer {
         hides_users: false,
         uri: "/stats".to_owned(),
         realm: "HAProxy Statistics".to_owned(),
-        users: vec![("a".to_owned(), "b".to_owned())],
+        users: Vec::new(),
         rules: Vec::new(),
         admin: Vec::new(),
         refresh: Some(std::time::Duration::from_secs(10)),
@@ -86,22 +86,12 @@ fn ask(world: &World, request: &Head, body: &str, admin: bool) -> Answer {
 }
 
 fn request(method: &str, target: &str) -> Head {
-    let mut head = Head::request(method.as_bytes(), target.as_bytes(), http::Version::Http11);
-    head.add(b"authorization", b"Basic YTpi");
-    head
+    Head::request(method.as_bytes(), target.as_bytes(), http::Version::Http11)
 }
 
 #[test]
-fn the_page_wants_its_users() {
+fn the_page_refreshes_itself_unless_told_not_to() {
     let world = world();
-    let stranger = Head::request(b"GET", b"/stats", http::Version::Http11);
-    let refused = ask(&world, &stranger, "", false);
-    assert_eq!(refused.status, 401);
-    assert!(
-        refused
-            .headers
-            .contains(&("www-authenticate", "Basic realm=\"HAProxy Statistics\"".to_owned()))
-    );
     let page = ask(&world, &request("GET", "/stats"), "", false);
     assert_eq!(page.status, 200);
     assert!(page.headers.contains(&("refresh", "10".to_owned())));

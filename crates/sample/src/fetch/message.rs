@@ -300,7 +300,7 @@ pub(super) static ROWS: &[Row] = &[
     }),
     request(&["http_auth_bearer"], |inputs, args| {
         let name = args.text(0);
-        let name = if name.is_empty() { b"authorization" } else { name };
+        let name = if name.is_empty() { inputs.record.login_field() } else { name };
         let value = inputs.request.and_then(|head| head.get(name));
         let (kind, token) = match value.and_then(split_scheme) {
             Some(found) => found,
