@@ -103,6 +103,12 @@ fn peer(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     let mut line = Args::new(&args.keyword, place, words, args.prefix);
     let server = read(&it.defaults, context, &mut line)?;
     args.warnings.append(&mut line.warnings);
+    if server.namespace.is_some() {
+        context.not_acted_on("namespace of a peer", place);
+    }
+    if server.socks4.is_some() {
+        context.not_acted_on("socks4 of a peer", place);
+    }
     it.peers.peers.push(server);
     Ok(())
 }

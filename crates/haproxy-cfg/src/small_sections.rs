@@ -267,6 +267,7 @@ fn plain_server(
         ("sni without str()", sni.is_some_and(|sni| sni.constant().is_none())),
         ("check", server.check.enabled),
         ("disabled", server.disabled),
+        ("namespace", server.namespace.is_some()),
         ("resolvers", server.resolvers.is_some()),
         ("send-proxy", server.send_proxy.is_some()),
         ("socks4", server.socks4.is_some()),

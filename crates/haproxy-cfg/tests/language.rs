@@ -552,12 +552,20 @@ fn a_log_format_may_ask_for_what_is_not_known_here() {
 #[test]
 fn options_that_servers_for_logs_and_names_do_not_take_are_named() {
     for start in ["ring a\n server", "backend a\n mode log\n server", "resolvers a\n nameserver"] {
-        for (name, value) in [("send-proxy", ""), ("socks4", "127.0.0.1:1080")] {
+        for (name, value) in [("send-proxy", ""), ("socks4", "127.0.0.1:1080"), ("namespace", "n")]
+        {
             let loaded = read(&format!("{start} s tcp@127.0.0.1:514 {name} {value}"));
             let is_named = loaded.not_acted_on.iter().any(|it| it.word.starts_with(name));
             assert!(is_named, "{start} {name}");
         }
     }
+}
+
+#[test]
+fn options_that_peers_do_not_take_are_named() {
+    let loaded = read("peers a\n server s 127.0.0.1:1024 namespace n socks4 127.0.0.1:1080");
+    let named: Vec<_> = loaded.not_acted_on.iter().map(|it| it.word.as_str()).collect();
+    assert_eq!(named, ["namespace of a peer", "socks4 of a peer"]);
 }
 
 #[test]

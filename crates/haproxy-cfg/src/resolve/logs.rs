@@ -106,6 +106,9 @@ pub(super) fn backends(context: &mut Context<'_>, config: &Config) {
             if proxy.takes_logs && server.socks4.is_some() {
                 context.not_acted_on("socks4 in 'mode log'", server.place);
             }
+            if proxy.takes_logs && server.namespace.is_some() {
+                context.not_acted_on("namespace in 'mode log'", server.place);
+            }
             let is_ip = matches!(server.address.host, Host::Ip(_) | Host::Name(..));
             let why = match proxy.takes_logs {
                 true if !is_ip => "'mode log' needs an IP address or a name",
