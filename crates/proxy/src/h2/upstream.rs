@@ -26,6 +26,9 @@ use crate::timer::Timer;
 /// The frames that end a connection have no more bytes than this, with TLS.
 const FAREWELL: u32 = 256;
 
+/// A server that takes nothing more of a connection that we have ended is waited for so long at most.
+const LAST_PAUSE: Millis = 60_000;
+
 thread_local! {
     /// Those of this thread that take more requests. Each client with a long stream has one: no request can look at all.
     static UPSTREAMS: RefCell<BTreeMap<Key, Rc<Upstream>>> = const { RefCell::new(BTreeMap::new()) };
@@ -280,9 +283,26 @@ pub(super) async fn carry(mut carrier: Carrier, upstream: Option<Rc<Upstream>>, 
     let under_way = side.stream.options().and_then(|it| sys::accept::unacknowledged(&*it).ok());
     if ending.in_order || under_way.is_none_or(|bytes| bytes > FAREWELL && !is_given_up) {
         let _ = timer.within(clock::now() + 1000, side.stream.close()).await;
+        see_off(&mut side, &mut timer, ending.patience.min(LAST_PAUSE)).await;
     } else if !side.stream.is_closed_there() {
         // As with HTTP/1: under load there would be no port left to this server.
         side.stream.reset_on_drop();
+    }
+}
+
+/// If the system still has something for the server, waits until that closes, or has taken nothing for `patience`. A
+/// closed socket would answer its next frame with a reset, and throw the rest away.
+async fn see_off(side: &mut Side, timer: &mut Timer, patience: Millis) {
+    let Some(mut took) = side.last_taken() else { return };
+    while clock::now() < took + patience {
+        side.input.clear();
+        let heard = timer.within(clock::now() + 1000, side.input.fill(&mut side.stream));
+        if matches!(heard.await, Ok(Ok(0) | Err(_))) {
+            return;
+        }
+        // A server that talks fast must not keep the thread.
+        tokio::task::yield_now().await;
+        took = side.last_taken().unwrap_or(took);
     }
 }
 

@@ -1,5 +1,6 @@
 use http::h2::Settings;
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::net::TcpSocket;
 
 use super::*;
 
@@ -80,5 +81,30 @@ fn a_shared_connection_is_found_unless_it_is_full_or_private() {
 
         drop(server);
         assert_eq!(listed().await, []);
+    });
+}
+
+#[test]
+fn a_server_that_talks_behind_our_end_gets_all_that_was_sent() {
+    crate::worker::runtime().unwrap().block_on(async {
+        let (near, far) = (TcpSocket::new_v4().unwrap(), TcpSocket::new_v4().unwrap());
+        near.set_send_buffer_size(200_000).unwrap();
+        far.set_recv_buffer_size(4096).unwrap();
+        far.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = far.listen(1).unwrap();
+        let mut ours = near.connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut server, _) = listener.accept().await.unwrap();
+        let upload = vec![b'a'; 40_000];
+        ours.write_all(&upload).await.unwrap();
+
+        let side = Side::new(crate::stream::Stream::Plain(ours.into()));
+        let ending = Ending { patience: clock::NEVER, in_order: false };
+        drop(begin(side, Codec::http2(Settings::default()), None, ending));
+        assert_eq!(listed().await, []);
+
+        server.write_all(&[0]).await.unwrap();
+        let mut came = Vec::new();
+        server.read_to_end(&mut came).await.unwrap();
+        assert!(came.starts_with(&upload));
     });
 }
