@@ -72,6 +72,9 @@ pub(super) async fn write(
         begin_section(&mut out.text, settings, wanted, &proxy.config, orders);
         for object in objects() {
             row(&mut out.text, &object, orders);
+            if settings.legends {
+                legend(&mut out.text, &object);
+            }
             if settings.modules {
                 modules(&mut out.text, &object);
             }
@@ -199,6 +202,9 @@ fn begin_section(
     for (head, about) in HEADS {
         let _ = write!(out, "<th scope=\"col\" title=\"{about}\">{head}</th>");
     }
+    if settings.legends {
+        out.push_str("<th scope=\"col\" class=\"text\">Legend</th>");
+    }
     if settings.modules {
         out.push_str("<th scope=\"col\" class=\"text\">Extra modules</th>");
     }
@@ -223,12 +229,15 @@ fn end_section(out: &mut String, config: &Proxy, orders: bool) {
     out.push_str("</section>\n");
 }
 
+/// What an object has in the column of this name.
+fn value_of(object: &Object<'_>, name: &str) -> Value {
+    let column = COLUMNS.iter().find(|column| column.name == name);
+    column.map_or(Value::None, |column| column.value(object))
+}
+
 /// All of a row but its end.
 fn row(out: &mut String, object: &Object<'_>, orders: bool) {
-    let cell = |name: &str| {
-        let column = COLUMNS.iter().find(|column| column.name == name);
-        column.map_or(Value::None, |column| column.value(object))
-    };
+    let cell = |name: &str| value_of(object, name);
     let number = |name: &str| match cell(name) {
         Value::Number(number) => u64::try_from(number).ok(),
         _ => None,
@@ -305,6 +314,22 @@ fn row(out: &mut String, object: &Object<'_>, orders: bool) {
         _ => String::new(),
     };
     text("", &down);
+}
+
+/// The cell of `stats show-legends`, in the words of the configuration.
+fn legend(out: &mut String, object: &Object<'_>) {
+    let own = match object.kind {
+        Kind::Frontend | Kind::Backend => [("balance ", "algo"), ("id ", "iid")],
+        Kind::Server | Kind::Listener => [("", "addr"), ("id ", "sid")],
+    };
+    let mut parts = Vec::new();
+    for (word, name) in own.into_iter().chain([("cookie ", "cookie")]) {
+        let value = value_of(object, name);
+        if value != Value::None {
+            parts.push(format!("{word}{value}"));
+        }
+    }
+    let _ = write!(out, "<td class=\"text\">{}</td>", Html(&parts.join(", ")));
 }
 
 /// The cell of `stats show-modules`: counters of TLS and HTTP, which open at a click.
