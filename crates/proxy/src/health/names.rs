@@ -11,6 +11,7 @@ mod pause;
 mod secured;
 mod share;
 mod silent;
+mod turns;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

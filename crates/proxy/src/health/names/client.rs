@@ -18,19 +18,18 @@ use hickory_resolver::proto::op::{
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
 use tokio::net::UdpSocket;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::Trouble;
 use super::secured::Secured;
+use super::turns::{KEPT, Turns};
 use crate::accept::is_exhausted;
 
 /// Answers of this length by UDP are asked for at least: every network carries them.
 const LEAST_PAYLOAD: u16 = 1232;
 /// How often an alias is asked for in turn.
 const MOST_ALIASES: usize = 8;
-/// So many connections to a name server stay open at most: some serve only ten or twenty at a time.
-pub(super) const KEPT: usize = 8;
 
 /// Connects when it is needed, and again when the connection has ended.
 type Connection = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
@@ -46,7 +45,7 @@ pub(super) struct Client {
     /// Each has one question at a time: a name server may answer in order, and be slow with one name.
     kept: [Mutex<Option<Connection>>; KEPT],
     /// A permit for each of these that nobody has locked.
-    free: Semaphore,
+    free: Turns,
     payload: u16,
     /// How often a question is sent, and how long each one is waited for.
     tries: u32,
@@ -72,7 +71,7 @@ impl Client {
             by_tcp: server,
             context,
             kept: Default::default(),
-            free: Semaphore::new(KEPT),
+            free: Turns::new(),
             payload: section.payload.max(LEAST_PAYLOAD),
             tries,
             patience: section.timeout,
@@ -145,9 +144,14 @@ impl Client {
     /// None is kept to a name server of UDP: as long as one is open, dnsmasq answers on it what it knew when it was opened,
     /// or with `--no-daemon` answers nobody else.
     async fn stream(&self, question: Message) -> Result<Message, NetError> {
-        let permit = timeout(self.patience, self.free.acquire()).await;
-        let keeps = permit.is_ok() && self.by_udp.is_none();
+        let permit = Box::pin(self.free.take(self.patience)).await;
+        let keeps = permit.is_some() && self.by_udp.is_none();
         let mut kept = self.kept.iter().filter(|_| keeps).find_map(|it| it.try_lock().ok());
+        if self.free.is_calm() {
+            for mut other in self.kept.iter().filter_map(|it| it.try_lock().ok()) {
+                *other = None;
+            }
+        }
         let connection = match kept.as_deref_mut() {
             Some(kept) => kept.get_or_insert_with(|| self.connection()).clone(),
             None => self.connection(),

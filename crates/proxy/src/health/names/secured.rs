@@ -12,11 +12,10 @@ use rustls::pki_types::ServerName;
 use sample::Expression;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::client::{KEPT, sooner};
+use super::client::sooner;
+use super::turns::Turns;
 use crate::state::lock;
 use crate::tls;
 
@@ -40,7 +39,7 @@ pub(super) struct Secured {
     /// Connections that have no question.
     idle: Mutex<Vec<Connection>>,
     /// A permit for each connection that may stay.
-    free: Semaphore,
+    free: Turns,
 }
 
 impl Secured {
@@ -66,7 +65,7 @@ impl Secured {
             known.push((line, Arc::clone(&shared)));
             shared
         };
-        let free = Semaphore::new(KEPT);
+        let free = Turns::new();
         Ok(Self { address, source, shared, idle: Mutex::default(), free })
     }
 
@@ -78,15 +77,18 @@ impl Secured {
         patience: Duration,
     ) -> io::Result<Message> {
         // If slow names hold all connections, this one gets another that ends with the answer.
-        let permit = timeout(patience, self.free.acquire()).await;
-        let kept = lock(&self.idle).pop_if(|_| permit.is_ok());
+        let permit = Box::pin(self.free.take(patience)).await;
+        let kept = lock(&self.idle).pop_if(|_| permit.is_some());
+        if self.free.is_calm() {
+            lock(&self.idle).clear();
+        }
         // The name server may have closed the one that was kept.
         let tries = tries.saturating_add(kept.is_some().into());
         let first = Box::pin(self.ask_over(kept, question, tries));
         let second = || async { self.ask_over(None, question, 1).await.ok().map(io::Result::Ok) };
         let (answer, connection) =
             sooner(first, second, tries, patience).await.ok_or(ErrorKind::TimedOut)??;
-        lock(&self.idle).extend(permit.is_ok().then_some(connection));
+        lock(&self.idle).extend(permit.is_some().then_some(connection));
         Ok(answer)
     }
 
