@@ -3,11 +3,13 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use http::Head;
 
 use crate::connect_spec::ConnectSpec;
 use crate::link::{Held, Link};
+use crate::state::Process;
 use crate::stream::Stream;
 
 /// See the module. Most clients of HTTP/1 have none, and need no memory for that.
@@ -38,6 +40,14 @@ impl OwnLinks {
         let mut links = self.0.as_ref()?.borrow_mut();
         let at = links.iter().rposition(|link| link.spec == *spec)?;
         Some(links.remove(at))
+    }
+
+    /// Closes those from before a reload, which may be made to free the workers of a server. Logins stay.
+    pub(crate) fn close_former(&self, process: &Process) {
+        let Some(links) = &self.0 else { return };
+        links.borrow_mut().retain(|link| {
+            link.private || link.spec.generation >= process.former.before.load(Ordering::Relaxed)
+        });
     }
 
     /// Keeps one, and no more than `most` in all.
