@@ -218,6 +218,8 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("tcp-ut", TIME, |it| &mut it.server.user_timeout),
     field("tfo", ON, |it| &mut it.server.fast_open),
     field("no-tfo", OFF, |it| &mut it.server.fast_open),
+    field("strict-maxconn", ON, |it| &mut it.server.strict_maxconn),
+    field("no-strict-maxconn", OFF, |it| &mut it.server.strict_maxconn),
     field("pool-max-conn", range(-1, u64::MAX), |it| &mut it.server.pool_max),
     field("pool-low-conn", UNSIGNED, |it| &mut it.server.pool_low),
     field("pool-purge-delay", TIME, |it| &mut it.server.pool_purge),
@@ -331,12 +333,10 @@ static OPTIONS: &[Keyword<Draft>] = &[
     ignored_option("ktls", "<on>"),
     ignored_option("log-bufsize", "<size>"),
     ignored_option("no-check-reuse-pool", ""),
-    ignored_option("no-strict-maxconn", ""),
     ignored_option("npn", "<protocols>"),
     ignored_option("renegotiate", ""),
     ignored_option("no-renegotiate", ""),
     ignored_option("shard", "<number>"),
-    ignored_option("strict-maxconn", ""),
     ignored_option("tcp-md5sig", "<key>"),
 ];
 

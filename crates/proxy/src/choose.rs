@@ -301,8 +301,8 @@ impl Session {
                                 && self.txn.record.retries > 0
                                 && self.is_silent().await;
                         let client = may_leave.then_some((&mut self.client, gone));
-                        if let Some(server) = server {
-                            server.idle.make_way(&spec);
+                        if let Some(slot) = &slot {
+                            slot.make_way(&spec);
                         }
                         let connecting = Box::pin(link::connect_or_join(
                             spec,

@@ -341,6 +341,8 @@ impl Session {
             Some(slot) if !link.private && back.config.reuse != Reuse::Never => {
                 link::keep(link, slot.server());
             }
+            // It could not give way to the connection of another client.
+            Some(slot) if !link.private && slot.server().config.strict_maxconn => drop(link),
             // An application has few processes: one that waits for this client would serve nobody else.
             _ if matches!(link.spec.protocol, Protocol::FastCgi(_)) => drop(link),
             _ => self.own.keep(link, self.txn.front.config.own_connections),

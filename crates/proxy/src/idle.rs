@@ -192,6 +192,17 @@ impl Idle {
         }
     }
 
+    /// Closes connections of any thread until no more than `most` wait.
+    pub(crate) fn trim(&self, most: u32) {
+        let lists = self.lists.get().into_iter().flatten();
+        for list in lists.take_while(|_| self.count() > most) {
+            let mut links = lock(&list.links);
+            while self.count() > most && links.pop_front().is_some() {
+                self.count.fetch_sub(1, Ordering::Relaxed);
+            }
+        }
+    }
+
     fn find(&self, list: &mut VecDeque<Held>, spec: &ConnectSpec, least: u32) -> Option<Held> {
         for at in (0..list.len()).rev() {
             if list[at].uses < least || list[at].spec != *spec {

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::client_list::Served;
 use crate::clock::Millis;
+use crate::connect_spec::ConnectSpec;
 use crate::state::{Counted, ProxyState, Seat, ServerState, Servers, lock};
 use crate::timer::Timer;
 use crate::transaction::time;
@@ -174,6 +175,22 @@ impl Slot {
         let pool = lock(&self.back.pool);
         let place = pool.find(self.seat.0, |it| it.is(&self.seat.1));
         place.is_some_and(|at| pool.limit(at).is_some_and(|limit| pool.served(at) >= limit))
+    }
+
+    /// Its request gets a new connection: those that wait must not keep the server from taking it.
+    pub(crate) fn make_way(&self, spec: &ConnectSpec) {
+        let server = self.server();
+        server.idle.make_way(spec);
+        if !server.config.strict_maxconn {
+            return;
+        }
+        let pool = lock(&self.back.pool);
+        let place = pool.find(self.seat.0, |it| it.is(server));
+        let free = place.and_then(|at| Some(pool.limit(at)?.saturating_sub(pool.served(at))));
+        drop(pool);
+        if let Some(free) = free {
+            server.idle.trim(free);
+        }
     }
 
     /// Other servers get the new requests now, and its own gets none.

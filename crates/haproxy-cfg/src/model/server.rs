@@ -101,6 +101,8 @@ pub struct Server {
     pub user_timeout: Option<Duration>,
     /// `tfo`
     pub fast_open: bool,
+    /// `strict-maxconn`: connections that wait count for `maxconn` too.
+    pub strict_maxconn: bool,
     /// `pool-max-conn`; −1: without limit, 0: no connection is kept.
     pub pool_max: i32,
     /// `pool-purge-delay`
