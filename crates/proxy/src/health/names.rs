@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::client::Client;
+use self::client::{Client, full_name};
 use self::family::only_ipv4;
 pub(super) use self::lookup::Lookups;
 use self::lookup::{Round, Source};
@@ -606,9 +606,24 @@ pub(crate) async fn look_up_anywhere(
     addresses
 }
 
-/// All addresses of a name; none if nobody has any. All are asked at once: a client waits, and one may be down.
+/// All addresses of a name; none if nobody has any. Name servers that restart or are overloaded fail at once: they get as
+/// many tries, and as much time, as silent ones.
 async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
-    let (mut questions, order) = (JoinSet::new(), order(section, ipv4_first));
+    let (began, order) = (Instant::now(), order(section, ipv4_first));
+    let can_ask = || !section.servers.is_empty() && full_name(name).is_some();
+    for tried in 1..section.retries {
+        let answer = ask_once(section, order, name).await;
+        match (answer, section.timeout.saturating_mul(tried).checked_sub(began.elapsed())) {
+            (Err(why), Some(left)) if !why.is_denial() && can_ask() => sleep(left).await,
+            (answer, _) => return answer.unwrap_or_default(),
+        }
+    }
+    ask_once(section, order, name).await.unwrap_or_default()
+}
+
+/// All name servers are asked at the same time: a client waits, and one may be down.
+async fn ask_once(section: &Resolvers, order: Order, name: &str) -> Result<Vec<IpAddr>, Trouble> {
+    let mut questions = JoinSet::new();
     let (began, longest) = (Instant::now(), section.timeout.saturating_mul(section.retries.max(1)));
     for server in &section.servers {
         let Ok(resolver) = Client::new(section, server) else { continue };
@@ -624,7 +639,7 @@ async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAdd
         });
     }
     let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
-    first_answer(questions, section.timeout, section.timeout, is_poor).await.unwrap_or_default()
+    first_answer(questions, section.timeout, section.timeout, is_poor).await
 }
 
 /// Whether IPv4 is preferred, and these have none: then IPv6 may well be out of reach.

@@ -80,13 +80,7 @@ impl Client {
 
     /// An answer that has records of this kind for the name, or for the one whose alias it is.
     pub(super) async fn ask(&self, name: &str, kind: RecordType) -> Result<Message, Trouble> {
-        // The library would make `admin` of `\141dmin`, or of wide letters: another name than rules have judged.
-        if !name.is_ascii() || name.contains('\\') {
-            return Err(Trouble::Other);
-        }
-        // The rules for domains would not allow the `_` that Docker and Consul put into names: `tasks.stack_web`.
-        let mut name = Name::from_str_relaxed(name).map_err(|_| Trouble::Other)?;
-        name.set_fqdn(true);
+        let mut name = full_name(name).ok_or(Trouble::Other)?;
         for _ in 0..MOST_ALIASES {
             let mut answer = self.exchange(Query::query(name.clone(), kind)).await?;
             if answer.response_code != ResponseCode::NoError {
@@ -198,6 +192,18 @@ impl Client {
         }
         last
     }
+}
+
+/// `None`: no name server can be asked for it.
+pub(super) fn full_name(name: &str) -> Option<Name> {
+    // The library would make `admin` of `\141dmin`, or of wide letters: another name than rules have judged.
+    if !name.is_ascii() || name.contains('\\') {
+        return None;
+    }
+    // The rules for domains would not allow the `_` that Docker and Consul put into names: `tasks.stack_web`.
+    let mut name = Name::from_str_relaxed(name).ok()?;
+    name.set_fqdn(true);
+    Some(name)
 }
 
 async fn ask_over(
