@@ -104,11 +104,25 @@ impl Lookup {
             return round.clone();
         }
         let before = last.as_ref().and_then(|it| it.answers.as_deref().ok()).unwrap_or_default();
+        let began = Instant::now();
         let mut answers = self.ask(families, before, &silent.hosts()).await;
-        // A moment's trouble must not count for a whole round, which may be longer than `hold`. Who is silent has been
-        // asked again already.
+        // A moment's trouble must not count for a whole round, which may be longer than `hold`.
         let is_news = last.as_ref().is_none_or(|it| it.answers.is_ok());
-        if is_news && answers.as_ref().is_err_and(|why| *why != Trouble::Timeout) {
+        for tried in 1..self.section.retries.max(2) {
+            let trouble = match &answers {
+                Ok(records) => self.loss(before, records, interval + began.elapsed()),
+                Err(why) => is_news.then_some(*why),
+            };
+            let is_early = began.elapsed() < self.section.timeout.saturating_mul(tried);
+            let asks_again = trouble.is_some_and(|why| match why {
+                // Who is silent has been asked again already, but not who refuses a connection.
+                Trouble::Timeout => is_early,
+                Trouble::Refused | Trouble::Other => is_early || tried == 1,
+                Trouble::NoName | Trouble::NoRecord | Trouble::Unasked => tried == 1,
+            });
+            if !asks_again {
+                break;
+            }
             sleep(self.section.timeout.min(interval)).await;
             answers = self.ask(families, before, &silent.hosts()).await;
         }
@@ -117,6 +131,15 @@ impl Lookup {
         silent.watch(records, &self.sources, families.order, pause);
         let due = Instant::now() + interval;
         last.insert(Round { answers, due }).clone()
+    }
+
+    /// Why the host of an SRV record would lose the address that it had `before`, in a round of this `age`.
+    fn loss(&self, before: &[Record], now: &[Record], age: Duration) -> Option<Trouble> {
+        now.iter().find_map(|record| {
+            let why = *record.ips.as_ref().err()?;
+            let had_one = |old: &Record| old.ips.is_ok() && old.target == record.target;
+            (why.hold(&self.section.hold) <= age && before.iter().any(had_one)).then_some(why)
+        })
     }
 
     /// Asks all name servers at once; the first good answer counts. `before`: that of the last round.
