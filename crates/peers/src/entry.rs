@@ -41,6 +41,13 @@ pub(crate) fn key(kind: KeyType, reader: &mut Reader<'_>) -> Result<Key, Fault> 
     })
 }
 
+/// Passes over a key of a table that we do not have.
+pub(crate) fn skip_key((kind, length): (u64, u64), reader: &mut Reader<'_>) -> Result<(), Fault> {
+    let is_text = kind == crate::definition::key(KeyType::Text(0)).0;
+    let key = if is_text { reader.bytes() } else { reader.take(length as usize) };
+    key.map(|_| ())
+}
+
 /// Reads values; those that a table of ours has in the same way are `wanted`.
 pub(crate) fn values(
     fields: &[Field],

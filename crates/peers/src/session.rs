@@ -115,6 +115,8 @@ pub struct Session {
 struct Theirs {
     /// Ours of the same name, if it has the same keys.
     table: Option<usize>,
+    /// The type of its keys, and their length.
+    key: (u64, u64),
     fields: Vec<Field>,
     last: u32,
     acknowledged: Option<u32>,
@@ -295,7 +297,7 @@ impl Session {
         if let Some(at) = table {
             self.positions[at].theirs = (number, last, bits);
         }
-        self.theirs.insert(number, Theirs { table, fields, last, acknowledged });
+        self.theirs.insert(number, Theirs { table, key, fields, last, acknowledged });
         self.current = Some(number);
         Ok(())
     }
@@ -304,9 +306,16 @@ impl Session {
         self.progress = now;
         let theirs = self.current.and_then(|number| self.theirs.get_mut(&number));
         let theirs = theirs.ok_or(Fault::Protocol("an entry of no table"))?;
-        // Who shares another table under this name is left alone with it.
-        let Some(at) = theirs.table else { return Ok(()) };
         let mut reader = Reader(body);
+        // Who shares another table under this name is left alone with it.
+        let Some(at) = theirs.table else {
+            // But the name of a server is told only once for all tables.
+            let _ = reader
+                .take(4 * (usize::from(!counted) + usize::from(timed)))
+                .and_then(|_| entry::skip_key(theirs.key, &mut reader))
+                .and_then(|()| entry::values(&theirs.fields, &mut self.heard_names, &mut reader));
+            return Ok(());
+        };
         theirs.last = if counted { theirs.last.wrapping_add(1) } else { reader.word()? };
         let expires = if timed { Some(Duration::from_millis(reader.word()?.into())) } else { None };
         let table = &self.tables[at].table;

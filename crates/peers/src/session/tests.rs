@@ -116,6 +116,20 @@ fn a_lesson_does_not_count_for_a_table_that_the_peer_gets_later() {
 }
 
 #[test]
+fn the_name_of_a_server_may_come_with_a_table_that_we_lack() {
+    let here: Arc<[Shared]> =
+        ["new", "t"].map(|name| Shared { name: name.into(), table: usual() }).into();
+    let there = usual();
+    let mut one = Session::new(Arc::clone(&here), &[], true, at(0));
+    let mut other = session(&there);
+    for shared in &*here {
+        shared.table.set_server(&key(1), &"s1".into(), 3, at(0));
+        talk(&mut one, &mut other, at(0), 1000);
+    }
+    assert_eq!(there.server(&key(1), at(0)), Some((Some("s1".into()), 3)));
+}
+
+#[test]
 fn changes_are_told_and_confirmed() {
     let (here, there) = (usual(), usual());
     let (mut one, mut other) = (session(&here), session(&there));
