@@ -1,4 +1,7 @@
 //! The kernel's synchronisation daemons.
+//!
+//! No scenario may have a daemon stopped right after its start. If its thread has not run yet, the kernel's result is
+//! `EINTR`, for which netlink sends no answer, and Keepalived waits for one forever.
 
 use std::net::Ipv4Addr;
 
@@ -33,7 +36,8 @@ fn daemons(play: &Play) -> Vec<String> {
 }
 
 fn wait_daemons(play: &Play, what: &str, wanted: impl Fn(&[String]) -> bool) -> Vec<String> {
-    play.until(what, || Some(daemons(play)).filter(|lines| wanted(lines)))
+    play.until(what, || wanted(&daemons(play)).then_some(()));
+    play.rest(daemons)
 }
 
 fn alone(play: &mut Play) {
@@ -87,11 +91,13 @@ fn elsewhere(play: &mut Play) {
     play.run("ip netns add blue");
     play.run("ip -n blue link add sync up type veth peer name far");
     play.run("ip -n blue address add 203.0.113.99/24 dev sync");
-    let instance = "vrrp_instance V {\n  interface front\n  virtual_router_id 51\n  priority 255\n  \
+    // Not the owner: Keepalived would start the backup daemon and stop it at once.
+    let instance = "vrrp_instance V {\n  interface front\n  virtual_router_id 51\n  priority 254\n  \
                     virtual_ipaddress {\n    198.51.100.111/32\n  }\n}\n";
     play.start_with(&format!("net_namespace_ipvs blue\n{}{instance}", text("sync V")), &["-D"]);
     let there = || play.run("nsenter --net=/run/netns/blue ipvsadm -Ln --daemon");
     play.until("the master daemon", || there().contains("master").then_some(()));
+    assert!(!play.rest(|_| there()).contains("backup"));
     play.stop();
     assert!(!there().contains("daemon"));
 }
