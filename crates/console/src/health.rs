@@ -60,8 +60,11 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
     }
     if let Some(balancing) = status.balancing.as_ref().filter(|it| !it.ipvs.refused.is_empty()) {
         let mut services = balancing.virtual_servers.iter().flat_map(|it| &it.services);
-        let missing = services.find(|it| !it.set);
-        problems.extend(missing.map(|it| format!("the kernel does not have {}", it.text)));
+        if let Some(missing) = services.find(|it| !it.set) {
+            problems.push(format!("the kernel does not have {}", missing.text));
+        } else if let Some(empty) = balancing.virtual_servers.iter().find(|it| it.lacks_servers()) {
+            problems.push(format!("the kernel has no real server of {}", empty.name));
+        }
     }
     problems
 }
@@ -83,7 +86,7 @@ pub(crate) fn of_instance(routers: Option<&Snapshot>, name: &str) -> Vec<String>
 
 #[cfg(test)]
 mod tests {
-    use status::balancing::{Balancing, Service, VirtualServer};
+    use status::balancing::{Balancing, RealServer, Service, VirtualServer, Weight};
     use status::daemon::{Daemon, Role};
     use status::snapshot::{Barrier, Instance};
 
@@ -107,6 +110,26 @@ mod tests {
         balancing.ipvs.refused.push("the kernel has no scheduler mh".into());
         let status = Status { balancing: Some(balancing), ..Status::default() };
         assert_eq!(of_node(&status), ["the kernel does not have FWM 3"]);
+    }
+
+    #[test]
+    fn a_service_whose_servers_the_kernel_refuses_is_a_problem() {
+        let problems = |servers: [(u32, bool); 2]| {
+            let real_servers = Vec::from(servers.map(|(effective, set)| RealServer {
+                weight: Weight { effective, ..Weight::default() },
+                set,
+                ..RealServer::default()
+            }));
+            let web =
+                VirtualServer { name: "FWM 3".into(), real_servers, ..VirtualServer::default() };
+            let mut balancing = Balancing { virtual_servers: vec![web], ..Balancing::default() };
+            balancing.ipvs.available = true;
+            balancing.ipvs.refused.push("a server cannot be added".into());
+            of_node(&Status { balancing: Some(balancing), ..Status::default() })
+        };
+        assert_eq!(problems([(1, false), (0, true)]), ["the kernel has no real server of FWM 3"]);
+        assert!(problems([(1, false), (1, true)]).is_empty());
+        assert!(problems([(0, false), (0, false)]).is_empty());
     }
 
     #[test]

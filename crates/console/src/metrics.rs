@@ -219,7 +219,8 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
         .add(&[], balancing.ipvs.repaired);
     let virtual_servers: [Metric<VirtualServer>; 4] = [
         ("virtual_server_up", "1 if a virtual server has its quorum and is in the kernel", |v| {
-            (v.state == Health::Up && v.services.iter().all(|it| it.set)).into()
+            (v.state == Health::Up && v.services.iter().all(|it| it.set) && !v.lacks_servers())
+                .into()
         }),
         ("virtual_server_weight", "Weight of its servers that are up", |v| v.weight),
         ("virtual_server_quorum", "The required weight", |v| v.quorum.into()),
@@ -362,6 +363,18 @@ mod tests {
         sessions.push(Session { interface: Some("eth1".into()), ..sessions[0].clone() });
         let text = text(&status);
         assert_eq!(text.lines().collect::<BTreeSet<_>>().len(), text.lines().count(), "{text}");
+    }
+
+    #[test]
+    fn a_service_whose_servers_the_kernel_lacks_is_not_up() {
+        for set in [false, true] {
+            let mut status = everything();
+            let web = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
+            web.state = Health::Up;
+            web.real_servers = vec![RealServer { set, ..RealServer::default() }];
+            web.real_servers[0].weight.effective = 1;
+            assert_eq!(text(&status).contains(r#"virtual_server_up{virtual_server="v"} 1"#), set);
+        }
     }
 
     #[test]

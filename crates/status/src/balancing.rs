@@ -420,6 +420,12 @@ impl Balancing {
 }
 
 impl VirtualServer {
+    /// Whether some real servers should get clients, and the kernel has none of them.
+    pub fn lacks_servers(&self) -> bool {
+        let wanted = || self.real_servers.iter().filter(|it| it.weight.effective > 0);
+        wanted().next().is_some() && wanted().all(|it| !it.set)
+    }
+
     /// The real servers that `text` selects; [`ALL`] selects all, a DNS name all of its addresses.
     ///
     /// # Errors
