@@ -3,7 +3,7 @@
 
 use netlink::ipvs::{Request, SyncDaemon, SyncInterface, Timeouts, plan_daemons};
 
-use super::words::described;
+use super::words::{described, why};
 use super::{Kernel, Outcome};
 
 #[derive(Default)]
@@ -58,7 +58,9 @@ impl Kernel {
         for request in requests {
             let what = described(&request);
             match ipvs.apply(std::slice::from_ref(&request)).pop() {
-                Some(Err(error)) => self.global_settings.refused.push(format!("{what}: {error}")),
+                Some(Err(error)) => {
+                    self.global_settings.refused.push(format!("{what}: {}", why(&request, &error)));
+                }
                 _ if matches!(request, Request::SetTimeouts(_)) => {
                     self.global_settings.timeouts = None;
                 }

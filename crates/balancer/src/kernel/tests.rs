@@ -239,3 +239,14 @@ fn timeouts_and_daemons_are_pursued_too() {
     kernel.check_drift(&Table::new());
     assert_eq!(roles(&shared), [SyncRole::Backup]);
 }
+
+#[test]
+fn a_refused_server_is_told_with_the_reason() {
+    let request = Request::NewDestination(
+        "TCP 198.51.100.1:80".parse().unwrap(),
+        "203.0.113.2:80".parse().unwrap(),
+        Destination { lower: 5, ..Destination::new(Forwarding::Nat, 1) },
+    );
+    let text = why(&request, &KernelError::Refused { errno: Errno::ERANGE, message: None });
+    assert!(text.contains("the lower threshold 5 is above"), "{text}");
+}

@@ -51,7 +51,9 @@ pub(super) fn why(request: &Request, error: &KernelError) -> String {
                 ),
             }
         }
-        _ => error.to_string(),
+        _ => {
+            request.hint(error).map_or_else(|| error.to_string(), |hint| format!("{error}: {hint}"))
+        }
     }
 }
 
