@@ -37,6 +37,7 @@ impl Role {
                     self.trackers.notices(),
                     self.kernel_notices(),
                     self.sessions.notices(),
+                    self.sync_daemons.notice().into_iter().collect(),
                 ]
                 .concat(),
                 held: &held,

@@ -8,6 +8,7 @@
 //! Without an instance the balancer runs both daemons.
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keepalived_conf::model::Model;
@@ -34,6 +35,9 @@ const LAST_TRIES: u32 = 10;
 /// Stack of the thread, bytes.
 const STACK: usize = 256 * 1024;
 
+/// The thread's last error, for `status`.
+type Trouble = Arc<Mutex<Option<String>>>;
+
 /// Starts and stops the daemons with the instance's state.
 #[derive(Debug, Default)]
 pub(crate) struct SyncDaemons {
@@ -43,6 +47,7 @@ pub(crate) struct SyncDaemons {
     told: Option<SyncDaemon>,
     /// [`Thread::ended`] of a thread that was told to stop.
     ending: Option<Receiver<()>>,
+    trouble: Trouble,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -67,12 +72,20 @@ impl SyncDaemons {
         self.settings = settings(model);
         match &self.settings {
             Some(_) if self.thread.is_none() => {
-                self.thread = start_thread(model.global.ipvs_namespace().map(str::to_owned));
+                let namespace = model.global.ipvs_namespace().map(str::to_owned);
+                self.thread = start_thread(namespace, Arc::clone(&self.trouble));
             }
             Some(_) => {}
             None if belongs_to_the_balancer(model) => self.detach(),
             None => self.tell(None),
         }
+    }
+
+    /// Why the daemon does not run. This does not wait for the thread.
+    pub(crate) fn notice(&self) -> Option<String> {
+        self.settings.as_ref()?;
+        let trouble = self.trouble.try_lock().ok()?.clone()?;
+        Some(format!("lvs_sync_daemon does not run: {}", trouble.lines().next()?))
     }
 
     /// The instance to follow, if any.
@@ -165,13 +178,14 @@ pub(crate) fn open_ipvs(namespace: Option<&str>, loads_module: bool) -> Result<I
     })?
 }
 
-fn start_thread(namespace: Option<String>) -> Option<Thread> {
+fn start_thread(namespace: Option<String>, trouble: Trouble) -> Option<Thread> {
     let (orders, inbox) = mpsc::channel();
     let (end, ended) = mpsc::channel();
     let body = move || {
         // Dropped when the thread ends for any reason.
         let _end: Sender<()> = end;
-        Keeper::new(|| open_ipvs(namespace.as_deref(), true)).run(&inbox);
+        let keeper = Keeper::new(|| open_ipvs(namespace.as_deref(), true));
+        Keeper { trouble, ..keeper }.run(&inbox);
     };
     let thread = std::thread::Builder::new().name("sync-daemon".into()).stack_size(STACK);
     match thread.spawn(body) {
@@ -190,11 +204,18 @@ struct Keeper<K, O> {
     interface: SyncInterface,
     /// The last error, so that it is logged once.
     complaint: Option<String>,
+    trouble: Trouble,
 }
 
 impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Keeper<K, O> {
     fn new(open: O) -> Self {
-        Self { open, kernel: None, interface: SyncInterface::default(), complaint: None }
+        Self {
+            open,
+            kernel: None,
+            interface: SyncInterface::default(),
+            complaint: None,
+            trouble: Trouble::default(),
+        }
     }
 
     /// Carries out orders until the channel closes.
@@ -205,7 +226,11 @@ impl<K: IpvsKernel, O: FnMut() -> Result<K, OpenError>> Keeper<K, O> {
             while let Ok(newer) = inbox.try_recv() {
                 wanted = newer;
             }
-            let next = match self.establish(wanted.as_ref()) {
+            let pause = self.establish(wanted.as_ref());
+            if let Ok(mut trouble) = self.trouble.lock() {
+                trouble.clone_from(&self.complaint);
+            }
+            let next = match pause {
                 None => inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(pause) => inbox.recv_timeout(pause),
             };

@@ -172,6 +172,27 @@ fn a_refusal_is_told_once_and_tried_again() {
 }
 
 #[test]
+fn a_refusal_is_shown_while_it_lasts() {
+    let kernel = Shared::default();
+    let mut keeper = Keeper::new(|| Ok(kernel.clone()));
+    let daemons = SyncDaemons {
+        settings: settings(&model(&global("eth0 VI_1"))),
+        trouble: Arc::clone(&keeper.trouble),
+        ..SyncDaemons::default()
+    };
+    let refused =
+        "lvs_sync_daemon does not run: start master sync daemon on eth0, id 51: No such device";
+    for (interface, notice) in [("eth1", Some(refused)), ("eth0", None)] {
+        kernel.0.borrow_mut().with_interfaces([interface]);
+        let (orders, inbox) = mpsc::channel();
+        orders.send(Some(daemon(SyncRole::Master))).unwrap();
+        drop(orders);
+        keeper.run(&inbox);
+        assert_eq!(daemons.notice().as_deref(), notice);
+    }
+}
+
+#[test]
 fn a_kernel_without_ipvs_is_no_trouble() {
     let mut keeper = Keeper::<FakeIpvs, _>::new(|| Err(OpenError::Missing(None)));
     assert_eq!(keeper.establish(Some(&daemon(SyncRole::Master))), Some(RETRY_MISSING));
