@@ -34,7 +34,6 @@ impl Balancer {
             log::warn!("{notice}");
         }
         let had_daemons = !self.wanted_daemons().is_empty();
-        let timeouts_before = self.global.lvs.clone();
         self.notices = notices;
         sys::fsafe::set_umask(global.umask);
         role::apply_scheduling(&self.global.checker_process, &global.checker_process, "checker");
@@ -54,14 +53,9 @@ impl Balancer {
         self.carry_out();
         // A group's addresses may have changed without its service.
         self.set_marks();
-        let lvs = &self.global.lvs;
-        let timeouts = |lvs: &keepalived_conf::model::global::GlobalLvs| {
-            (lvs.timeout_tcp, lvs.timeout_tcp_fin, lvs.timeout_udp)
-        };
-        if timeouts(lvs) != timeouts(&timeouts_before) {
-            self.set_timeouts();
-        }
         self.set_daemons(had_daemons);
+        // Also unchanged ones: somebody else may have set others.
+        self.set_timeouts();
         if !self.kernel.is_open() {
             self.open_ipvs(true);
         }

@@ -229,6 +229,18 @@ fn time_outs_and_daemons_are_set_and_daemons_end() {
 }
 
 #[test]
+fn a_reload_puts_time_outs_back() {
+    let text =
+        "global_defs {\n lvs_timeouts tcp 7200\n}\n".to_owned() + &web("198.51.100.1", "", "");
+    let stage = Scene::new(&text).start();
+    let theirs = Timeouts { tcp: 5, tcp_fin: 6, udp: 7 };
+    assert_eq!(stage.kernel.lock().apply(&[Request::SetTimeouts(theirs)]), [Ok(())]);
+    stage.reload(&text, 2);
+    let timeouts = stage.kernel.lock().timeouts().unwrap();
+    assert_eq!(timeouts, Timeouts { tcp: 7200, ..theirs });
+}
+
+#[test]
 fn daemons_that_follow_an_instance_are_not_ours() {
     let text = "global_defs {\n lvs_sync_daemon lo VI_1 id 7\n}\nvrrp_instance VI_1 {\n interface \
                 lo\n virtual_router_id 51\n virtual_ipaddress {\n 198.51.100.7\n }\n}\n";
