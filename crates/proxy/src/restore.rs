@@ -44,7 +44,7 @@ pub(crate) fn restore_settings(config: &mut Config, states: Option<&str>) {
     // First: without its name a server would pass for another machine.
     change_servers(config, &told, ordered_name, |it, (name, ip)| it.rename(&name, ip));
     change_servers(config, &told, ordered_checks, |it, (port, ip)| {
-        it.move_checks(port, ip, version)
+        it.move_checks(port, ip, version);
     });
     haproxy_cfg::restore_tls(config, states);
     change_servers(config, &told, ordered_clear_text, |it, ()| it.switch_tls(false, version));
