@@ -133,13 +133,19 @@ impl Lookup {
         last.insert(Round { answers, due }).clone()
     }
 
-    /// Why the host of an SRV record would lose the address that it had `before`, in a round of this `age`.
+    /// Why the host of an SRV record would lose the address that it had `before`, in a round of this `age`. `None` also if other
+    /// records have changed: that must not wait.
     fn loss(&self, before: &[Record], now: &[Record], age: Duration) -> Option<Trouble> {
-        now.iter().find_map(|record| {
+        let why = now.iter().find_map(|record| {
             let why = *record.ips.as_ref().err()?;
             let had_one = |old: &Record| old.ips.is_ok() && old.target == record.target;
             (why.hold(&self.section.hold) <= age && before.iter().any(had_one)).then_some(why)
-        })
+        })?;
+        let is_known = |it: &Record| {
+            let mut same = before.iter().filter(|old| old.target == it.target);
+            same.any(|old| old.service == it.service && (it.ips.is_err() || old.ips == it.ips))
+        };
+        (now.len() == before.len() && now.iter().all(is_known)).then_some(why)
     }
 
     /// Asks all name servers at once; the first good answer counts. `before`: that of the last round.
