@@ -4,6 +4,7 @@
 //! Servers of a backend with the same name (`server-template`) share its addresses, one for each. A name
 //! that begins with `_` is one of SRV records, which give port and weight too.
 
+mod awaited;
 mod client;
 mod family;
 mod lookup;
@@ -28,9 +29,10 @@ use sample::pattern::Net;
 use sample::xxh32;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use self::client::{Client, full_name};
+use self::awaited::ask_all;
+use self::client::Client;
 use self::family::only_ipv4;
 pub(super) use self::lookup::Lookups;
 use self::lookup::{Round, Source};
@@ -44,8 +46,6 @@ use crate::state::{ProxyState, ServerState, World, lock};
 
 /// Targets of SRV records that are looked up at the same time. An answer has room for about 3,000.
 const TARGETS_AT_ONCE: usize = 32;
-/// When a question is tried again for which there was no descriptor, if somebody waits for it.
-const PUT_OFF: Duration = Duration::from_millis(100);
 
 /// One place that a name leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -604,42 +604,6 @@ pub(crate) async fn look_up_anywhere(
     }
     addresses.sort_by_key(|it| ipv4_first == Some(it.is_ipv6()));
     addresses
-}
-
-/// All addresses of a name; none if nobody has any. Name servers that restart or are overloaded fail at once: they get as
-/// many tries, and as much time, as silent ones.
-async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
-    let (began, order) = (Instant::now(), order(section, ipv4_first));
-    let can_ask = || !section.servers.is_empty() && full_name(name).is_some();
-    for tried in 1..section.retries {
-        let answer = ask_once(section, order, name).await;
-        match (answer, section.timeout.saturating_mul(tried).checked_sub(began.elapsed())) {
-            (Err(why), Some(left)) if !why.is_denial() && can_ask() => sleep(left).await,
-            (answer, _) => return answer.unwrap_or_default(),
-        }
-    }
-    ask_once(section, order, name).await.unwrap_or_default()
-}
-
-/// All name servers are asked at the same time: a client waits, and one may be down.
-async fn ask_once(section: &Resolvers, order: Order, name: &str) -> Result<Vec<IpAddr>, Trouble> {
-    let mut questions = JoinSet::new();
-    let (began, longest) = (Instant::now(), section.timeout.saturating_mul(section.retries.max(1)));
-    for server in &section.servers {
-        let Ok(resolver) = Client::new(section, server) else { continue };
-        let name = name.to_owned();
-        questions.spawn(async move {
-            // `maxconn` leaves a client one more descriptor, not one for each name server. Other questions end soon.
-            loop {
-                match addresses(&resolver, order, &name).await {
-                    Err(Trouble::Unasked) if began.elapsed() < longest => sleep(PUT_OFF).await,
-                    answer => return answer,
-                }
-            }
-        });
-    }
-    let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
-    first_answer(questions, section.timeout, section.timeout, is_poor).await
 }
 
 /// Whether IPv4 is preferred, and these have none: then IPv6 may well be out of reach.

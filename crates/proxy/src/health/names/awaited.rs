@@ -1,0 +1,65 @@
+//! Names that somebody waits for: a request, a script, or the client of ACME.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use haproxy_cfg::model::section::Resolvers;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::client::{Client, full_name};
+use super::{Order, Trouble, addresses, first_answer, lacks_ipv4, order};
+
+/// When a question is tried again for which there was no descriptor.
+const PUT_OFF: Duration = Duration::from_millis(100);
+
+/// All addresses of a name; none if nobody has any. Name servers that restart or are overloaded fail at once: they get as
+/// many tries, and as much time, as silent ones.
+pub(super) async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
+    let (began, order) = (Instant::now(), order(section, ipv4_first));
+    let can_ask = || !section.servers.is_empty() && full_name(name).is_some();
+    for tried in 1..section.retries {
+        let answer = ask_once(section, order, name).await;
+        match (answer, section.timeout.saturating_mul(tried).checked_sub(began.elapsed())) {
+            (Err(why), Some(left)) if !why.is_denial() && can_ask() => sleep(left).await,
+            // The error came slowly, or the time went on another name server that is silent.
+            (Err(Trouble::Refused | Trouble::Other), None) if tried == 1 => {}
+            (answer, _) => return answer.unwrap_or_default(),
+        }
+    }
+    ask_once(section, order, name).await.unwrap_or_default()
+}
+
+/// All name servers are asked at the same time: a client waits, and one may be down. A name is denied only if all
+/// deny it: the one that fails may be the one that knows it.
+async fn ask_once(section: &Resolvers, order: Order, name: &str) -> Result<Vec<IpAddr>, Trouble> {
+    let (mut questions, denials) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)));
+    let (began, longest) = (Instant::now(), section.timeout.saturating_mul(section.retries.max(1)));
+    for server in &section.servers {
+        let Ok(resolver) = Client::new(section, server) else { continue };
+        let (name, denials) = (name.to_owned(), Arc::clone(&denials));
+        questions.spawn(async move {
+            // `maxconn` leaves a client one more descriptor, not one for each name server. Other questions end soon.
+            loop {
+                match addresses(&resolver, order, &name).await {
+                    Err(Trouble::Unasked) if began.elapsed() < longest => sleep(PUT_OFF).await,
+                    Err(why) if why.is_denial() => {
+                        denials.fetch_add(1, Ordering::Relaxed);
+                        return Err(why);
+                    }
+                    answer => return answer,
+                }
+            }
+        });
+    }
+    let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
+    let asked = questions.len();
+    match first_answer(questions, section.timeout, section.timeout, is_poor).await {
+        Err(why) if why.is_denial() && denials.load(Ordering::Relaxed) < asked => {
+            Err(Trouble::Other)
+        }
+        answer => answer,
+    }
+}
