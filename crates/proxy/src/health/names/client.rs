@@ -30,6 +30,8 @@ use crate::accept::is_exhausted;
 const LEAST_PAYLOAD: u16 = 1232;
 /// How often an alias is asked for in turn.
 const MOST_ALIASES: usize = 8;
+/// SERVFAIL counts from this try on: the next follows without a pause, and the name server may be overloaded.
+const HASTY_TRIES: u32 = 3;
 
 /// Connects when it is needed, and again when the connection has ended.
 type Connection = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
@@ -180,10 +182,12 @@ impl Client {
         // Some send more than they are asked to.
         let mut buffer = vec![0; self.payload.max(4096).into()];
         let mut last = Err(ErrorKind::TimedOut.into());
-        for _ in 0..self.tries {
+        for tried in 1..=self.tries {
             socket.send(&bytes).await?;
             match timeout(self.patience, receive(&socket, &mut buffer, question)).await {
-                Ok(Some(answer)) if answer.response_code == ResponseCode::ServFail => {
+                Ok(Some(answer))
+                    if answer.response_code == ResponseCode::ServFail && tried < HASTY_TRIES =>
+                {
                     last = Ok(Some(answer));
                 }
                 Ok(answer) => return Ok(answer),
