@@ -68,12 +68,16 @@ impl Client {
         options.timeout = section.timeout.saturating_mul(tries);
         let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
         Ok(Self {
-            by_tls: line.tls.as_ref().map(|tls| Secured::new(address, tls, source)).transpose()?,
+            by_tls: line
+                .tls
+                .as_ref()
+                .map(|tls| Secured::new(address, tls, source, section.interval))
+                .transpose()?,
             by_udp: (!line.by_tcp).then_some(address),
             by_tcp: server,
             context,
             kept: Default::default(),
-            free: Turns::new(),
+            free: Turns::new(section.interval),
             payload: section.payload.max(LEAST_PAYLOAD),
             tries,
             patience: section.timeout,

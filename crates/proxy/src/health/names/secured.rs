@@ -49,6 +49,7 @@ impl Secured {
         address: SocketAddr,
         settings: &Arc<ClientTls>,
         source: Option<SocketAddr>,
+        round: Duration,
     ) -> io::Result<Self> {
         let mut known = lock(&KNOWN);
         known.retain(|(line, _)| line.strong_count() > 0);
@@ -65,7 +66,7 @@ impl Secured {
             known.push((line, Arc::clone(&shared)));
             shared
         };
-        let free = Turns::new();
+        let free = Turns::new(round);
         Ok(Self { address, source, shared, idle: Mutex::default(), free })
     }
 

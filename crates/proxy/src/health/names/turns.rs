@@ -11,8 +11,10 @@ use crate::state::lock;
 
 /// So many connections stay open at most.
 pub(super) const KEPT: usize = 8;
-/// A question waits for the first connection for this part of its patience.
+/// A question waits for the first connection for this part of its patience, or of a round if that is shorter.
 const PART: u32 = 20;
+/// Shorter rounds are no reason for more connections.
+const LEAST_ROUND: Duration = Duration::from_secs(1);
 /// Further connections that were not needed for so long are to end.
 const CALM: Duration = Duration::from_secs(5);
 
@@ -20,20 +22,22 @@ const CALM: Duration = Duration::from_secs(5);
 pub(super) struct Turns {
     first: Semaphore,
     further: Semaphore,
+    round: Duration,
     /// When the first one was last not enough.
     crowded: Mutex<Option<Instant>>,
 }
 
 impl Turns {
-    pub(super) fn new() -> Self {
+    /// `round`: how often names are asked for.
+    pub(super) fn new(round: Duration) -> Self {
         let (first, further) = (Semaphore::new(1), Semaphore::new(KEPT - 1));
-        Self { first, further, crowded: Mutex::new(None) }
+        Self { first, further, round: round.max(LEAST_ROUND), crowded: Mutex::new(None) }
     }
 
     /// A permit for a connection that may stay. `None`: slow names hold all of them.
     pub(super) async fn take(&self, patience: Duration) -> Option<SemaphorePermit<'_>> {
         let further = async {
-            sleep(patience / PART).await;
+            sleep(patience.min(self.round) / PART).await;
             *lock(&self.crowded) = Some(Instant::now());
             self.further.acquire().await
         };
@@ -57,7 +61,7 @@ mod tests {
 
     #[tokio::test]
     async fn slow_names_get_further_connections_but_only_so_many() {
-        let (turns, patience) = (Turns::new(), Duration::from_millis(100));
+        let (turns, patience) = (Turns::new(LEAST_ROUND), Duration::from_millis(100));
         let mut held = vec![turns.take(patience).await];
         assert!(turns.is_calm());
         for _ in 1..KEPT {
@@ -66,5 +70,13 @@ mod tests {
         assert!(held.iter().all(Option::is_some));
         assert!(turns.take(patience).await.is_none());
         assert!(!turns.is_calm());
+    }
+
+    #[tokio::test]
+    async fn long_patience_does_not_delay_a_further_connection() {
+        let (turns, patience) = (Turns::new(LEAST_ROUND), Duration::from_secs(1000));
+        let _first = turns.take(patience).await;
+        let second = tokio::time::timeout(Duration::from_secs(10), turns.take(patience)).await;
+        assert!(second.is_ok_and(|permit| permit.is_some()));
     }
 }
