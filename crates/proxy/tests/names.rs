@@ -598,3 +598,32 @@ fn all_srv_records_of_a_long_answer_count() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n accepted_payload_size 65535");
     Stage::asking(lines, " server-template s 1 _many._tcp.x\n").expect(&["203.0.113.1:81"]);
 }
+
+/// How often the port changes within 20 questions to a name server whose first answer to each is changed by `spoil`.
+fn changes_of_port(spoil: fn(&mut Message)) -> usize {
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+    let address = socket.local_addr().expect("an address");
+    let _stage = Stage::asking(|_| format!("nameserver n {address}"), " server s a.example:80\n");
+    let (mut buffer, mut ports) = ([0; 512], Vec::new());
+    for _ in 0..20 {
+        let (length, from) = socket.recv_from(&mut buffer).expect("a question");
+        let right = Message::from_vec(&buffer[..length]).expect("a question").into_response();
+        let mut first = right.clone();
+        spoil(&mut first);
+        socket.send_to(&first.to_vec().expect("an answer"), from).expect("sent");
+        if first.id != right.id {
+            socket.send_to(&right.to_vec().expect("an answer"), from).expect("sent");
+        }
+        ports.push(from.port());
+    }
+    ports.dedup();
+    ports.len() - 1
+}
+
+#[test]
+fn a_name_keeps_its_port_while_all_is_well() {
+    assert!(changes_of_port(|_| {}) < 10);
+    assert!(changes_of_port(|it| it.metadata.id ^= 1) > 10);
+    assert!(changes_of_port(|it| it.metadata.response_code = ResponseCode::Refused) > 10);
+}

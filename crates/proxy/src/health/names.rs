@@ -9,6 +9,7 @@ mod client;
 mod family;
 mod lookup;
 mod pause;
+mod ports;
 mod secured;
 mod share;
 mod silent;

@@ -2,7 +2,7 @@
 //! section names who is asked, and who asks again wants to know.
 
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +22,11 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::Trouble;
+use super::ports::Ports;
 use super::secured::Secured;
 use super::turns::{KEPT, Turns};
 use crate::accept::is_exhausted;
+use crate::state::lock;
 
 /// Answers of this length by UDP are asked for at least: every network carries them.
 const LEAST_PAYLOAD: u16 = 1232;
@@ -40,6 +42,7 @@ type Connection = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
 pub(super) struct Client {
     /// `None`: it speaks TCP alone.
     by_udp: Option<SocketAddr>,
+    ports: std::sync::Mutex<Ports>,
     by_tcp: NameServerConfig,
     /// If it speaks TLS, nothing is asked in another way.
     by_tls: Option<Secured>,
@@ -74,6 +77,7 @@ impl Client {
                 .map(|tls| Secured::new(address, tls, source, section.interval))
                 .transpose()?,
             by_udp: (!line.by_tcp).then_some(address),
+            ports: std::sync::Mutex::new(Ports::new()),
             by_tcp: server,
             context,
             kept: Default::default(),
@@ -177,21 +181,24 @@ impl Client {
     /// Sends the question until it is answered; a late answer to an earlier try counts. `None`: the answer cannot be
     /// read, as when it ends within a record.
     async fn datagrams(&self, to: SocketAddr, question: &Message) -> io::Result<Option<Message>> {
-        let socket = match to {
-            SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?,
-            SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).await?,
-        };
-        socket.connect(to).await?;
+        let name = question.queries[0].name();
+        let socket = lock(&self.ports).open(name, to).and_then(UdpSocket::from_std)?;
+        // A forger may have found the port, or a balancer may have tied it to a name server that fails.
+        let distrust = || lock(&self.ports).forget(name);
         let bytes = question.to_vec().map_err(io::Error::other)?;
         // Some send more than they are asked to.
         let mut buffer = vec![0; self.payload.max(4096).into()];
         let mut last = Err(ErrorKind::TimedOut.into());
         for tried in 1..=self.tries {
             socket.send(&bytes).await?;
-            match timeout(self.patience, receive(&socket, &mut buffer, question)).await {
-                Ok(Some(answer))
-                    if answer.response_code == ResponseCode::ServFail && tried < HASTY_TRIES =>
-                {
+            let heard =
+                timeout(self.patience, receive(&socket, &mut buffer, question, distrust)).await;
+            let code = heard.as_ref().ok().and_then(Option::as_ref).map(|it| it.response_code);
+            if !matches!(code, Some(ResponseCode::NoError | ResponseCode::NXDomain)) {
+                distrust();
+            }
+            match heard {
+                Ok(Some(answer)) if code == Some(ResponseCode::ServFail) && tried < HASTY_TRIES => {
                     last = Ok(Some(answer));
                 }
                 Ok(answer) => return Ok(answer),
@@ -255,12 +262,18 @@ fn real_name<'a>(answer: &'a Message, name: &'a Name) -> &'a Name {
     std::iter::successors(Some(name), next).take(2 * MOST_ALIASES).last().unwrap_or(name)
 }
 
-/// Waits for the answer to this question; `None`: it cannot be read.
-async fn receive(socket: &UdpSocket, buffer: &mut [u8], question: &Message) -> Option<Message> {
+/// Waits for the answer to this question; `None`: it cannot be read. `stray` is called for whatever else comes.
+async fn receive(
+    socket: &UdpSocket,
+    buffer: &mut [u8],
+    question: &Message,
+    stray: impl Fn(),
+) -> Option<Message> {
     loop {
         // An error tells of a closed port: the name server may be back for the next try.
         let Ok(length) = socket.recv(buffer).await else { return std::future::pending().await };
         if !buffer[..length].starts_with(&question.id.to_be_bytes()) {
+            stray();
             continue;
         }
         let answer = Message::from_vec(&buffer[..length]).ok()?;
@@ -271,6 +284,7 @@ async fn receive(socket: &UdpSocket, buffer: &mut [u8], question: &Message) -> O
         {
             return Some(answer);
         }
+        stray();
     }
 }
 
