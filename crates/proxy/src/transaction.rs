@@ -477,9 +477,12 @@ impl Transaction {
         let named = (self.client.source, self.client.destination);
         (self.client.source, self.client.destination) = self.client.ends();
         let for_sender = differ(&front.connection_rules, &before.connection_rules, self);
+        // Those of the session come before a request's `set-src`.
+        (self.client.source, self.client.destination) = self.session_ends.unwrap_or(named);
+        let for_client = differ(&front.session_rules, &before.session_rules, self);
         (self.client.source, self.client.destination) = named;
         for_sender
-            || differ(&front.session_rules, &before.session_rules, self)
+            || for_client
             // The old rules have made them: a login, or the name of a backend.
             || self.variables.get_mut().iter().any(|(name, _)| name.scope == Scope::Session)
     }
