@@ -293,15 +293,12 @@ fn name_client(head: &mut Head, source: Option<SocketAddr>, trusts: bool) {
         head.remove(b"x-real-ip");
     }
     // Only the service knows how much of such a list it believes.
-    if head.has(b"x-forwarded-for") {
-        return;
-    }
-    if let Some(client) = head.get(b"x-real-ip").map(<[u8]>::to_vec) {
-        head.add(b"x-forwarded-for", &client);
-    } else if let Some(client) = source {
+    if let Some(client) = source.filter(|_| !head.has(b"x-forwarded-for")) {
         let client = client.ip().to_string();
         head.add(b"x-forwarded-for", client.as_bytes());
-        head.add(b"x-real-ip", client.as_bytes());
+        if !head.has(b"x-real-ip") {
+            head.add(b"x-real-ip", client.as_bytes());
+        }
     }
 }
 
