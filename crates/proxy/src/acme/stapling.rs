@@ -40,6 +40,9 @@ const CONNECTING: Duration = Duration::from_secs(5);
 const LARGEST: usize = 1 << 15;
 /// `ocsp-update.mindelay` and `ocsp-update.maxdelay`, where the file has none.
 const DELAYS: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(3600));
+/// A responder that refuses or closes the connection may just restart: it is asked so many more times, unless
+/// `httpclient.retries` says otherwise, and after this pause. Only then it has failed.
+const RETRIES: (u32, Duration) = (3, Duration::from_secs(1));
 /// The pause after a first failure. It doubles with each further one.
 const AGAIN: Duration = Duration::from_secs(60);
 /// Each change builds the settings of all certificates anew. So answers are gathered for so many times as long as the
@@ -78,6 +81,8 @@ struct Tended {
     due: Option<Instant>,
     /// Failures since the last good answer.
     misses: u32,
+    /// How many of the [`RETRIES`] the present question has used.
+    retried: u32,
     /// The last good answer. A reload finds an older one on the disk, or none.
     response: Option<Arc<[u8]>>,
     record: Record,
@@ -136,6 +141,12 @@ pub(crate) fn may_be_ordered(config: &Config, certificate: &Certificate) -> bool
 /// Whether its response is to be renewed.
 fn is_wanted(settings: &OcspUpdate, certificate: &Certificate) -> bool {
     !settings.disabled && certificate.ocsp_update.unwrap_or(settings.usual)
+}
+
+/// Whether the responder has refused the connection, or closed it too early.
+fn is_turned_away(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionRefused | ConnectionReset | UnexpectedEof)
 }
 
 /// Looks after the certificates as long as the task lives. A responder that is slow holds up no answer of another one.
@@ -268,6 +279,7 @@ impl Stapling {
             repeats: true,
             due: Some(Instant::now()),
             misses: 0,
+            retried: 0,
             response: None,
             record: Record::default(),
         })
@@ -307,6 +319,14 @@ impl Stapling {
     fn note(&self, world: &World, pem: &[u8], answer: io::Result<Vec<u8>>) {
         let (mut known, global) = (lock(&self.known), &world.config.global);
         let Some(Ok(tended)) = known.get_mut(pem) else { return };
+        if answer.as_ref().is_err_and(is_turned_away)
+            && tended.retried < global.own_retries.unwrap_or(RETRIES.0)
+        {
+            tended.retried += 1;
+            tended.due = Some(Instant::now() + RETRIES.1);
+            return;
+        }
+        tended.retried = 0;
         let Err(why) = tended.note(answer, &global.tls.ocsp) else { return };
         let Question { path, url, .. } = &*tended.question;
         let text = format!("ocsp-update: {}: no response from {url}: {why}", path.display());
