@@ -183,6 +183,7 @@ impl lua::Host for Loading<'_, '_> {
             "written for" if let Some(config) = self.config => {
                 Ok(vec![config.global.written_for.is_at_least(&text(0)).into()])
             }
+            "written for" => Ok(vec![false.into()]),
             "statistics" if let Some(config) = self.config => {
                 Ok(vec![server(config, &text(0), &text(2)).unwrap_or_default()])
             }

@@ -15,7 +15,7 @@ use lua::Datum;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::host::headers;
-use super::wait::{CONNECT, FOREVER, LARGEST, connect, plain_host};
+use super::wait::{CONNECT, FOREVER, LARGEST, PAUSE, connect, plain_host};
 use crate::ask;
 use crate::flow::Side;
 use crate::health::names::look_up_anywhere;
@@ -24,8 +24,6 @@ use crate::tls;
 
 /// So often a request is tried again, unless the file says so.
 const RETRIES: u32 = 3;
-/// The longest pause before another try to connect.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// An address in HAProxy's words, and the port if that has none.
 type Address = (String, Option<u16>);

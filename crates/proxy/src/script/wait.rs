@@ -9,6 +9,7 @@ use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use lua::{Datum, Step};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::time::{Instant, sleep_until};
 
 use super::client;
 use super::socket::{self, Opened, Used};
@@ -17,6 +18,8 @@ use crate::tls;
 
 /// How long a connection may take to be made, unless the script says so.
 pub(super) const CONNECT: Duration = Duration::from_secs(5);
+/// The longest pause before another try to connect.
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
 /// The most that a script reads at once.
 pub(super) const LARGEST: usize = 64 << 20;
 
@@ -67,8 +70,11 @@ impl Waits {
                 let name = name.filter(|name| name.parse::<IpAddr>().is_err());
                 let tls =
                     if secured { client_tls().map(|tls| Some((tls, name))) } else { Ok(None) };
-                let connecting = async { connect(&address, port, tls?).await };
-                match within(int(3).filter(|it| *it > 0), CONNECT, connecting).await {
+                let time = int(3).filter(|it| *it > 0);
+                let limit = time.map_or(CONNECT, |time| Duration::from_millis(time as u64));
+                let retries = int(4).unwrap_or(0);
+                let connecting = async { reach(&address, port, tls?, limit, retries).await };
+                match connecting.await {
                     Ok(stream) => {
                         vec![self.sockets.add(stream), Datum::Int(self.sockets.count() as i64)]
                     }
@@ -101,6 +107,33 @@ pub(super) async fn within<T>(
     }
 }
 
+/// Connects the socket of a script; each try has this time. As in HAProxy, nobody waits for a unix socket or a route.
+async fn reach(
+    address: &str,
+    port: Option<u16>,
+    tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
+    limit: Duration,
+    mut retries: i64,
+) -> io::Result<Stream> {
+    use io::ErrorKind::{InvalidInput, NetworkUnreachable};
+    loop {
+        let next = Instant::now() + limit.min(PAUSE);
+        let error = match tokio::time::timeout(limit, connect(address, port, tls)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => error,
+            Err(late) => io::Error::from(late),
+        };
+        if retries <= 0
+            || unix_path(address).is_some()
+            || matches!(error.kind(), InvalidInput | NetworkUnreachable)
+        {
+            return Err(error);
+        }
+        retries -= 1;
+        sleep_until(next).await;
+    }
+}
+
 /// Connects to an address in HAProxy's words: `192.0.2.1`, `192.0.2.1:80`, `unix@/path`, `/path`. `tls`: how it is
 /// spoken, and the name of the server.
 pub(super) async fn connect(
@@ -108,14 +141,7 @@ pub(super) async fn connect(
     port: Option<u16>,
     tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
 ) -> io::Result<Stream> {
-    let path = match address.strip_prefix("unix@") {
-        Some(path) => Some(path.to_owned()),
-        None => address
-            .strip_prefix("abns@")
-            .map(|name| format!("\0{}", haproxy_cfg::model::bind::padded(name))),
-    };
-    let path = path.or_else(|| address.starts_with('/').then(|| address.to_owned()));
-    let socket = match path {
+    let socket = match unix_path(address) {
         // A script that names a port means a host, which its client may have chosen.
         Some(_) if port.is_some() => return Err(io::ErrorKind::InvalidInput.into()),
         Some(path) => Socket::from(UnixStream::connect(path).await?),
@@ -137,6 +163,17 @@ pub(super) async fn connect(
     };
     let Some((config, name)) = tls else { return Ok(Stream::Plain(socket)) };
     tls::connect(config, name, socket).await.map(|(stream, _)| stream)
+}
+
+/// The unix socket that an address names, if it does.
+fn unix_path(address: &str) -> Option<String> {
+    let path = match address.strip_prefix("unix@") {
+        Some(path) => Some(path.to_owned()),
+        None => address
+            .strip_prefix("abns@")
+            .map(|name| format!("\0{}", haproxy_cfg::model::bind::padded(name))),
+    };
+    path.or_else(|| address.starts_with('/').then(|| address.to_owned()))
 }
 
 /// The [`plain_host`] of an address, which ends with its port unless one is given.
