@@ -627,3 +627,24 @@ fn a_name_keeps_its_port_while_all_is_well() {
     assert!(changes_of_port(|it| it.metadata.id ^= 1) > 10);
     assert!(changes_of_port(|it| it.metadata.response_code = ResponseCode::Refused) > 10);
 }
+
+#[test]
+fn a_question_does_not_spend_all_its_tries_on_a_kept_port() {
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+    let address = socket.local_addr().expect("an address");
+    let lines = |_| format!("nameserver n {address}\n resolve_retries 20");
+    let _stage = Stage::asking(lines, " server s a.example:80\n");
+    let (mut buffer, mut last) = ([0; 512], None);
+    let kept = (0..20).find_map(|_| {
+        let (length, from) = socket.recv_from(&mut buffer).expect("a question");
+        if last.replace(from) == Some(from) {
+            return Some(from);
+        }
+        let answer = Message::from_vec(&buffer[..length]).expect("a question").into_response();
+        socket.send_to(&answer.to_vec().expect("an answer"), from).expect("sent");
+        None
+    });
+    let kept = kept.expect("a port that is used again");
+    assert!((0..3).any(|_| socket.recv_from(&mut buffer).expect("a question").1 != kept));
+}

@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::Trouble;
-use super::ports::Ports;
+use super::ports::{Ports, connected};
 use super::secured::Secured;
 use super::turns::{KEPT, Turns};
 use crate::accept::is_exhausted;
@@ -178,11 +178,32 @@ impl Client {
         RetryDnsHandle::new(pool, self.tries as usize - 1)
     }
 
-    /// Sends the question until it is answered; a late answer to an earlier try counts. `None`: the answer cannot be
-    /// read, as when it ends within a record.
+    /// Asks by UDP. NAT may have tied a kept port to a name server that is gone, so a new one is tried beside it. That
+    /// happens within the first try: some callers wait no longer.
     async fn datagrams(&self, to: SocketAddr, question: &Message) -> io::Result<Option<Message>> {
         let name = question.queries[0].name();
+        let is_kept = lock(&self.ports).knows(name);
         let socket = lock(&self.ports).open(name, to).and_then(UdpSocket::from_std)?;
+        let second = async {
+            sleep(self.patience / 2).await;
+            lock(&self.ports).forget(name);
+            if !is_kept {
+                return None;
+            }
+            let other = connected(0, to).and_then(UdpSocket::from_std).ok()?;
+            Box::pin(self.ask_from(other, question)).await.ok()
+        };
+        tokio::select! {
+            biased;
+            answer = self.ask_from(socket, question) => answer,
+            Some(answer) = second => Ok(answer),
+        }
+    }
+
+    /// Sends the question until it is answered; a late answer to an earlier try counts. `None`: the answer cannot be
+    /// read, as when it ends within a record.
+    async fn ask_from(&self, socket: UdpSocket, question: &Message) -> io::Result<Option<Message>> {
+        let name = question.queries[0].name();
         // A forger may have found the port, or a balancer may have tied it to a name server that fails.
         let distrust = || lock(&self.ports).forget(name);
         let bytes = question.to_vec().map_err(io::Error::other)?;

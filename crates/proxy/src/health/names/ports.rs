@@ -27,23 +27,33 @@ impl Ports {
         if self.since.elapsed() >= LIFE {
             *self = Self::new();
         }
-        let any: IpAddr = match to {
-            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-        };
-        let known = self.by_name.get(name).and_then(|port| UdpSocket::bind((any, *port)).ok());
-        let socket = known.map_or_else(|| UdpSocket::bind((any, 0)), Ok)?;
-        socket.connect(to)?;
-        socket.set_nonblocking(true)?;
+        let known = self.by_name.get(name).and_then(|port| connected(*port, to).ok());
+        let socket = known.map_or_else(|| connected(0, to), Ok)?;
         let port = socket.local_addr()?.port();
         self.by_name.entry(name.clone()).or_insert(port);
         Ok(socket)
+    }
+
+    pub(super) fn knows(&self, name: &Name) -> bool {
+        self.by_name.contains_key(name)
     }
 
     /// The next question about this name gets a new port.
     pub(super) fn forget(&mut self, name: &Name) {
         self.by_name.remove(name);
     }
+}
+
+/// A socket with this port; 0: with any.
+pub(super) fn connected(port: u16, to: SocketAddr) -> io::Result<UdpSocket> {
+    let any: IpAddr = match to {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = UdpSocket::bind((any, port))?;
+    socket.connect(to)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
 }
 
 #[cfg(test)]
