@@ -608,7 +608,12 @@ fn changes_of_port(spoil: fn(&mut Message)) -> usize {
     let (mut buffer, mut ports) = ([0; 512], Vec::new());
     for _ in 0..20 {
         let (length, from) = socket.recv_from(&mut buffer).expect("a question");
-        let right = Message::from_vec(&buffer[..length]).expect("a question").into_response();
+        let mut right = Message::from_vec(&buffer[..length]).expect("a question").into_response();
+        let query = right.queries[0].clone();
+        if query.query_type() == RecordType::A {
+            let data = RData::A(Ipv4Addr::LOCALHOST.into());
+            right.add_answer(Record::from_rdata(query.name().clone(), 1, data));
+        }
         let mut first = right.clone();
         spoil(&mut first);
         socket.send_to(&first.to_vec().expect("an answer"), from).expect("sent");
@@ -623,9 +628,11 @@ fn changes_of_port(spoil: fn(&mut Message)) -> usize {
 
 #[test]
 fn a_name_keeps_its_port_while_all_is_well() {
-    assert!(changes_of_port(|_| {}) < 10);
+    assert!(changes_of_port(|_| {}) < 5);
     assert!(changes_of_port(|it| it.metadata.id ^= 1) > 10);
     assert!(changes_of_port(|it| it.metadata.response_code = ResponseCode::Refused) > 10);
+    assert!(changes_of_port(|it| it.metadata.response_code = ResponseCode::NXDomain) > 10);
+    assert!(changes_of_port(|it| it.answers.clear()) > 5);
 }
 
 #[test]

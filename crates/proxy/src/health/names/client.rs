@@ -204,7 +204,7 @@ impl Client {
     /// read, as when it ends within a record.
     async fn ask_from(&self, socket: UdpSocket, question: &Message) -> io::Result<Option<Message>> {
         let name = question.queries[0].name();
-        // A forger may have found the port, or a balancer may have tied it to a name server that fails.
+        // A forger may have found the port, or a balancer may have tied it to a name server that fails or lacks the name.
         let distrust = || lock(&self.ports).forget(name);
         let bytes = question.to_vec().map_err(io::Error::other)?;
         // Some send more than they are asked to.
@@ -214,8 +214,12 @@ impl Client {
             socket.send(&bytes).await?;
             let heard =
                 timeout(self.patience, receive(&socket, &mut buffer, question, distrust)).await;
-            let code = heard.as_ref().ok().and_then(Option::as_ref).map(|it| it.response_code);
-            if !matches!(code, Some(ResponseCode::NoError | ResponseCode::NXDomain)) {
+            let message = heard.as_ref().ok().and_then(Option::as_ref);
+            let code = message.map(|it| it.response_code);
+            // Most names have no address of IPv6.
+            let is_empty = message.is_none_or(|it| it.answers.is_empty())
+                && question.queries[0].query_type() != RecordType::AAAA;
+            if code != Some(ResponseCode::NoError) || is_empty {
                 distrust();
             }
             match heard {
