@@ -20,6 +20,8 @@ pub struct Engine {
     pub prefix: String,
     /// `timeout hello`, `timeout idle` and `timeout processing`
     pub timeouts: [Option<Duration>; 3],
+    /// From 3.1 on: agents that are down get no questions, and `retries` ends the wait for one that cannot be reached.
+    pub gives_up: bool,
     /// `max-frame-size`; `None`: as much as a buffer takes.
     pub largest_frame: Option<usize>,
     /// `option send-frag-payload`: what is larger than a frame may go in several.

@@ -15,7 +15,7 @@ use super::frame::{self, Agreed, Frame, Status};
 use super::line::Line;
 use super::{Code, EngineState, next};
 use crate::clock::{self, Millis};
-use crate::connect_spec::{ConnectSpec, Protocol, header_without_client};
+use crate::connect_spec::{ConnectSpec, Protocol, To, header_without_client};
 use crate::link::{self, Held};
 use crate::slot::Slot;
 use crate::state::{ProxyState, World, lock};
@@ -108,6 +108,9 @@ impl Search<'_> {
     /// # Errors
     /// All agents are down and no connection is left, or none can be reached in time.
     pub(super) async fn find(&self) -> Result<Way, Code> {
+        if self.engine.config.gives_up && lock(&self.back.pool).in_use().is_empty() {
+            return Err(Status::IO.into());
+        }
         if self.since.is_none()
             && let Some(line) = Line::find(self.engine, None)
         {
@@ -138,8 +141,12 @@ impl Search<'_> {
     async fn chosen(&self) -> Result<Way, Code> {
         let (mut wish, mut missed, mut pause) = (Wish::default(), Vec::new(), PAUSES[0]);
         let (deadline, next_try) = (self.deadline(), &self.engine.next_try);
+        let (gives_up, broken) = (self.engine.config.gives_up, Code::from(Status::IO));
         loop {
             let Some(call) = self.call(&wish, clock::NEVER).await else {
+                if gives_up {
+                    return Err(broken);
+                }
                 // All are down, but this engine may have connections left. One that has a question now is free soon.
                 let is_busy = || self.engine.alone.load(Ordering::Relaxed) > 0;
                 let was_busy = is_busy();
@@ -153,6 +160,7 @@ impl Search<'_> {
                 return Err(Code::TIME);
             };
             let place = call.slot.seat().0;
+            let is_unix = matches!(call.spec.to, To::Unix(_));
             match call.reach(self.since.is_none()).await {
                 Err(Code::NONE_FREE) if clock::now() < deadline || !self.engine.is_away() => {
                     back_off(&mut pause).await;
@@ -162,6 +170,11 @@ impl Search<'_> {
                     wish.server = fastrand::choice(self.agents(|it| !missed.contains(&it)));
                 }
                 // When the same one is missed again, there is no other.
+                Err(code)
+                    if gives_up && (is_unix || code == broken || clock::now() >= deadline) =>
+                {
+                    return Err(if code == Code::TIME { broken } else { code });
+                }
                 Err(_) if clock::now() < deadline => {
                     missed.clear();
                     wish.server = None;
@@ -176,12 +189,14 @@ impl Search<'_> {
     }
 
     /// Until when agents that cannot be reached are tried. `timeout processing` ends the whole question; without
-    /// it they get a second for each of `retries`.
+    /// it they get a second for each of `retries`. An engine that gives up always counts those, as for other servers.
     fn deadline(&self) -> Millis {
-        if self.engine.config.timeouts[2].is_some() {
+        let (engine, back) = (&self.engine.config, &self.back.config);
+        if engine.timeouts[2].is_some() && !engine.gives_up {
             return clock::NEVER;
         }
-        clock::now() + 1000 * Millis::from(self.back.config.retries)
+        let pause = clock::span(back.timeouts.connect.filter(|_| engine.gives_up)).min(1000);
+        clock::now() + pause * Millis::from(back.retries)
     }
 
     /// Waits until one to any agent is free.
