@@ -22,10 +22,24 @@ pub struct Drafts(Mutex<Vec<Versions>>);
 #[derive(Debug)]
 struct Versions {
     list: Weak<Reference>,
+    /// Its file or number, until a list of a later configuration has taken its place.
+    name: Option<String>,
     /// The version in force, and the last that was begun.
     current: u32,
     next: u32,
     drafts: Vec<(u32, Pairs)>,
+}
+
+impl Versions {
+    /// The last version that a client may have filled in part. A reload drops it. If another client got its number then,
+    /// the first would add its rest there, and commit half a list. Otherwise scripts may count on version 1 after a reload.
+    fn unfinished(&self) -> u32 {
+        if self.current == 0 && self.drafts.is_empty() {
+            // Nothing was prepared since the last reload.
+            return self.next;
+        }
+        self.drafts.iter().rfind(|(_, pairs)| !pairs.is_empty()).map_or(0, |(number, _)| *number)
+    }
 }
 
 impl Drafts {
@@ -33,15 +47,24 @@ impl Drafts {
     fn with<T>(&self, list: &Arc<Reference>, act: impl FnOnce(&mut Versions) -> T) -> T {
         let mut all = lock(&self.0);
         // Lists of configurations that are no more.
-        all.retain(|it| it.list.strong_count() > 0);
+        all.retain_mut(|it| {
+            if it.list.strong_count() > 0 {
+                return true;
+            }
+            (it.next, it.current) = (it.unfinished(), 0);
+            it.drafts.clear();
+            it.next > 0 && it.name.is_some()
+        });
         let found = all.iter().position(|it| it.list.as_ptr() == Arc::as_ptr(list));
         let at = found.unwrap_or_else(|| {
-            all.push(Versions {
-                list: Arc::downgrade(list),
-                current: 0,
-                next: 0,
-                drafts: Vec::new(),
-            });
+            let name = list.file.clone().or_else(|| list.id().map(|id| format!("#{id}")));
+            let mut next = 0;
+            if let Some(former) = all.iter_mut().find(|it| name.is_some() && it.name == name) {
+                former.name = None;
+                next = former.unfinished();
+            }
+            let list = Arc::downgrade(list);
+            all.push(Versions { list, name, current: 0, next, drafts: Vec::new() });
             all.len() - 1
         });
         act(&mut all[at])

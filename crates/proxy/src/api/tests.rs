@@ -371,6 +371,27 @@ fn maps_and_acls_change_as_haproxys_do() {
 }
 
 #[test]
+fn a_reload_lets_nobody_commit_half_a_map() {
+    let text =
+        "frontend f\n mode http\n bind :80\n http-request set-header x %[src,map_ip(ip.map)]\n";
+    let reload = |old: Still| {
+        let new = proxy(text);
+        let (config, process) = (Arc::clone(&new.world.config), Arc::clone(&old.world.process));
+        Still { world: Arc::new(World::new(config, process, None, 2)), ..new }
+    };
+    let first = ("prepare map ip.map", "New version created: 1\n");
+    let refused = ("commit map @1 ip.map", "Version number out of range.\n");
+    let running = proxy(text);
+    compare(&running, &[first, ("add map @1 ip.map 192.0.2.1 a", "")]);
+    let running = reload(running);
+    compare(&running, &[refused]);
+    let running = reload(running);
+    compare(&running, &[("prepare map ip.map", "New version created: 2\n"), refused]);
+    compare(&running, &[("add map @2 ip.map 192.0.2.1 b", ""), ("commit map @2 ip.map", "")]);
+    compare(&reload(running), &[first]);
+}
+
+#[test]
 fn stick_tables_answer_as_haproxys_do() {
     let proxy = proxy("backend st\n stick-table type ip size 1k expire 10m store conn_cnt,gpc0\n");
     compare(
