@@ -311,17 +311,7 @@ fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
             Some((commands, end)) => (commands, Some(payload(&mut reader, end)?)),
             None => (&*line, None),
         };
-        // `@@1 a; b`: the worker gets the whole line.
-        if let Some(whole) = commands.trim().strip_prefix('@').filter(|it| it.starts_with('@')) {
-            if obey(whole, payload.as_deref(), &mut session, shared, client)?.is_break() {
-                return Ok(());
-            }
-            continue;
-        }
-        let mut commands = proxy::api::split(commands, [';'])
-            .map(str::trim)
-            .filter(|command| !command.is_empty())
-            .peekable();
+        let mut commands = commands_of(commands).into_iter().peekable();
         while let Some(command) = commands.next() {
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
             if obey(command, payload, &mut session, shared, client)?.is_break() {
@@ -329,6 +319,21 @@ fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
             }
         }
     }
+}
+
+/// The commands of a line. `@@1 a; b` is one, `@1 a; b`: the worker gets the rest of the line.
+fn commands_of(line: &str) -> Vec<&str> {
+    let (mut commands, mut at) = (Vec::new(), 0);
+    for part in proxy::api::split(line, [';']) {
+        if part.trim_start().starts_with("@@") {
+            commands.extend(line[at..].trim().strip_prefix('@'));
+            break;
+        }
+        commands.push(part.trim());
+        at += part.len() + 1;
+    }
+    commands.retain(|command| !command.is_empty());
+    commands
 }
 
 /// The next line without its end; `None`: the client has ended, perhaps in the middle of a line.
@@ -368,7 +373,7 @@ fn obey(
         None if is_about_session(command) => (String::new(), command),
         None => (session.target.clone(), command),
         Some(rest) => {
-            let (to, command) = rest.split_once(' ').unwrap_or((rest, ""));
+            let (to, command) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
             let to = if to == "master" || to == "0" { "" } else { to };
             (to.to_owned(), command.trim())
         }
