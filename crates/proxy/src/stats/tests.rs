@@ -137,6 +137,10 @@ fn metrics_have_haproxys_names() {
         "haproxy_server_status{proxy=\"app\",server=\"s3\",state=\"MAINT\"} 1",
         "haproxy_server_queue_limit{proxy=\"app\",server=\"s2\"} NaN",
         "haproxy_server_queue_time_average_seconds{proxy=\"db\",server=\"x\"} 0.000000",
+        "haproxy_server_active{proxy=\"app\",server=\"s1\"} 1",
+        "haproxy_server_backup{proxy=\"app\",server=\"s1\"} 0",
+        "haproxy_server_http_requests_total{proxy=\"app\",server=\"s1\"} 0",
+        "haproxy_frontend_current_session_rate{proxy=\"web\"} 0",
         "haproxy_process_max_connections 100",
         "# TYPE haproxy_backend_sessions_total counter",
     ] {
