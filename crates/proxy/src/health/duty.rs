@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
 
-use super::effect::{Why, align_pool, happen};
+use super::effect::{Why, align_outages, align_pool, happen};
 use super::external::ChildReaper;
 use super::names::{self, Group};
 use super::subject::Subject;
@@ -113,6 +113,7 @@ impl Duties {
         };
         for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
             align_pool(proxy);
+            align_outages(world, proxy);
             for server in &proxy.servers {
                 let config = &server.config;
                 let names = || (Arc::clone(&proxy.config.name), Arc::clone(&config.name));

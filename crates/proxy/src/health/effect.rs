@@ -334,6 +334,30 @@ pub(super) fn align_pool(proxy: &ProxyState) {
     proxy.serve_queue();
 }
 
+/// A configuration begins and ends outages too, although nothing happens to a server.
+pub(super) fn align_outages(world: &World, proxy: &ProxyState) {
+    if proxy.servers.is_empty() {
+        return;
+    }
+    let now = Time::from_millis(clock::tick());
+    // Both under the locks: what happens meanwhile has the last word.
+    for server in &proxy.servers {
+        let health = lock(&server.health);
+        if health.state() == State::Stopped || health.is_maintained() {
+            server.checks.outages.begin(now);
+        } else {
+            server.checks.outages.set(false, now);
+        }
+    }
+    let pool = lock(&proxy.pool);
+    if pool.usable() == (0, 0) {
+        proxy.outages.begin(now);
+    } else if proxy.outages.set(false, now) {
+        drop(pool);
+        world.process.events.tell_backend(proxy, false);
+    }
+}
+
 impl Now {
     fn is_empty(&self) -> bool {
         self.active + self.backups == 0

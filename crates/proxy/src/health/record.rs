@@ -72,25 +72,32 @@ pub struct Outages {
     since: AtomicU64,
     /// When the last one began or ended.
     changed: AtomicU64,
+    /// The present one is counted.
+    is_counted: AtomicBool,
 }
 
 impl Outages {
     /// It is now down or not. Returns whether that is new.
     pub fn set(&self, down: bool, now: Time) -> bool {
-        let since = if down { now.as_millis() + 1 } else { 0 };
-        let before = self.since.load(Ordering::Relaxed);
-        if (before != 0) == down {
-            return false;
-        }
-        self.since.store(since, Ordering::Relaxed);
-        self.changed.store(now.as_millis(), Ordering::Relaxed);
         if down {
-            self.count.fetch_add(1, Ordering::Relaxed);
-        } else {
-            let lasted = now.as_millis().saturating_sub(before - 1);
-            self.total.fetch_add(lasted, Ordering::Relaxed);
+            self.begin(now);
+        } else if let Some(since) = self.since.swap(0, Ordering::Relaxed).checked_sub(1) {
+            self.total.fetch_add(now.as_millis().saturating_sub(since), Ordering::Relaxed);
+            self.changed.store(now.as_millis(), Ordering::Relaxed);
         }
-        true
+        let is_news = self.is_counted.swap(down, Ordering::Relaxed) != down;
+        if is_news && down {
+            self.count.fetch_add(1, Ordering::Relaxed);
+        }
+        is_news
+    }
+
+    /// It is down, perhaps from the start: the time runs, and no failure is counted.
+    pub(super) fn begin(&self, now: Time) {
+        let now = now.as_millis();
+        if self.since.compare_exchange(0, now + 1, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+            self.changed.store(now, Ordering::Relaxed);
+        }
     }
 
     /// All of them together (`downtime`).
