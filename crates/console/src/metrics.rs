@@ -366,25 +366,16 @@ mod tests {
     }
 
     #[test]
-    fn a_service_whose_servers_the_kernel_lacks_is_not_up() {
-        for set in [false, true] {
+    fn a_service_is_up_only_if_the_kernel_has_it_and_its_servers() {
+        for (service, server) in [(false, true), (true, false), (true, true)] {
             let mut status = everything();
             let web = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
             web.state = Health::Up;
-            web.real_servers = vec![RealServer { set, ..RealServer::default() }];
+            web.services.push(Service { set: service, ..Service::default() });
+            web.real_servers = vec![RealServer { set: server, ..RealServer::default() }];
             web.real_servers[0].weight.effective = 1;
-            assert_eq!(text(&status).contains(r#"virtual_server_up{virtual_server="v"} 1"#), set);
-        }
-    }
-
-    #[test]
-    fn a_service_that_the_kernel_lacks_is_not_up() {
-        for set in [false, true] {
-            let mut status = everything();
-            let web = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
-            web.state = Health::Up;
-            web.services.push(Service { set, ..Service::default() });
-            assert_eq!(text(&status).contains(r#"virtual_server_up{virtual_server="v"} 1"#), set);
+            let is_up = text(&status).contains(r#"virtual_server_up{virtual_server="v"} 1"#);
+            assert_eq!(is_up, service && server);
         }
     }
 
