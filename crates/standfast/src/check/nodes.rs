@@ -67,9 +67,13 @@ pub(crate) fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
                 continue;
             }
         };
-        // Of an empty file only the name tells.
-        let is_named = path.ends_with("haproxy.cfg");
-        let is_proxy = |text: &[u8]| is_haproxy(text) || is_named && text.trim_ascii().is_empty();
+        if let Some(node) = found.nodes.last_mut().filter(|it| continues(it, &path)) {
+            node.more.push(path);
+            continue;
+        }
+        // Of a file without a word only the name tells.
+        let is_proxy =
+            |text: &[u8]| is_haproxy(text).unwrap_or_else(|| path.ends_with("haproxy.cfg"));
         match texts.peek(&path, is_proxy) {
             Ok(true) => found.nodes.push(Node { proxy: Some(path), ..Node::default() }),
             Ok(false) => match refusal(&path).filter(|_| !texts.has(&path)) {
@@ -101,13 +105,22 @@ fn of_service(mut files: Vec<PathBuf>) -> Vec<PathBuf> {
     files
 }
 
-/// Whether this is a haproxy.cfg: its first word starts a section.
-fn is_haproxy(text: &[u8]) -> bool {
+/// Whether this is a folder such as `conf.d`, named behind the haproxy.cfg that it continues.
+fn continues(node: &Node, path: &Path) -> bool {
+    node.failover.is_none()
+        && node.proxy.as_ref().is_some_and(|it| !it.is_dir())
+        && path.extension().is_some_and(|it| it == "d")
+        && path.is_dir()
+        && folder(path).is_none_or(|it| it.failover.is_none())
+}
+
+/// Whether this is a haproxy.cfg: its first word starts a section. `None`: it has no word.
+fn is_haproxy(text: &[u8]) -> Option<bool> {
     let text = String::from_utf8_lossy(text);
     let mut lines = text.lines().map(str::trim_start);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '!']));
-    let word = first.and_then(|line| line.split_whitespace().next()).unwrap_or_default();
-    haproxy_cfg::begins_section(word) || word.starts_with('.')
+    let word = first?.split_whitespace().next()?;
+    Some(haproxy_cfg::begins_section(word) || word.starts_with('.'))
 }
 
 fn folder(path: &Path) -> Option<Node> {
@@ -136,17 +149,11 @@ fn join(nodes: &mut Vec<Node>) {
     if count(|it| it.failover.is_some()) != count(|it| it.proxy.is_some()) {
         return;
     }
-    let mut proxies: Vec<PathBuf> = Vec::new();
-    nodes.retain(|it| match (&it.failover, &it.proxy) {
-        (None, Some(path)) => {
-            proxies.push(path.clone());
-            false
-        }
-        _ => true,
-    });
+    let proxies: Vec<Node> = nodes.iter().filter(|it| it.failover.is_none()).cloned().collect();
+    nodes.retain(|it| it.failover.is_some());
     let lacking = nodes.iter_mut().filter(|it| it.proxy.is_none());
     for (node, proxy) in lacking.zip(proxies) {
-        node.proxy = Some(proxy);
+        (node.proxy, node.more) = (proxy.proxy, proxy.more);
     }
 }
 
