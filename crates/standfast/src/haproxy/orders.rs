@@ -326,10 +326,11 @@ fn commands_of(line: &str) -> Vec<&str> {
     let (mut commands, mut at) = (Vec::new(), 0);
     for part in proxy::api::split(line, [';']) {
         if part.trim_start().starts_with("@@") {
-            commands.extend(line[at..].trim().strip_prefix('@'));
+            commands.extend(line[at..].trim_start().strip_prefix('@'));
             break;
         }
-        commands.push(part.trim());
+        // A blank at its end may be escaped.
+        commands.push(part.trim_start());
         at += part.len() + 1;
     }
     commands.retain(|command| !command.is_empty());
@@ -375,14 +376,15 @@ fn obey(
         Some(rest) => {
             let (to, command) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
             let to = if to == "master" || to == "0" { "" } else { to };
-            (to.to_owned(), command.trim())
+            (to.to_owned(), command.trim_start())
         }
     };
-    match command {
+    match command.trim_end() {
         // `@1` alone: forwards all following lines.
         "" => session.target = to,
         "quit" => return Ok(ControlFlow::Break(())),
         "prompt" => session.prompt = !session.prompt,
+        mode @ ("prompt n" | "prompt i" | "prompt p") => session.prompt = mode == "prompt p",
         _ if !to.is_empty() => {
             let order = session.introduce(command) + payload.unwrap_or("\n");
             let Some(worker) = pass_on(&to, &order, shared)? else {
@@ -399,7 +401,7 @@ fn obey(
         }
         _ => {
             client.writer().write_all(order(command, session, shared).as_bytes())?;
-            if matches!(command, "reload" | "hard-reload") {
+            if matches!(command.trim_end(), "reload" | "hard-reload") {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -411,6 +413,7 @@ fn obey(
 fn is_about_session(command: &str) -> bool {
     let words: Vec<_> = command.split_ascii_whitespace().collect();
     matches!(words[..], ["operator" | "user"] | ["experimental-mode", "on" | "off"])
+        || matches!(words[..], ["set", "severity-output", "none" | "number" | "string"])
 }
 
 impl Session {
