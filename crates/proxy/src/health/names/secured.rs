@@ -12,6 +12,8 @@ use rustls::pki_types::ServerName;
 use sample::Expression;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
 use super::client::sooner;
@@ -31,8 +33,15 @@ struct Shared {
     has_complained: AtomicBool,
 }
 
-/// The way to one name server.
+/// Asks one name server.
 pub(super) struct Secured {
+    way: Arc<Way>,
+    /// They end when this is dropped.
+    questions: Mutex<JoinSet<()>>,
+}
+
+/// The way to one name server.
+struct Way {
     address: SocketAddr,
     source: Option<SocketAddr>,
     shared: Arc<Shared>,
@@ -67,19 +76,49 @@ impl Secured {
             shared
         };
         let free = Turns::new(round);
-        Ok(Self { address, source, shared, idle: Mutex::default(), free })
+        let way = Arc::new(Way { address, source, shared, idle: Mutex::default(), free });
+        Ok(Self { way, questions: Mutex::default() })
     }
 
-    /// Asks over a connection that is kept, or over at most so many new ones.
+    /// A question whose connection may stay goes on if nobody waits for it any more. Or else a name server that answers
+    /// later than another one would get a handshake for each name.
     pub(super) async fn ask(
         &self,
         question: &Message,
         tries: u32,
         patience: Duration,
     ) -> io::Result<Message> {
-        // If slow names hold all connections, this one gets another that ends with the answer.
-        let permit = Box::pin(self.free.take(patience)).await;
-        let kept = lock(&self.idle).pop_if(|_| permit.is_some());
+        let (way, question) = (Arc::clone(&self.way), question.clone());
+        let (mut asker, answer) = oneshot::channel::<io::Result<Message>>();
+        while lock(&self.questions).try_join_next().is_some() {}
+        lock(&self.questions).spawn(async move {
+            // If slow names hold all connections, this one gets another that ends with the answer.
+            let permit = tokio::select! {
+                biased;
+                () = asker.closed() => return,
+                permit = way.free.take(patience) => permit,
+            };
+            let keeps = permit.is_some();
+            let answer = tokio::select! {
+                () = asker.closed(), if !keeps => return,
+                answer = way.ask(keeps, &question, tries, patience) => answer,
+            };
+            let _ = asker.send(answer);
+        });
+        answer.await.map_err(io::Error::other)?
+    }
+}
+
+impl Way {
+    /// Asks over a connection that is kept, or over at most so many new ones. `keeps`: it has a permit.
+    async fn ask(
+        &self,
+        keeps: bool,
+        question: &Message,
+        tries: u32,
+        patience: Duration,
+    ) -> io::Result<Message> {
+        let kept = lock(&self.idle).pop_if(|_| keeps);
         if self.free.is_calm() {
             lock(&self.idle).clear();
         }
@@ -89,7 +128,7 @@ impl Secured {
         let second = || async { self.ask_over(None, question, 1).await.ok().map(io::Result::Ok) };
         let (answer, connection) =
             sooner(first, second, tries, patience).await.ok_or(ErrorKind::TimedOut)??;
-        lock(&self.idle).extend(permit.is_some().then_some(connection));
+        lock(&self.idle).extend(keeps.then_some(connection));
         Ok(answer)
     }
 
