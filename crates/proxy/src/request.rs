@@ -577,10 +577,7 @@ impl Session {
                         return Err(end);
                     }
                 }
-                Verdict::Resolve(action, name) => {
-                    let Self { txn, timer, .. } = self;
-                    Box::pin(crate::resolve::name(action, name, txn, timer)).await;
-                }
+                Verdict::Resolve(action, name) => Box::pin(self.do_resolve(action, name)).await?,
                 Verdict::SendGroup(engine, group) => {
                     self.send_group(proxy, engine, group, Arrived(None, rest.body)).await;
                 }

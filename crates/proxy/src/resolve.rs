@@ -6,10 +6,28 @@ use haproxy_cfg::model::action::Action;
 use sample::Value;
 
 use crate::clock::NEVER;
+use crate::flow::{Gone, Halt, unless_gone};
 use crate::health::names;
 use crate::rules::set_variable;
+use crate::session::{End, Session};
 use crate::timer::Timer;
 use crate::transaction::Transaction;
+
+impl Session {
+    /// Looks a name up for a rule of `http-request`.
+    ///
+    /// # Errors
+    /// The client has gone. No later rule is run: leaving is no way around one that judges the address.
+    pub(crate) async fn do_resolve(&mut self, action: &Action, host: String) -> Result<(), End> {
+        let client = self.aborts_on_close().then_some((&mut self.client, Gone::Anyhow));
+        let asking = name(action, host, &mut self.txn, &mut self.timer);
+        if unless_gone(client, asking).await.is_none() {
+            self.halted(Halt::Client, b'R');
+            return Err(End::Close);
+        }
+        Ok(())
+    }
+}
 
 /// Looks the name up. Without an answer the variable stays as it was. A session that is cut waits for none.
 pub(crate) async fn name(action: &Action, name: String, txn: &mut Transaction, timer: &mut Timer) {
