@@ -5,7 +5,7 @@ use std::sync::Arc;
 use haproxy_cfg::model::action::Action;
 use sample::Value;
 
-use crate::clock::NEVER;
+use crate::clock::{Millis, NEVER};
 use crate::flow::{Gone, Halt, unless_gone};
 use crate::health::names;
 use crate::rules::set_variable;
@@ -20,7 +20,7 @@ impl Session {
     /// The client has gone. No later rule is run: leaving is no way around one that judges the address.
     pub(crate) async fn do_resolve(&mut self, action: &Action, host: String) -> Result<(), End> {
         let client = self.aborts_on_close().then_some((&mut self.client, Gone::Anyhow));
-        let asking = name(action, host, &mut self.txn, &mut self.timer);
+        let asking = name(action, host, NEVER, &mut self.txn, &mut self.timer);
         if unless_gone(client, asking).await.is_none() {
             self.halted(Halt::Client, b'R');
             return Err(End::Close);
@@ -29,8 +29,14 @@ impl Session {
     }
 }
 
-/// Looks the name up. Without an answer the variable stays as it was. A session that is cut waits for none.
-pub(crate) async fn name(action: &Action, name: String, txn: &mut Transaction, timer: &mut Timer) {
+/// Looks the name up. Without an answer in time the variable stays as it was. A session that is cut waits for none.
+pub(crate) async fn name(
+    action: &Action,
+    name: String,
+    deadline: Millis,
+    txn: &mut Transaction,
+    timer: &mut Timer,
+) {
     let Action::Resolve { variable, resolvers, v6, .. } = action else { return };
     if txn.leaves_out() {
         // Who only tries a configuration sends nothing.
@@ -40,7 +46,7 @@ pub(crate) async fn name(action: &Action, name: String, txn: &mut Transaction, t
     let section = world.config.resolvers.iter().find(|section| section.name == *resolvers);
     let Some(section) = section else { return };
     let asking = names::look_up(section, *v6 == Some(false), &name);
-    if let Ok(Some(ip)) = timer.within(NEVER, asking).await {
+    if let Ok(Some(ip)) = timer.within(deadline, asking).await {
         set_variable(txn, variable, Some(Value::Address(ip)));
     }
 }

@@ -418,7 +418,9 @@ impl Session {
                     self.send_group(proxy, engine, group, Arrived(None, framing)).await;
                 }
                 Verdict::Resolve(action, name) => {
-                    crate::resolve::name(action, name, &mut self.txn, &mut self.timer).await;
+                    // Without time left HAProxy may still have an answer from before. We keep none, so we ask.
+                    let limit = if clock::now() < deadline { deadline } else { clock::NEVER };
+                    crate::resolve::name(action, name, limit, &mut self.txn, &mut self.timer).await;
                 }
                 Verdict::Reject(ending) => {
                     self.txn.count_front(|counters| &counters.denied_requests);
