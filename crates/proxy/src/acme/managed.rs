@@ -174,9 +174,10 @@ impl ManagedCertificates {
                 state.is_displaced = true;
                 known.soon.notify_one();
             } else if *state.pem != *pem {
-                // Somebody has put another one there.
-                let doing = state.doing.take();
-                *state = State { doing, ..State::new(Arc::clone(managed), pem, &wish.directory) };
+                // Somebody has put another one there. An order under way goes on.
+                let (doing, records) = (state.doing.take(), std::mem::take(&mut state.records));
+                let new = State::new(Arc::clone(managed), pem, &wish.directory);
+                *state = State { doing, records, ..new };
                 known.soon.notify_one();
             }
         }
@@ -300,14 +301,21 @@ mod tests {
     use super::*;
     use crate::state::Process;
 
+    /// With one certificate, whose section `acme` has these lines too.
+    fn world_with(lines: &str) -> World {
+        let text = format!(
+            "acme LE\n directory https://ca.example/dir\n{lines}\nfrontend f\n mode http\n \
+             bind :443 ssl crt /a.pem acme LE domains a.example\n"
+        );
+        let file = PathBuf::from("/haproxy.cfg");
+        let here = Memory::new().with(&file, text.as_str());
+        let config = haproxy_cfg::load(&[file], &Options::default(), &here).config.unwrap();
+        World::new(Arc::new(config), Arc::new(Process::new()), None, 1)
+    }
+
     #[test]
     fn a_reload_brings_no_older_certificate_back_while_the_disk_is_full() {
-        let text = "acme LE\n directory https://ca.example/dir\nfrontend f\n mode http\n \
-                    bind :443 ssl crt /a.pem acme LE domains a.example\n";
-        let file = PathBuf::from("/haproxy.cfg");
-        let here = Memory::new().with(&file, text);
-        let config = haproxy_cfg::load(&[file], &Options::default(), &here).config.unwrap();
-        let world = World::new(Arc::new(config), Arc::new(Process::new()), None, 1);
+        let world = world_with("");
         let certificates = ManagedCertificates::default();
         let certificate = certificates.arrange(&world).remove(0);
         let new = crate::acme::temporary(&world.config.managed[0]).unwrap();
@@ -320,6 +328,22 @@ mod tests {
         state().unsaved = None;
         certificates.arrange(&world);
         assert!(state().pem().is_empty());
+    }
+
+    #[test]
+    fn records_are_still_awaited_when_another_certificate_comes() {
+        let world = world_with("challenge dns-01");
+        let certificates = ManagedCertificates::default();
+        let certificate = certificates.arrange(&world).remove(0);
+        lock(&certificate.state).pem = b"the one before".to_vec().into();
+        lock(&certificate.state).records.push(Challenge {
+            subject: Subject::Host("a.example".to_owned()),
+            kind: ChallengeKind::Dns,
+            token: String::new(),
+            proof: String::new(),
+        });
+        certificates.arrange(&world);
+        assert_eq!(certificates.ready("/a.pem", "a.example"), Ok(0));
     }
 
     #[test]
