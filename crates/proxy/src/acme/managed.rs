@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use acme::key::External;
 use acme::{Challenge, ChallengeKind, KeyKind, Order, Schedule, Subject};
-use haproxy_cfg::model::acme::{Authority, Managed};
+use haproxy_cfg::model::acme::{Authority, Managed, Ready};
 use haproxy_cfg::model::{Config, Name};
 use sample::x509;
 use tokio::sync::Notify;
@@ -40,6 +40,7 @@ struct Wish {
     section: Name,
     directory: String,
     challenge: ChallengeKind,
+    ready: Ready,
     contact: Option<String>,
     external: Option<External>,
     profile: Option<String>,
@@ -94,6 +95,7 @@ impl Wish {
             section: managed.authority.clone(),
             directory: authority.directory.clone(),
             challenge: authority.challenge,
+            ready: authority.ready,
             contact: authority.contact.clone(),
             external: authority.external.clone(),
             profile: authority.profile.clone(),
@@ -344,6 +346,16 @@ mod tests {
         });
         certificates.arrange(&world);
         assert_eq!(certificates.ready("/a.pem", "a.example"), Ok(0));
+    }
+
+    #[test]
+    fn another_way_to_learn_of_records_ends_the_order() {
+        let certificates = ManagedCertificates::default();
+        let [first, same, other] = ["cli", "cli", "dns"].map(|how| {
+            let world = world_with(&format!("challenge dns-01\nchallenge-ready {how}"));
+            certificates.arrange(&world).remove(0)
+        });
+        assert!(Arc::ptr_eq(&first, &same) && !Arc::ptr_eq(&same, &other));
     }
 
     #[test]
