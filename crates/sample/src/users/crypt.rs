@@ -16,11 +16,17 @@ pub(super) fn crypt(password: &[u8], like: &str) -> Option<String> {
     let (method, rest) =
         like.strip_prefix('$').and_then(|it| it.split_once('$')).unwrap_or_default();
     match method {
-        "1" => Some(md5(password, rest.split('$').next()?)),
+        "1" => Some(md5(password, salt_of(rest, 8)?)),
         "5" => sha::<Sha256>(password, rest, "$5$", &SHA256),
         "6" => sha::<Sha512>(password, rest, "$6$", &SHA512),
         _ => sys::crypt::crypt(password, like),
     }
+}
+
+/// The salt at the start of a text, as far as it counts. `None`: that is within a character.
+fn salt_of(text: &str, longest: usize) -> Option<&str> {
+    let salt = text.split('$').next()?;
+    salt.get(..salt.len().min(longest))
 }
 
 /// Writes the low `6 * count` bits.
@@ -37,7 +43,6 @@ fn repeated(digest: &[u8], length: usize) -> Vec<u8> {
 }
 
 fn md5(password: &[u8], salt: &str) -> String {
-    let salt = &salt[..salt.len().min(8)];
     let once = |parts: &[&[u8]]| {
         let mut digest = Md5::new();
         parts.iter().for_each(|part| digest.update(part));
@@ -105,8 +110,7 @@ fn sha<D: Digest>(password: &[u8], rest: &str, prefix: &str, order: &Order) -> O
         Some((rounds, rest)) => (Some(rounds.parse::<u32>().ok()?.clamp(1000, 999_999_999)), rest),
         None => (None, rest),
     };
-    let salt = rest.split('$').next()?;
-    let salt = salt.get(..salt.len().min(16))?;
+    let salt = salt_of(rest, 16)?;
     let once = |parts: &[&[u8]]| {
         let mut digest = D::new();
         parts.iter().for_each(|part| digest.update(part));
@@ -196,7 +200,8 @@ mod tests {
         for (password, hash) in HASHES {
             assert_eq!(crypt(password.as_bytes(), hash).as_deref(), Some(*hash), "{password}");
         }
-        for unknown in ["", "x", "$", "$2y$10$abc", "$none$j9T$x", "$5$rounds=x$a$"] {
+        for unknown in ["", "x", "$", "$2y$10$abc", "$none$j9T$x", "$5$rounds=x$a$", "$1$1234567é$"]
+        {
             assert_eq!(crypt(b"x", unknown), None, "{unknown}");
         }
     }
