@@ -92,7 +92,7 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             ("stats", 1) => closest(written, ["auth"]),
             ("tcp-check", 1) if login(name).is_some() => closest(written, ["send", "send-lf"]),
             (_, 0) => closest(written, FIRST_WORDS),
-            (first, _) if first.starts_with("http-") && names_secret(name) => {
+            (first, _) if first.starts_with("http-") && takes_secret(name) => {
                 closest(written, HEADER_WORDS)
             }
             _ => None,
@@ -110,11 +110,11 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             }
             "auth" => hidden.extend(behind(line, next(1), ':')),
             "setenv" | "presetenv"
-                if names_secret(name) || tokens_of_url(&line[next(2)]).next().is_some() =>
+                if takes_secret(name) || tokens_of_url(&line[next(2)]).next().is_some() =>
             {
                 hidden.push(next(2));
             }
-            "set-header" | "add-header" | "hdr" if names_secret(name) => {
+            "set-header" | "add-header" | "hdr" if takes_secret(name) => {
                 let value = next(if is_scheme(&line[next(2)]) { 3 } else { 2 });
                 // Of an expression only what is written out is one.
                 match line[value.clone()].trim_start_matches('"').starts_with("%[") {
@@ -150,6 +150,18 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
     hidden
 }
 
+/// Whether what is put into a header or a variable of the environment of this name is a secret. What rules look for in
+/// `Cookie` is none as a rule.
+fn takes_secret(name: &str) -> bool {
+    names_secret(name) || names_login(name) || name.eq_ignore_ascii_case("cookie")
+}
+
+/// `STATS_AUTH`, `X-Auth`, `DB_CREDENTIALS`; not `X-Auth-User`.
+fn names_login(name: &str) -> bool {
+    let last = name.rsplit(['-', '_']).next().unwrap_or_default();
+    ["auth", "credentials", "creds"].iter().any(|it| last.eq_ignore_ascii_case(it))
+}
+
 /// Whether credentials follow this word, where the quotes round both were forgotten.
 pub(crate) fn is_scheme(word: &str) -> bool {
     ["basic", "bearer", "token"].iter().any(|it| word.eq_ignore_ascii_case(it))
@@ -160,7 +172,7 @@ fn secret_field(word: &str) -> Option<usize> {
     word.match_indices(':').map(|(at, _)| at).find(|at| {
         let before = &word[..*at];
         let name = before.rsplit_once(r"\n").map(|(_, name)| name).filter(|it| !it.contains(':'));
-        name.is_some_and(names_secret) || before.to_ascii_lowercase().ends_with("authorization")
+        name.is_some_and(takes_secret) || before.to_ascii_lowercase().ends_with("authorization")
     })
 }
 
@@ -181,7 +193,7 @@ fn fetches_secret(word: &str) -> bool {
         (fetch == "var"
             || ["hdr", "cook", "url_param", "urlp"].iter().any(|it| fetch.ends_with(it)))
             && !name.contains(')')
-            && names_secret(name)
+            && (names_secret(name) || fetch.ends_with("hdr") && names_login(name))
     };
     let is_bearer = fetch.is_some_and(|(it, name)| it == "http_auth_bearer" && !name.contains(')'));
     matches!(word, "http_auth_pass" | "http_auth_bearer")
@@ -337,6 +349,14 @@ mod tests {
             ),
             ("set-var-ftm proc.token xyz", "set-var-ftm proc.token ***"),
             ("cluster-secert xyz", "cluster-secert ***"),
+            ("setenv AUTH me:xyz", "setenv AUTH ******"),
+            ("presetenv DB_CREDENTIALS xyz", "presetenv DB_CREDENTIALS ***"),
+            ("setenv AUTH_PORT 80", "setenv AUTH_PORT 80"),
+            ("set-header Cookie id=xyz if a", "set-header Cookie ****** if a"),
+            ("add-header X-Auth xyz", "add-header X-Auth ***"),
+            (r"HTTP/1.1\r\nCookie:id=x", r"HTTP/1.1\r\nCookie:****"),
+            ("acl a req.hdr(X-Auth) xyz", "acl a req.hdr(X-Auth) ***"),
+            ("acl a hdr_sub(cookie) beta=1", "acl a hdr_sub(cookie) beta=1"),
             ("cluster-secret xyz", "cluster-secret ***"),
             ("setenv DB_PASSWORD xyz", "setenv DB_PASSWORD ***"),
             (
