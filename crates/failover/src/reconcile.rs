@@ -129,8 +129,20 @@ impl Role {
             };
             format!("{name} {text} should be gone and is still here: {error}")
         });
+        let strays = self.routers.ids.iter().filter_map(|&router| {
+            let owner = Owner::Router(router);
+            let strays = self.kernel.strays(owner);
+            let ((ip, link), others) = strays.split_first()?;
+            let more = match others.len() {
+                0 => String::new(),
+                count => format!(" (and {count} more)"),
+            };
+            let name = self.owner_name(owner)?;
+            Some(format!("{name} is not MASTER, but somebody else has set {ip} on {link}{more}"))
+        });
         statics
             .chain(stuck)
+            .chain(strays)
             .chain(self.devices.troubles().iter().cloned())
             .chain(self.firewall.trouble())
             .collect()

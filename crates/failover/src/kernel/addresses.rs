@@ -9,7 +9,7 @@ use netlink::AddressFlags;
 struct OnLink {
     /// In the order of arrival, which is the kernel's.
     order: BTreeMap<u64, netlink::Address>,
-    places: HashMap<(IpAddr, u8), u64>,
+    places: BTreeMap<(IpAddr, u8), u64>,
 }
 
 /// All of them.
@@ -60,6 +60,18 @@ impl Addresses {
     pub(super) fn get(&self, wanted: &netlink::Address) -> Option<&netlink::Address> {
         let link = self.links.get(&wanted.ifindex)?;
         link.order.get(link.places.get(&(wanted.ip, wanted.prefix_len))?)
+    }
+
+    /// Those of an interface that have this IP address.
+    pub(super) fn with_any_prefix(
+        &self,
+        ifindex: u32,
+        ip: IpAddr,
+    ) -> impl Iterator<Item = &netlink::Address> {
+        self.links.get(&ifindex).into_iter().flat_map(move |link| {
+            let places = link.places.range((ip, 0)..=(ip, u8::MAX));
+            places.filter_map(move |(_, place)| link.order.get(place))
+        })
     }
 
     /// Whether we have added it exactly like this.

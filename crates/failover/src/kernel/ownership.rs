@@ -8,10 +8,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use netlink::ROUTE_PROTO;
+use netlink::{Link, LinkFlags, ROUTE_PROTO};
 
-use super::KernelState;
 use super::form::{Form, Key};
+use super::{KernelState, Owner};
+use crate::announce::speakers;
 use crate::plan::Holding;
 
 impl KernelState {
@@ -67,6 +68,33 @@ impl KernelState {
         let is_there = self.addresses.get(address).is_some();
         self.is_ours(form)
             || (is_there && !holding.of_the_machine && !self.is_by_mistake(address, holding))
+    }
+
+    /// The virtual addresses that others have set, with any prefix, while no router holds them. Only where neighbours
+    /// ask for them: a real server of direct routing has them on `lo`.
+    pub(crate) fn strays(&self, owner: Owner) -> Vec<(IpAddr, &str)> {
+        // Without marks, ours that are about to go look the same.
+        if !self.removals.is_empty() {
+            return Vec::new();
+        }
+        let slot = self.slots.get(&owner).filter(|it| !it.held && !it.holding.of_the_machine);
+        let Some(holding) = slot.map(|slot| &slot.holding) else { return Vec::new() };
+        let is_stray = |there: &netlink::Address| {
+            !there.is_ours()
+                && !self.held.contains_key(&Key::of_address(there))
+                && !self.is_by_mistake(there, holding)
+        };
+        let answers = |link: &&Link| !link.flags.intersects(LinkFlags::NOARP | LinkFlags::LOOPBACK);
+        let mut found = Vec::new();
+        for address in holding.addresses.iter().filter(|it| self.addresses.has(it.ip())) {
+            let Some(device) = address.device().and_then(|name| self.link(name)) else { continue };
+            for link in speakers(device, self).filter(answers) {
+                if self.addresses.with_any_prefix(link.index, address.ip()).any(is_stray) {
+                    found.push((address.ip(), link.name.as_str()));
+                }
+            }
+        }
+        found
     }
 
     /// Whether an address must be the machine's own, listed as a virtual one by mistake: the first IPv4 address

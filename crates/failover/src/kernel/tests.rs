@@ -1,6 +1,7 @@
 //! The kernel state against the in-memory kernel.
 
 mod faults;
+mod strays;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

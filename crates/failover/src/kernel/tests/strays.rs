@@ -1,0 +1,38 @@
+//! Virtual addresses that others set on a node that is not MASTER.
+
+use super::*;
+
+/// The first is the machine's own, and the last is on another link.
+#[test]
+fn an_address_set_by_hand_is_told_with_any_prefix() {
+    let mut bench = Bench::new();
+    let lines = " virtual_ipaddress {\n 198.51.100.1/24\n 198.51.100.7/24\n 198.51.100.8/24\n }
+ virtual_ipaddress_excluded {\n 2001:db8::7/64\n }";
+    bench.state.define(A, holding(lines));
+    for (link, ip, prefix) in [
+        (1, "198.51.100.1", 24),
+        (1, "198.51.100.7", 32),
+        (1, "2001:db8::7", 64),
+        (2, "198.51.100.8", 24),
+    ] {
+        let address = Address { proto: 0, ..Address::new(link, ip.parse().unwrap(), prefix) };
+        bench.other_hand(Request::AddAddress { address, mode: AddMode::Exclusive });
+    }
+    bench.settle(at(1));
+    let strays = bench.state.strays(A);
+    let told: Vec<_> = strays.iter().map(|(ip, link)| format!("{ip} {link}")).collect();
+    assert_eq!(told, ["198.51.100.7 eth0", "2001:db8::7 eth0"]);
+}
+
+#[test]
+fn an_address_of_ours_is_no_stray() {
+    let mut bench = Bench::with(FakeKernel::with_links(2).without_marks());
+    for owner in [A, B] {
+        bench.state.define(owner, vips(&["203.0.113.7/24 dev eth1"]));
+    }
+    bench.state.hold(A);
+    bench.settle(at(1));
+    assert!(bench.state.strays(A).is_empty() && bench.state.strays(B).is_empty());
+    bench.state.withdraw(A);
+    assert!(bench.state.strays(A).is_empty());
+}
