@@ -231,17 +231,10 @@ pub(super) fn happen(
     if first == changes.len() {
         log_check();
     }
-    let is_news = proxy.outages.set(pool.is_empty(), now) && !why.silent;
-    if is_news {
-        // Before those who depend on it act on that.
-        world.process.events.tell_backend(proxy, pool.is_empty());
-    }
-    world.process.watchers.tell();
-    if is_news && pool.is_empty() {
-        let (section, name) = (section(proxy), &proxy.config.name);
-        log::error!("{section} '{name}' has no server available!");
-        let text = format!("{section} {name} has no server available!");
-        world.logger().event(&proxy.config.logs, level::EMERGENCY, &text);
+    if proxy.outages.set(pool.is_empty(), now) && !why.silent {
+        tell_outage(world, proxy, pool.is_empty());
+    } else {
+        world.process.watchers.tell();
     }
     // The last one that began to track is the first to follow.
     for &(other, follower) in world.followers.iter().rev() {
@@ -256,6 +249,19 @@ pub(super) fn happen(
         }
     }
     changes
+}
+
+/// A backend has lost its last server, or has one again.
+fn tell_outage(world: &World, proxy: &ProxyState, is_empty: bool) {
+    // Before those who depend on it act on that.
+    world.process.events.tell_backend(proxy, is_empty);
+    world.process.watchers.tell();
+    if is_empty {
+        let (section, name) = (section(proxy), &proxy.config.name);
+        log::error!("{section} '{name}' has no server available!");
+        let text = format!("{section} {name} has no server available!");
+        world.logger().event(&proxy.config.logs, level::EMERGENCY, &text);
+    }
 }
 
 /// Tells the log, and standard error, where service managers collect what happens to servers.
@@ -349,12 +355,31 @@ pub(super) fn align_outages(world: &World, proxy: &ProxyState) {
             server.checks.outages.set(false, now);
         }
     }
+    // HAProxy would see such a server fail once more.
+    align_backend(world, proxy, proxy.servers.iter().any(|server| has_failed(world, server)));
+}
+
+/// Whether it is down after a check or an agent was asked, and not only by a file.
+fn has_failed(world: &World, server: &ServerState) -> bool {
+    let is_down = {
+        let health = lock(&server.health);
+        matches!(health.state(), State::Stopped | State::Stopping) && !health.is_maintained()
+    };
+    is_down
+        && with_tracked(world, server)
+            .flat_map(|it| [&it.checks.check, &it.checks.agent])
+            .any(|verdict| lock(verdict).is_some())
+}
+
+/// Begins or ends the outage of a backend, as its pool is now. One that begins is counted and told if it `is_failure`.
+pub(crate) fn align_backend(world: &World, proxy: &ProxyState, is_failure: bool) {
+    let now = Time::from_millis(clock::tick());
     let pool = lock(&proxy.pool);
-    if pool.usable() == (0, 0) {
-        proxy.outages.begin(now);
-    } else if proxy.outages.set(false, now) {
+    let is_empty = pool.usable() == (0, 0);
+    let counts = !is_empty || proxy.outages.begin(now) && is_failure;
+    if counts && proxy.outages.set(is_empty, now) {
         drop(pool);
-        world.process.events.tell_backend(proxy, false);
+        tell_outage(world, proxy, is_empty);
     }
 }
 

@@ -92,12 +92,15 @@ impl Outages {
         is_news
     }
 
-    /// It is down, perhaps from the start: the time runs, and no failure is counted.
-    pub(super) fn begin(&self, now: Time) {
+    /// It is down, perhaps from the start: the time runs, and no failure is counted. Returns whether it was up.
+    pub(super) fn begin(&self, now: Time) -> bool {
         let now = now.as_millis();
-        if self.since.compare_exchange(0, now + 1, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+        let was_up =
+            self.since.compare_exchange(0, now + 1, Ordering::Relaxed, Ordering::Relaxed).is_ok();
+        if was_up {
             self.changed.store(now, Ordering::Relaxed);
         }
+        was_up
     }
 
     /// All of them together (`downtime`).
