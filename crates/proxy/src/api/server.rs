@@ -60,16 +60,19 @@ impl Named {
         Some(act(&mut pool, place))
     }
 
-    fn weigh(&self, weight: &str) -> Answer {
+    fn weigh(&self, world: &World, weight: &str) -> Answer {
         if weight.is_empty() {
             return Err("Require <weight> or <weight%>.\n".to_owned());
         }
         let weight = parse_weight(weight, self.server.config.weight)?;
         let usual = self.server.config.weight;
+        let mut is_news = false;
         let done = self.in_pool(|pool, place| {
             let possible = pool.takes_weight(weight, usual);
             if possible {
+                let before = pool.usable();
                 pool.set_weight(place, weight);
+                is_news = pool.usable() != before;
             }
             possible
         });
@@ -80,6 +83,9 @@ impl Named {
             );
         }
         self.proxy.serve_queue();
+        if is_news {
+            crate::health::align_backend(world, &self.proxy, true);
+        }
         Ok(String::new())
     }
 
@@ -102,7 +108,7 @@ pub(super) fn weight(call: &mut Call<'_>) -> Answer {
 
 /// `set weight`
 pub(super) fn set_weight(call: &mut Call<'_>) -> Answer {
-    find(call)?.weigh(call.word(1))
+    find(call)?.weigh(&call.world, call.word(1))
 }
 
 /// `set maxconn server`
@@ -159,7 +165,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     };
     let wrong = |text: &str| Err(text.to_owned());
     let order = match (call.word(1), value) {
-        ("weight", _) => return it.weigh(value),
+        ("weight", _) => return it.weigh(&call.world, value),
         ("state", "ready") => HealthOrder::Ready,
         ("state", "drain") => HealthOrder::Drain,
         ("state", "maint") => HealthOrder::Maintain,
