@@ -203,7 +203,7 @@ fn report(
     // The check may be wrong, and the server well.
     let untried = subject.server.checks.untried.load(Ordering::Relaxed);
     let spares = (matches!(event, Event::Check(_)) && untried > 0).then_some(untried);
-    let why = Why { reason: Some(&reason), check, silent: false, spares };
+    let why = Why { reason: Some(&reason), check, spares, ..Why::default() };
     happen(&subject.world, &subject.proxy, &subject.server, event, &why);
 }
 

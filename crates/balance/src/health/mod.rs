@@ -190,6 +190,15 @@ impl Health {
         self.has_chance
     }
 
+    /// Whether this event may take back what was said before a reload. No slow start is to follow from that.
+    pub fn is_heard_afresh(&self, event: &Event) -> bool {
+        match event {
+            Event::Check(_) => self.has_chance,
+            Event::Agent(_) | Event::AgentStopped => self.is_agent_new,
+            _ => false,
+        }
+    }
+
     /// What checks, an agent or a tracked server have said counts no longer when they are not asked any more: nobody
     /// would ever say that the server is up again.
     fn forget_who_is_gone(&mut self, before: Sources, now: Time) {
@@ -288,9 +297,6 @@ impl Health {
             _ if !self.check.allows() || !self.agent.allows() => {}
             Outcome::Passed => self.set_state(State::Running, Cause::Check, now, changes),
             Outcome::Stopping => self.set_state(State::Stopping, Cause::Check, now, changes),
-        }
-        if is_corrected {
-            self.skip_slow_start(now);
         }
     }
 

@@ -127,6 +127,8 @@ pub(super) struct Why<'a> {
     pub(super) check: Option<Check<'a>>,
     /// `shutdown-sessions` leaves those of configurations before this one.
     pub(super) spares: Option<u64>,
+    /// It follows from a reload, and begins no slow start.
+    pub(super) by_reload: bool,
 }
 
 /// A check that ended.
@@ -150,12 +152,16 @@ pub(super) fn happen(
     // Who was waited for by an order is checked soon.
     let ordered = matches!(event, Event::Order(Order::Check(true)));
     let now = Time::from_millis(clock::tick());
-    let (changes, view, down, was_leaving) = {
+    let (changes, view, down, was_leaving, by_reload) = {
         let mut health = lock(&server.health);
         let was_leaving = health.state() == State::Stopping || health.is_drained();
+        let by_reload = why.by_reload || health.is_heard_afresh(&event);
         let changes = health.handle(event, now);
+        if by_reload {
+            health.skip_slow_start(now);
+        }
         let down = health.state() == State::Stopped || health.is_maintained();
-        (changes, health.view(), down, was_leaving)
+        (changes, health.view(), down, was_leaving, by_reload)
     };
     server.checks.outages.set(down, now);
     // So is who comes out of maintenance: it gets clients, and its check may wait for `downinter`.
@@ -244,7 +250,7 @@ pub(super) fn happen(
         if tracked.is_some_and(|(backend, name)| {
             *backend == proxy.config.name && *name == server.config.name
         }) {
-            let why = Why { silent: why.silent, spares: why.spares, ..Why::default() };
+            let why = Why { silent: why.silent, spares: why.spares, by_reload, ..Why::default() };
             happen(world, other, follower, Event::Tracked(view), &why);
         }
     }
