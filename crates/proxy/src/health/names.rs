@@ -296,11 +296,18 @@ impl Group {
         };
         let (mut good, mut known) = (clock::tick(), None);
         self.targets = Targets::of(&self.servers(), good);
+        // The configuration in which the last round left all of them without an address.
+        let mut lost_in: Option<u64> = None;
+        let are_lost = |all: &[Arc<ServerState>]| all.iter().all(|it| it.address().is_none());
         loop {
             let families = Families::of(&self.servers(), &self.section);
             let Round { answers, due } = lookup.next(families, known).await;
             known = Some(due);
             let servers = self.servers();
+            // `hold` begins anew for an address that a reload has brought.
+            if lost_in.is_some_and(|loaded| loaded != self.world.loaded) && !are_lost(&servers) {
+                good = clock::tick();
+            }
             match answers {
                 Ok(records) => {
                     good = clock::tick();
@@ -319,6 +326,7 @@ impl Group {
                 }
                 Err(_) => {}
             }
+            lost_in = are_lost(&servers).then_some(self.world.loaded);
             self.pause(due, &servers, &changed).await;
         }
     }
