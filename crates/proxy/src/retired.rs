@@ -9,8 +9,8 @@ use crate::clock::{self, Millis};
 use crate::log::level;
 use crate::state::World;
 
-/// Interval for checking whether an earlier configuration is still in use.
-const LOOK: Millis = 2000;
+/// Interval for checking whether an earlier configuration is still in use. The next reload may need its memory.
+const LOOK: Millis = 250;
 /// So long after a reload clients that wait are reminded of it. Busy ones have learnt from an answer by then that their
 /// connection ends, which cannot cross a request.
 const REMINDER: Millis = 2000;

@@ -88,6 +88,8 @@ fn is_forgotten<T>(text: &str, reloads: usize, before: impl FnOnce() -> T) -> (P
         let before = Arc::downgrade(&proxy.world().proxies[0].config);
         let lists: Vec<_> = proxy.world().config.lists.iter().map(Arc::downgrade).collect();
         proxy.reload(load(), listeners.clone(), None, Cause::Reload).expect("a reload");
+        let due = proxy.next_retirement().expect("a configuration is left");
+        assert!(due < Duration::from_secs(1), "the next reload would find no room");
         let began = Instant::now();
         while before.strong_count() > 0 || lists.iter().any(|it| it.strong_count() > 0) {
             assert!(began.elapsed() < PATIENCE, "the frontend before reload {reload} is kept");

@@ -282,14 +282,19 @@ impl Server {
         self.phase = Phase::Ending { hard: hard.map(|after| self.events.now() + nanos(after)) };
     }
 
+    /// Frees the earlier configurations that nobody uses any more.
+    fn retire(&self) {
+        if self.proxy.retire() {
+            sys::memory::give_back();
+        }
+    }
+
     /// Goes on with a stop; how the process ends, once all connections have ended.
     fn advance(&mut self) -> Option<Ended> {
         let now = self.events.now();
         match self.phase {
             Phase::Serving => {
-                if self.proxy.retire() {
-                    sys::memory::give_back();
-                }
+                self.retire();
                 None
             }
             Phase::Leaving { until, then } => {
@@ -352,6 +357,10 @@ impl Server {
     fn reload(&mut self, generation: &Generation, sent: Listeners) {
         if self.proxy.hangs(STANDSTILL) {
             return self.tell_master(HANGING);
+        }
+        // Otherwise there would be three copies of each map for a while.
+        if matches!(self.phase, Phase::Serving) {
+            self.retire();
         }
         let refusal = self.renew(generation, sent).err();
         self.report(refusal);
