@@ -618,9 +618,7 @@ impl<'a> Compiler<'a> {
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         let kind = if is_map { "map" } else { "acl" };
         let about = format!("pattern loaded from file '{path}' used by {kind}");
-        let list_of = |patterns: Vec<(String, Option<String>)>| {
-            Reference::new(None, Some(path.to_owned()), about.clone(), is_map, patterns)
-        };
+        let file = Some(path.to_owned());
         let pattern = |line: &str| match is_map {
             true => {
                 let (key, value) = line.split_once([' ', '\t']).unwrap_or((line, ""));
@@ -628,7 +626,9 @@ impl<'a> Compiler<'a> {
             }
             false => (line.to_owned(), None),
         };
-        let mut list = list_of(lines.clone().map(pattern).collect());
+        // One at a time: there may be millions.
+        let patterns = lines.clone().map(pattern);
+        let mut list = Reference::new(None, file.clone(), about.clone(), is_map, patterns);
         // Few files have names of hosts. The index of all others is made here, and the ACL finds it.
         if resolve && !list.has_only_addresses() {
             let mut patterns = Vec::new();
@@ -638,7 +638,7 @@ impl<'a> Compiler<'a> {
                 let nets = self.nets(line).ok_or_else(wrong)?;
                 patterns.extend(nets.into_iter().map(|net| (net, None)));
             }
-            list = list_of(patterns);
+            list = Reference::new(None, file, about, is_map, patterns);
         }
         let list = Arc::new(list);
         self.lists.push(Arc::clone(&list));

@@ -19,7 +19,17 @@ use crate::value::Value;
 #[derive(Clone, Debug)]
 struct Hits {
     first: Arc<Entry>,
-    others: Vec<Arc<Entry>>,
+    /// In a box, because each slot of a table has room for it, also the empty ones.
+    others: Option<Box<Others>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Others(Vec<Arc<Entry>>);
+
+impl Hits {
+    fn others(&mut self) -> &mut Vec<Arc<Entry>> {
+        &mut self.others.get_or_insert_default().0
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -303,9 +313,9 @@ fn insert<T: Copy + Ord + Hash>(
 fn note<K: Eq + Hash>(table: &mut FxHashMap<K, Hits>, key: K, entry: &Arc<Entry>) {
     match table.entry(key) {
         Slot::Vacant(slot) => {
-            slot.insert(Hits { first: Arc::clone(entry), others: Vec::new() });
+            slot.insert(Hits { first: Arc::clone(entry), others: None });
         }
-        Slot::Occupied(mut slot) => slot.get_mut().others.push(Arc::clone(entry)),
+        Slot::Occupied(mut slot) => slot.get_mut().others().push(Arc::clone(entry)),
     }
 }
 
@@ -316,11 +326,11 @@ fn forget<K: Eq + Hash + Borrow<Q>, Q: Eq + Hash + ?Sized>(
 ) {
     let Some(hits) = table.get_mut(key) else { return };
     if !Arc::ptr_eq(&hits.first, entry) {
-        hits.others.retain(|other| !Arc::ptr_eq(other, entry));
-    } else if hits.others.is_empty() {
+        hits.others().retain(|other| !Arc::ptr_eq(other, entry));
+    } else if hits.others().is_empty() {
         table.remove(key);
     } else {
-        hits.first = hits.others.remove(0);
+        hits.first = hits.others().remove(0);
     }
 }
 
