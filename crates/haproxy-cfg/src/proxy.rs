@@ -1,5 +1,6 @@
 //! The keywords of `defaults`, `frontend`, `backend` and `listen`, but for `option` and `timeout`.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -73,6 +74,8 @@ pub(crate) struct Draft {
     pub(crate) unknown_groups: Vec<(Span, String)>,
     /// Kinds of rules that were there, by bits, as [`PHASES`] has them.
     phases: u8,
+    /// The servers without an `id`, and where each stands.
+    unnumbered: HashMap<Name, Span>,
 }
 
 /// Which lines are logged.
@@ -564,14 +567,16 @@ impl Draft {
         args: &Args<'_>,
     ) -> Result<(), Fault> {
         // As in HAProxy, an `id` tells two of one name apart.
-        let mut unnumbered = self.proxy.servers.iter().filter(|it| it.id == 0 && server.id == 0);
-        if let Some(first) = unnumbered.find(|it| it.name == server.name) {
+        if let Some(first) = self.unnumbered.get(&server.name).filter(|_| server.id == 0) {
             let message = format!(
                 "backend '{}', another server named '{}' was already defined, please use distinct names",
                 self.proxy.name, server.name
             );
             let finding = Finding::error(Consistency::Duplicate, message).at(args.place, "");
-            return Err(Box::new(finding.also(first.place, "here")));
+            return Err(Box::new(finding.also(*first, "here")));
+        }
+        if server.id == 0 {
+            self.unnumbered.insert(Arc::clone(&server.name), server.place);
         }
         self.proxy.servers.push(Arc::new(server));
         Ok(())

@@ -47,6 +47,15 @@ fn zero_stands_for_the_default_of_fullconn_and_of_the_life_of_tls_sessions() {
 }
 
 #[test]
+fn only_a_number_tells_servers_of_one_name_apart() {
+    for (first, second, is_good) in [("", "", false), ("id 7", "", true), ("", "id 7", true)] {
+        let server = "server s 198.51.100.1:80";
+        let loaded = read(&format!("listen a\n bind :81\n {server} {first}\n {server} {second}"));
+        assert_eq!(loaded.config.is_some(), is_good, "{first}, {second}");
+    }
+}
+
+#[test]
 fn times_are_rounded_up_to_the_unit_of_their_keyword() {
     let loaded = read("listen a\n bind :81\n timeout connect 500us\n clitcpka-idle 500ms");
     let proxy = &loaded.config.expect("a configuration").proxies[0];
