@@ -87,7 +87,7 @@ impl Environment for System {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        RealFiles.variable(name)
+        std::env::var_os(name).map(|value| raw::hide(value.as_bytes()))
     }
 
     fn user(&self, name: &str) -> Option<u32> {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use haproxy_cfg::model::action::{Content, Redirect, RedirectTo, Reply};
 use http::{Head, Version, h1};
-use sample::Format;
+use sample::{Format, raw};
 
 use crate::pages;
 use crate::rules::{self, Received};
@@ -74,7 +74,7 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
             );
             head.add(b"cache-control", b"no-cache");
             head.add(b"content-length", b"0");
-            head.add(b"location", place.as_bytes());
+            head.add(b"location", &raw::show(place.as_bytes()));
             for (name, value) in fields {
                 head.add(name.as_bytes(), &value);
             }
@@ -94,7 +94,7 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
         head.add(b"content-length", body.len().to_string().as_bytes());
     }
     if let Some(kind) = reply.content_type.as_ref().filter(|_| !body.is_empty()) {
-        head.add(b"content-type", kind.as_bytes());
+        head.add(b"content-type", &raw::show(kind.as_bytes()));
     }
     Some(body.into_owned())
 }
@@ -135,7 +135,7 @@ pub(crate) fn authenticate(txn: &mut Transaction, realm: &str) -> Option<Body> {
         false => (401, b"www-authenticate"),
     };
     let body = error(txn, status)?;
-    txn.response.set(name, &sample::raw::show(format!("Basic realm=\"{realm}\"").as_bytes()));
+    txn.response.set(name, &raw::show(format!("Basic realm=\"{realm}\"").as_bytes()));
     Some(body)
 }
 

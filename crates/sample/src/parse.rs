@@ -366,7 +366,7 @@ impl Compiler<'_> {
             Kind::Environment => self
                 .files
                 .environment(text)
-                .map_or(Arg::None, |it| Arg::Text(it.into_bytes().into())),
+                .map_or(Arg::None, |it| Arg::Text(show(it.as_bytes()).into())),
         })
     }
 }

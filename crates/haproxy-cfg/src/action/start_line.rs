@@ -66,11 +66,12 @@ pub(super) static ROWS: &[Row] = &[
     action!("set-status", "<status> [reason <text>]", RESPONSE | AFTER, |_, args| {
         let status = args.number(100..=999)?;
         let reason = if args.flag("reason") { Some(args.text("a reason")?) } else { None };
+        let reason = reason.as_deref().unwrap_or_else(|| http::reason(status));
+        let reason = sample::raw::show(reason.as_bytes()).into_owned();
         edit(move |message| {
-            let reason = reason.as_deref().unwrap_or_else(|| http::reason(status)).as_bytes();
-            let more = grown(message.head().reason(), reason);
+            let more = grown(message.head().reason(), &reason);
             if message.has_room(more)? {
-                message.set_status(status, reason);
+                message.set_status(status, &reason);
             }
             Ok(())
         })
