@@ -99,6 +99,7 @@ fn converse(stream: &TcpStream, manners: &Manners, heard: &mut Heard) -> std::io
             BufReader::new(stream).read_line(&mut ignored)?;
             Err(std::io::ErrorKind::ConnectionAborted.into())
         }
+        "latin" => out.write_all(b"250 accept\xe9\r\n"),
         "flood" => loop {
             out.write_all(&[b'2'; 4096])?;
         },
@@ -271,6 +272,28 @@ fn a_server_that_knows_only_helo_gets_it() {
     assert_eq!(post.delivered(), (1, 2));
     assert_eq!(server.next().commands[0], "EHLO lb1.example.org");
     assert_eq!(server.next().commands[0], "HELO lb1.example.org");
+}
+
+/// The first attempt at a server of these manners succeeds.
+fn gets_it_at_once(manners: Manners, timeout: Duration) {
+    let server = Server::start(vec![manners]);
+    let post = Post::start(MailConfig { timeout, ..config(server.port) });
+    post.mailer.send(alert("A"));
+    let first = post.pick(|report| Some(report.clone()));
+    assert_eq!(first, MailReport::Delivered { alerts: 1, recipients: 2 });
+}
+
+#[test]
+fn the_text_of_an_answer_does_not_matter() {
+    let odd = [
+        Manners { ehlo: &["sink", " ", "SIZE"], ..POLITE },
+        Manners { ehlo: &[""], ..POLITE },
+        Manners { greeting: "220", mail: "250", data: "354", end: "250", ..POLITE },
+        Manners { end: "latin", ..POLITE },
+    ];
+    for manners in odd {
+        gets_it_at_once(manners, PATIENCE);
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@
 
 mod message;
 mod queue;
+mod session;
 mod settings;
 mod smtp;
 pub mod text;
