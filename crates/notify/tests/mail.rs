@@ -27,6 +27,7 @@ struct Manners {
     rcpt: fn(&str) -> &'static str,
     data: &'static str,
     end: &'static str,
+    quit: &'static str,
 }
 
 const POLITE: Manners = Manners {
@@ -38,6 +39,7 @@ const POLITE: Manners = Manners {
     rcpt: |_| "250 ok",
     data: "354 go on",
     end: "250 taken",
+    quit: "221 bye",
 };
 
 /// What a server has heard in one connection.
@@ -100,6 +102,10 @@ fn converse(stream: &TcpStream, manners: &Manners, heard: &mut Heard) -> std::io
             Err(std::io::ErrorKind::ConnectionAborted.into())
         }
         "latin" => out.write_all(b"250 accept\xe9\r\n"),
+        "slow" => {
+            sleep(Duration::from_secs(4));
+            out.write_all(b"250 taken\r\n")
+        }
         "flood" => loop {
             out.write_all(&[b'2'; 4096])?;
         },
@@ -141,7 +147,7 @@ fn converse(stream: &TcpStream, manners: &Manners, heard: &mut Heard) -> std::io
                 heard.taken = manners.end.starts_with('2');
             }
             "QUIT" => {
-                say("221 bye")?;
+                say(manners.quit)?;
                 return Ok(());
             }
             _ => say("500 what?")?,
@@ -294,6 +300,16 @@ fn the_text_of_an_answer_does_not_matter() {
     for manners in odd {
         gets_it_at_once(manners, PATIENCE);
     }
+}
+
+#[test]
+fn a_server_that_is_slow_to_confirm_gets_the_message_once() {
+    gets_it_at_once(Manners { end: "slow", ..POLITE }, Duration::from_secs(3));
+}
+
+#[test]
+fn a_server_that_does_not_answer_quit_holds_nothing_up() {
+    gets_it_at_once(Manners { quit: "silence", ..POLITE }, Duration::from_secs(3_600));
 }
 
 #[test]

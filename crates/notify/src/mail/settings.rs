@@ -22,7 +22,7 @@ pub struct MailConfig {
     pub server: (String, u16),
     /// `smtp_helo_name`; default: the host name.
     pub helo: String,
-    /// `smtp_connect_timeout`: for connecting and for each answer of the server.
+    /// `smtp_connect_timeout`: for connecting and for each answer of the server before the message.
     pub timeout: Duration,
     /// `smtp_security`.
     pub security: MailSecurity,

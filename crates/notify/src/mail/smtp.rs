@@ -13,7 +13,13 @@ use super::queue::Attempt;
 use super::session::{Fault, Session, Stream, one_line};
 use super::settings::MailConfig;
 
-/// Delivers the message to the recipients. Each step has the configured timeout.
+/// Minimum timeout for the answer to the message itself. A server that is slow here mostly delivers it all the same,
+/// and so it would at each further attempt (RFC 5321, 4.5.3.2.6).
+const ACCEPTANCE: Duration = Duration::from_secs(120);
+/// Timeout for the answer to QUIT. The next alerts wait for it.
+const FAREWELL: Duration = Duration::from_secs(1);
+
+/// Delivers the message to the recipients. Each step before the message has the configured timeout.
 pub(crate) async fn deliver(config: &MailConfig, to: &[String], message: &[u8]) -> Attempt {
     let sender = match mailbox(&config.from) {
         Ok(sender) => sender,
@@ -29,7 +35,7 @@ pub(crate) async fn deliver(config: &MailConfig, to: &[String], message: &[u8]) 
         Err(fault) => return Attempt::Failed(fault.to_string()),
     };
     // The answer does not matter.
-    let _ = session.command("QUIT").await;
+    let _ = session.exchange(b"QUIT\r\n", FAREWELL).await;
     attempt
 }
 
@@ -178,7 +184,7 @@ async fn converse(
     }
     if refused.len() + deferred.len() < to.len() {
         session.command("DATA").await?;
-        session.exchange(&data(message), limit).await?;
+        session.exchange(&data(message), limit.max(ACCEPTANCE)).await?;
     }
     Ok(Attempt::Answered { refused, deferred })
 }
