@@ -283,6 +283,8 @@ impl Agent {
             self.session = Session::new(settings(&self.model), self.now());
         }
         self.transitions.prune(&self.model);
+        let traps = self.transitions.regroup(&self.model);
+        traps.into_iter().for_each(|trap| self.notify(trap));
         let early = std::mem::take(&mut self.early).into_iter();
         let early = early.filter(|(at, _)| at.elapsed() < WAITING.1).map(|(_, event)| event);
         self.hear(FAILOVER, early.collect());

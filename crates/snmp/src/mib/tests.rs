@@ -207,3 +207,20 @@ fn a_group_that_is_put_back_has_its_trap_again() {
         assert_eq!(transitions.traps(&event, &whole).len(), count);
     }
 }
+
+#[test]
+fn a_group_whose_failed_member_has_left_tells_its_next_fault() {
+    let (mut before, after) = (model(), model());
+    before.sync_groups[0].members.push("B".into());
+    let fault = |name| event(name, "transition", "BACKUP", "FAULT");
+    let mut transitions = Transitions::default();
+    for event in [fault("B"), fault("A"), event("A", "transition", "FAULT", "BACKUP")] {
+        transitions.traps(&event, &before);
+    }
+    assert!(transitions.regroup(&before).is_empty());
+    transitions.prune(&after);
+    let [trap] = &transitions.regroup(&after)[..] else { panic!() };
+    assert_eq!(trap.values[1].value, Value::Integer(1));
+    assert!(transitions.regroup(&after).is_empty());
+    assert_eq!(transitions.traps(&fault("A"), &after).len(), 2);
+}

@@ -74,6 +74,22 @@ impl Transitions {
         self.groups.retain(|name, _| is_wanted && is_group(name.as_str()));
     }
 
+    /// After a reload: groups whose state has changed because a member has left. The others may have been heard
+    /// before the configuration came, when that one still counted.
+    pub(crate) fn regroup(&mut self, model: &Model) -> Vec<Trap> {
+        let mut traps = Vec::new();
+        for group in &model.sync_groups {
+            if self.groups.contains_key(&group.name.text)
+                && let Some(first) = group.members.first()
+                && let Some(&state) = self.states.get(&first.text)
+                && group.members.iter().all(|it| self.states.get(&it.text) == Some(&state))
+            {
+                traps.extend(self.group_trap(&first.text, state, model));
+            }
+        }
+        traps
+    }
+
     fn group_trap(&mut self, member: &str, state: State, model: &Model) -> Option<Trap> {
         let group = model.sync_group_of(member)?;
         let follows = |member: &Name| self.states.get(&**member) == Some(&state);
