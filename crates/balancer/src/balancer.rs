@@ -17,7 +17,6 @@ use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
 use role::{Frame, Inherited, StartError, failed, timestamp};
 use status::Timestamp;
-use status::control::FromRole;
 use sys::caps::Capability;
 use sys::readiness::Readiness;
 use tokio::runtime::LocalOptions;
@@ -264,7 +263,7 @@ impl Balancer {
                 event = self.checks.event() => self.handle_check_events(event),
                 () = scripts_ended, if self.ends_checks => {
                     self.ends_checks = false;
-                    self.frame.send(&FromRole::ChecksEnded);
+                    self.frame.part_is_ready_for_upgrade();
                 }
                 answer = self.names.answer() => {
                     self.core.handle(answer, now());

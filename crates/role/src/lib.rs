@@ -94,6 +94,8 @@ pub struct Frame {
     mailer: Option<Mailer>,
     /// The settings of a mailer that could not be started: the next alert tries again.
     unstarted_mail: Option<MailConfig>,
+    /// For how many an upgrade waits, of check scripts and mail.
+    upgrade_awaits: u8,
     journal: Option<Journal>,
     /// Why the next stop or reload comes.
     reason: Reason,
@@ -134,6 +136,7 @@ impl Frame {
             failover_reports: Vec::new(),
             mailer: None,
             unstarted_mail: None,
+            upgrade_awaits: 0,
             journal: None,
             reason: Reason::default(),
             clients: None,

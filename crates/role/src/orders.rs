@@ -33,7 +33,7 @@ pub enum Order {
     ReloadRefused,
     /// End as planned.
     Stop,
-    /// An upgrade waits until check scripts have ended, and for [`FromRole::ChecksEnded`].
+    /// An upgrade waits until check scripts have ended, and for [`Frame::part_is_ready_for_upgrade`].
     EndChecks,
     /// This process is killed in a moment, and another one goes on: whoever would miss it meanwhile is to know.
     Replaced,
@@ -85,7 +85,10 @@ impl Frame {
             match serde_json::from_slice(&bytes) {
                 Ok(ToRole::Because(reason)) => self.reason = reason,
                 Ok(ToRole::Stop) => return Some(Order::Stop),
-                Ok(ToRole::EndChecks) => return Some(Order::EndChecks),
+                Ok(ToRole::EndChecks) => {
+                    self.prepare_for_upgrade();
+                    return Some(Order::EndChecks);
+                }
                 Ok(ToRole::Replaced) => return Some(Order::Replaced),
                 Ok(ToRole::Reload { generation }) => {
                     log::info!("Reloading");

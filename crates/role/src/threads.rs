@@ -103,6 +103,23 @@ impl Frame {
         }
     }
 
+    /// An upgrade waits for check scripts, and for alerts: they are only in the memory of this process.
+    pub(crate) fn prepare_for_upgrade(&mut self) {
+        self.upgrade_awaits = 1;
+        if let Some(mailer) = &self.mailer {
+            mailer.flush();
+            self.upgrade_awaits += 1;
+        }
+    }
+
+    /// Check scripts have ended, or alerts were tried. The supervisor is told after both.
+    pub fn part_is_ready_for_upgrade(&mut self) {
+        self.upgrade_awaits = self.upgrade_awaits.saturating_sub(1);
+        if self.upgrade_awaits == 0 {
+            self.send(&FromRole::ChecksEnded);
+        }
+    }
+
     /// Handles the reports of the threads. Errors are logged; reports of trackers are returned.
     pub fn tracker_reports(&mut self) -> Vec<TrackerReport> {
         let mut trackers = Vec::new();
@@ -117,6 +134,9 @@ impl Frame {
         }
         while let Some(report) = self.mailer.as_ref().and_then(Mailer::try_report) {
             self.mail_report(&report);
+            if matches!(report, MailReport::Flushed { .. }) {
+                self.part_is_ready_for_upgrade();
+            }
         }
         trackers
     }
@@ -146,7 +166,7 @@ impl Frame {
             | Report::CheckUnrunnable { .. }
             | Report::ProxyLeaves { .. }
             | Report::ProxyLeft => {}
-            Report::ChecksEnded => self.send(&FromRole::ChecksEnded),
+            Report::ChecksEnded => self.part_is_ready_for_upgrade(),
             Report::ScriptDequeued(subject) => self.backlog.pop(&subject),
             Report::ScriptFinished { subject, program, outcome, took } => {
                 if outcome.is_success() {

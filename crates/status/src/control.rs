@@ -175,7 +175,7 @@ pub enum ToRole {
     Because(Reason),
     /// Hand over, remove everything from the kernel and exit with status 0.
     Stop,
-    /// Terminate the check scripts that run, and start none for a moment. The answer is [`FromRole::ChecksEnded`].
+    /// Terminate the check scripts that run, start none for a moment, and mail what waits. The answer is [`FromRole::ChecksEnded`].
     EndChecks,
     /// A process of another program takes this one's place in a moment, as after a crash.
     Replaced,

@@ -74,9 +74,14 @@ pub(crate) fn alerts_are_mailed_to_the_last() {
     let file = sys::memfd::sealed("next", &passed(&next)).unwrap();
     node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
     node.await_word(&FromRole::Reloaded { generation: 2 });
+    // After this answer an upgrade would kill the process.
+    node.order(&ToRole::EndChecks, &[]);
+    node.await_word(&FromRole::ChecksEnded);
+    let mut told: Vec<String> = messages.try_iter().flat_map(|message| alerts(&message)).collect();
+    assert_eq!(told.len(), 5, "{told:?}");
     node.order(&ToRole::Stop, &[]);
     node.await_end();
-    let told: Vec<String> = messages.try_iter().flat_map(|message| alerts(&message)).collect();
+    told.extend(messages.try_iter().flat_map(|message| alerts(&message)));
     let of = |name: &str| {
         let own = told.iter().filter_map(|alert| alert.strip_prefix("VRRP Instance "));
         own.filter_map(|alert| alert.strip_prefix(name)).map(str::to_owned).collect::<Vec<_>>()

@@ -106,6 +106,11 @@ pub enum MailReport {
         /// Alerts that wait.
         waiting: usize,
     },
+    /// The attempts that [`Mailer::flush`] has asked for are over.
+    Flushed {
+        /// Number of undelivered alerts.
+        unsent: usize,
+    },
     /// The queue has stopped; the last report.
     Stopped {
         /// Number of undelivered alerts.
@@ -118,11 +123,12 @@ impl MailReport {
     pub fn level(&self) -> log::Level {
         match self {
             Self::Delivered { .. } => log::Level::Info,
-            Self::Stopped { unsent: 0 } => log::Level::Debug,
+            Self::Flushed { unsent: 0 } | Self::Stopped { unsent: 0 } => log::Level::Debug,
             Self::Failed { .. } | Self::Deferred { .. } => log::Level::Warn,
             Self::Refused { .. }
             | Self::GivenUp { .. }
             | Self::Overflow { .. }
+            | Self::Flushed { .. }
             | Self::Stopped { .. } => log::Level::Error,
         }
     }
@@ -161,8 +167,12 @@ impl fmt::Display for MailReport {
             Self::Overflow { waiting } => {
                 write!(f, "{waiting} alerts wait to be mailed, more are not kept: the oldest go")
             }
-            Self::Stopped { unsent: 0 } => f.write_str("no alert is left to be mailed"),
-            Self::Stopped { unsent } => write!(f, "{unsent} alert{} not mailed", plural(*unsent)),
+            Self::Flushed { unsent: 0 } | Self::Stopped { unsent: 0 } => {
+                f.write_str("no alert is left to be mailed")
+            }
+            Self::Flushed { unsent } | Self::Stopped { unsent } => {
+                write!(f, "{unsent} alert{} not mailed", plural(*unsent))
+            }
         }
     }
 }
@@ -170,6 +180,7 @@ impl fmt::Display for MailReport {
 enum Order {
     Send(Alert),
     Configure(Box<MailConfig>),
+    Flush,
     Stop(Duration),
 }
 
@@ -219,6 +230,11 @@ impl Mailer {
         self.order(Order::Configure(Box::new(config)));
     }
 
+    /// Tries to send queued alerts at once, and then reports [`MailReport::Flushed`].
+    pub fn flush(&self) {
+        self.order(Order::Flush);
+    }
+
     /// Stops the queue: sends queued alerts at once, within a limited time and with few retries.
     /// [`MailReport::Stopped`] is the last report.
     pub fn stop(&self, within: Duration) {
@@ -264,6 +280,8 @@ struct MailThread {
     queue: Queue,
     outbox: Sender<MailReport>,
     wake: Box<dyn Fn() + Send>,
+    /// [`MailReport::Flushed`] is awaited.
+    flushes: bool,
     stop: Option<Instant>,
     reports: Vec<MailReport>,
 }
@@ -278,6 +296,7 @@ impl MailThread {
             config: Arc::new(config),
             outbox,
             wake,
+            flushes: false,
             stop: None,
             reports: Vec::new(),
         }
@@ -292,6 +311,9 @@ impl MailThread {
                 && let Some(parcel) = self.queue.take(now, &mut self.reports)
             {
                 delivery = Some(self.deliver(parcel));
+            }
+            if delivery.is_none() && std::mem::take(&mut self.flushes) {
+                self.reports.push(MailReport::Flushed { unsent: self.queue.unsent() });
             }
             self.tell();
             if self.is_done(now) {
@@ -326,6 +348,10 @@ impl MailThread {
                 }
                 self.queue.configure(config.window, config.pace, &config.recipients, now);
                 self.config = Arc::new(*config);
+            }
+            Order::Flush => {
+                self.flushes = true;
+                self.queue.flush(now);
             }
             Order::Stop(within) => {
                 if self.stop.is_none() {

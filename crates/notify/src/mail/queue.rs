@@ -289,6 +289,11 @@ impl Queue {
     /// The daemon stops: ignores windows and long delays.
     pub(crate) fn hurry(&mut self, now: Instant) {
         self.hurried = true;
+        self.flush(now);
+    }
+
+    /// What waits is due at once.
+    pub(crate) fn flush(&mut self, now: Instant) {
         self.rest = None;
         for waiting in &mut self.waiting {
             waiting.ready = waiting.ready.min(now);
