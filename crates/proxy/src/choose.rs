@@ -302,7 +302,7 @@ impl Session {
                                 && self.is_silent().await;
                         let client = may_leave.then_some((&mut self.client, gone));
                         if let Some(slot) = &slot {
-                            slot.make_way(&spec);
+                            slot.make_way(&spec, self.txn.world.config.global.tune.shared_idle);
                         }
                         let connecting = Box::pin(link::connect_or_join(
                             spec,

@@ -203,6 +203,11 @@ impl Idle {
         }
     }
 
+    /// The same, but only those that were made in this way.
+    pub(crate) fn trim_alike(&self, spec: &ConnectSpec, most: u32) {
+        while self.count() > most && self.take(spec, 0, Some(most)).is_some() {}
+    }
+
     fn find(&self, list: &mut VecDeque<Held>, spec: &ConnectSpec, least: u32) -> Option<Held> {
         for at in (0..list.len()).rev() {
             if list[at].uses < least || list[at].spec != *spec {

@@ -178,18 +178,23 @@ impl Slot {
     }
 
     /// Its request gets a new connection: those that wait must not keep the server from taking it.
-    pub(crate) fn make_way(&self, spec: &ConnectSpec) {
+    /// `is_shared`: threads take each other's (`tune.idle-pool.shared`).
+    pub(crate) fn make_way(&self, spec: &ConnectSpec, is_shared: bool) {
         let server = self.server();
-        server.idle.make_way(spec);
-        if !server.config.strict_maxconn {
+        let ServerState { config, idle, .. } = &**server;
+        idle.make_way(spec);
+        if !config.strict_maxconn && (config.maxconn == 0 || !is_shared) || idle.count() == 0 {
             return;
         }
         let pool = lock(&self.back.pool);
         let place = pool.find(self.seat.0, |it| it.is(server));
         let free = place.and_then(|at| Some(pool.limit(at)?.saturating_sub(pool.served(at))));
         drop(pool);
-        if let Some(free) = free {
-            server.idle.trim(free);
+        match free {
+            Some(free) if config.strict_maxconn => idle.trim(free),
+            // The new one can replace those, so that costs no later request a connection.
+            Some(free) => idle.trim_alike(spec, free.max(config.pool_low)),
+            None => {}
         }
     }
 
