@@ -80,6 +80,11 @@ fn main() -> ExitCode {
         return ExitCode::from(role::run(kind));
     }
     let is_daemon = matches!(name, "keepalived" | "haproxy") || words.first() == Some(&"run");
+    // It would stand for another file or name than was meant.
+    if is_daemon && let Some(word) = std::env::args_os().find(|it| it.to_str().is_none()) {
+        eprintln!("{name}: the argument '{}' is not UTF-8; use a name that is", word.display());
+        return ExitCode::FAILURE;
+    }
     if is_daemon && let Err(error) = sys::init::stay_behind_if_first() {
         eprintln!("{name}: nobody reaps what scripts leave behind: {error}");
     }
