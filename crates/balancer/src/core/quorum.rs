@@ -25,15 +25,19 @@ impl Core {
         let have = vs.weight();
         let (quorum, hysteresis) = vs.quorum();
         let needed = Quorum { have, quorum, hysteresis, initial };
-        let gained = !awaited && !vs.up && have >= u64::from(quorum) + u64::from(hysteresis);
-        let lost = !awaited && vs.up && (have == 0 || have < u64::from(quorum - hysteresis));
+        let enough = u64::from(quorum) + u64::from(hysteresis);
+        let is_short = have == 0 || have < u64::from(quorum - hysteresis);
         let first = !vs.begun;
+        // Results that are known early lead to the same state as if they came right after the start.
+        let reached = if first && have < enough { vs.assumed_weight() } else { have };
+        let gained = !awaited && !vs.up && reached >= enough && !is_short;
+        let lost = !awaited && is_short && (vs.up || reached >= enough);
         let vs = &mut self.virtual_servers[v];
         vs.begun = true;
         if gained {
             vs.up = true;
             vs.starting = false;
-            self.tell_quorum(v, needed, true);
+            self.tell_quorum(v, Quorum { have: reached, ..needed }, true);
         } else if lost {
             vs.up = false;
             self.tell_quorum(v, needed, false);

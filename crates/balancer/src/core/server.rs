@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::CheckId;
+use keepalived_conf::model::checker::CheckerKind;
 use netlink::ipvs::{Destination, Forwarding};
 use probe::Weight;
 use serde::{Deserialize, Serialize};
@@ -156,6 +157,11 @@ impl VirtualServer {
         serving.map(|server| server.quorum_weight(self.plan_of(server))).sum()
     }
 
+    /// The total weight that it would start with if no probe had a result yet.
+    pub(super) fn assumed_weight(&self) -> u64 {
+        self.servers.iter().map(|server| server.assumed_weight(self.plan_of(server))).sum()
+    }
+
     /// Whether it lacks its first quorum only because servers have no result yet.
     pub(super) fn may_start_up(&self) -> bool {
         let hopeful = self.servers.iter().filter(|server| server.alive || server.is_undecided());
@@ -272,6 +278,22 @@ impl RealServer {
         let is_for_all = weight == 0 || self.order.is_some();
         let of_block = |(base, added)| if is_for_all { weight } else { adjusted(base, added) };
         self.blocks(plan).map(of_block).map(u64::from).sum()
+    }
+
+    /// What it counts for the quorum if probes without `alpha` are taken as fine. Files are known from the start.
+    fn assumed_weight(&self, plan: &RsPlan) -> u64 {
+        let is_assumed = |check: &Check| {
+            let checker = &check.plan.checker;
+            !checker.schedule.alpha && !matches!(checker.kind, CheckerKind::File(_))
+        };
+        let is_dynamic = |check: &Check| is_assumed(check) && check.adjust.is_some();
+        if !self.checks.iter().all(|check| check.up || is_assumed(check)) {
+            0
+        } else if self.order.is_none() && self.checks.iter().any(is_dynamic) {
+            self.blocks(plan).map(|(base, _)| base.unsigned_abs()).sum()
+        } else {
+            self.quorum_weight(plan)
+        }
     }
 
     /// Whether every check succeeds.

@@ -137,6 +137,38 @@ fn a_server_that_is_down_stays_so_wherever_it_moves() {
 }
 
 #[test]
+fn a_virtual_server_that_moves_stays_up_within_its_hysteresis() {
+    let script = "MISC_CHECK {\n misc_path /bin/true\n misc_dynamic\n }";
+    let servers = format!("{}{}{}", rs_with(11, "", script), rs(12, ""), rs(13, ""));
+    let body = format!("quorum 2\nhysteresis 1\nsorry_server 203.0.113.99 80\n{servers}");
+    for fails in [true, false] {
+        let mut world = World::new(&vs(&body));
+        if fails {
+            world.down(A, 0);
+        } else {
+            world.weigh(A, 0, Some(Weight::Set(0)));
+        }
+        let serving = world.servers();
+        assert!(serving.contains(&format!("{B} 1")), "{serving:?}");
+        world.told();
+        world.reload(&vs_on("198.51.100.2 80", &body));
+        assert_eq!(world.servers(), serving);
+        assert!(world.told().iter().any(|line| line == "run quorum_up"));
+    }
+}
+
+#[test]
+fn a_new_virtual_server_whose_servers_are_known_to_be_dead_is_told_down() {
+    let mut world = World::new(&vs(&rs(11, "")));
+    world.down(A, 0);
+    world.told();
+    world.reload(&vs_on("198.51.100.2 80", &rs(11, "")));
+    let mut told = world.told();
+    told.retain(|line| line.starts_with("fifo VS"));
+    assert_eq!(told, ["fifo VS [198.51.100.2]:tcp:80 DOWN"]);
+}
+
+#[test]
 fn with_alpha_a_server_that_moves_is_told_down_and_then_up() {
     let text = |first: &str, second: &str| {
         let at = |address, servers| vs_on(address, &format!("alpha\n{}{servers}", rs(12, "")));
