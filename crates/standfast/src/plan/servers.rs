@@ -1,9 +1,9 @@
 //! What a new configuration does to virtual servers, and to the connections that the kernel has there.
 
-use keepalived_conf::model::Model;
 use keepalived_conf::model::balancer::{RealServer, Service, VirtualServer};
+use keepalived_conf::model::{Family, Model};
 use status::Balancing;
-use status::balancing::RealServer as Live;
+use status::balancing::{RealServer as Live, VirtualServer as LiveService};
 
 use super::Change;
 
@@ -46,12 +46,26 @@ fn subject(of: &VirtualServer) -> String {
 }
 
 fn real_name(of: &RealServer) -> String {
-    format!("{}:{}", of.host, of.port)
+    match of.address() {
+        Some(address) => address.to_string(),
+        None if of.port == 0 => of.host.to_string(),
+        None => format!("{}:{}", of.host, of.port),
+    }
 }
 
 /// Connections that are open at a real server.
 fn open(now: Option<&Balancing>, of: &VirtualServer, server: &RealServer) -> u64 {
     live(now, of, server).map(|it| it.connections.active).sum()
+}
+
+/// What a virtual server is now. One name may stand for several protocols, and a mark for both families.
+fn service<'n>(now: Option<&'n Balancing>, of: &VirtualServer) -> Option<&'n LiveService> {
+    let name = name(of);
+    now?.virtual_servers.iter().find(|it| {
+        (it.protocol.is_empty() || it.protocol == of.protocol.word())
+            && (it.settings.ip_version == 6) == (of.family == Family::V6)
+            && it.answers_to(&name)
+    })
 }
 
 /// What a real server is now; one with a name may be several.
@@ -60,9 +74,7 @@ fn live<'n>(
     of: &VirtualServer,
     server: &RealServer,
 ) -> impl Iterator<Item = &'n Live> + use<'n> {
-    let services = now.into_iter().flat_map(|now| &now.virtual_servers);
-    let service = services.into_iter().find(|it| it.answers_to(&name(of)));
-    let servers = service.into_iter().flat_map(|it| &it.real_servers);
+    let servers = service(now, of).into_iter().flat_map(|it| &it.real_servers);
     let name = real_name(server);
     servers.filter(move |it| it.answers_to(&name))
 }
@@ -88,8 +100,10 @@ fn differences(
         let Some(next) = after.real_servers.iter().find(|it| same(it, server)) else {
             let open = open(now, before, server);
             let mut what = with_open(&format!("real_server {name} goes"), open);
-            if open > 0 {
-                what += &format!("; first: standfast server drain {} {name}", self::name(before));
+            if open > 0
+                && let Some(service) = service(now, before)
+            {
+                what += &format!("; first: standfast server drain '{}' '{name}'", service.name);
             }
             changes.push(Change::removed(subject, what).interrupts_if(open > 0));
             continue;
@@ -122,5 +136,53 @@ fn differences(
     let rest = VirtualServer { real_servers: before.real_servers.clone(), ..after.clone() };
     if rest != *before {
         changes.push(Change::unjudged(subject(after), "settings change"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use status::balancing::{Connections, Settings, Weight};
+    use status::daemon::ConfigurationFile;
+
+    use super::*;
+
+    /// A virtual server whose real servers have these weights.
+    fn model(lines: &str, weights: &[u32]) -> Model {
+        let mut text = format!("virtual_server 2001:db8::100 53 {{\n protocol TCP\n{lines}");
+        for (host, weight) in (1_u32..).zip(weights) {
+            text += &format!(" real_server 2001:db8::{host} 53 {{\n weight {weight}\n }}\n");
+        }
+        text += "}\n";
+        crate::plan::model(&[ConfigurationFile { path: "/k.conf".into(), text }], None)
+    }
+
+    /// Its state, of which only that of the second real server is known.
+    fn running(protocol: &str, effective: u32, active: u64) -> LiveService {
+        let second = Live {
+            address: "[2001:db8::2]:53".parse().ok(),
+            weight: Weight { configured: 1, checks: 0, effective },
+            connections: Connections { active, ..Connections::default() },
+            ..Live::default()
+        };
+        let address = "[2001:db8::100]:53".parse().ok();
+        LiveService {
+            name: format!("[2001:db8::100]:{protocol}:53"),
+            protocol: protocol.to_owned(),
+            settings: Settings { address, ip_version: 6, ..Settings::default() },
+            real_servers: vec![second],
+            ..LiveService::default()
+        }
+    }
+
+    #[test]
+    fn connections_are_found_with_ipv6_and_beside_another_protocol() {
+        let virtual_servers = vec![running("udp", 1, 0), running("tcp", 1, 7)];
+        let now = Balancing { virtual_servers, ..Balancing::default() };
+        let changes = compare(&model("", &[1, 1]), &model("", &[1]), Some(&now));
+        assert_eq!(
+            changes[0].what,
+            "real_server [2001:db8::2]:53 goes: 7 open connections break; \
+             first: standfast server drain '[2001:db8::100]:tcp:53' '[2001:db8::2]:53'"
+        );
     }
 }
