@@ -79,6 +79,29 @@ fn live<'n>(
     servers.filter(move |it| it.answers_to(&name))
 }
 
+/// Whether these settings keep a quorum, if checks and orders stay as they are and new servers are up.
+fn keeps_quorum(now: Option<&Balancing>, of: &VirtualServer) -> bool {
+    let weight = |server: &RealServer| -> i64 {
+        let further: i64 = server.further_weights().iter().copied().map(i64::from).sum();
+        let written = |default: u32| i64::from(server.weight.unwrap_or(default)) + further;
+        let then = |it: &Live| match it.order {
+            Some(_) => i64::from(it.weight.effective),
+            None if !it.is_up() => 0,
+            // An SRV record brings a weight of its own.
+            None if it.found_by.is_some() => written(it.weight.configured) + it.weight.checks,
+            None => written(1) + it.weight.checks,
+        };
+        let all = live(now, of, server).map(|it| then(it).max(0));
+        all.reduce(i64::saturating_add).unwrap_or_else(|| written(1))
+    };
+    let needed = i64::from(of.quorum) - i64::from(of.hysteresis);
+    let mut have = 0;
+    of.real_servers.iter().any(|server| {
+        have += weight(server);
+        have >= needed
+    })
+}
+
 fn with_open(what: &str, open: u64) -> String {
     match open {
         0 => what.to_owned(),
@@ -132,6 +155,12 @@ fn differences(
     if serves(before) && !serves(after) {
         let what = "no real server is left that takes new connections";
         changes.push(Change::changed(subject(after), what).interrupts_if(true));
+    } else if keeps_quorum(now, before) && !keeps_quorum(now, after) {
+        let what = match after.sorry_server {
+            Some(_) => "the quorum is lost: the sorry server replaces all real servers",
+            None => "the quorum is lost",
+        };
+        changes.push(Change::changed(subject(after), what).interrupts_if(true));
     }
     let rest = VirtualServer { real_servers: before.real_servers.clone(), ..after.clone() };
     if rest != *before {
@@ -141,7 +170,7 @@ fn differences(
 
 #[cfg(test)]
 mod tests {
-    use status::balancing::{Connections, Settings, Weight};
+    use status::balancing::{Connections, Health, Settings, Weight};
     use status::daemon::ConfigurationFile;
 
     use super::*;
@@ -160,6 +189,7 @@ mod tests {
     fn running(protocol: &str, effective: u32, active: u64) -> LiveService {
         let second = Live {
             address: "[2001:db8::2]:53".parse().ok(),
+            state: if effective > 0 { Health::Up } else { Health::Down },
             weight: Weight { configured: 1, checks: 0, effective },
             connections: Connections { active, ..Connections::default() },
             ..Live::default()
@@ -172,6 +202,20 @@ mod tests {
             real_servers: vec![second],
             ..LiveService::default()
         }
+    }
+
+    #[test]
+    fn a_server_that_is_down_does_not_keep_the_quorum() {
+        let is_lost = |lines: &str, second: u32, weights: &[u32]| {
+            let virtual_servers = vec![running("tcp", second, 0)];
+            let now = Balancing { virtual_servers, ..Balancing::default() };
+            let changes = compare(&model(lines, &[1, 1, 1]), &model(lines, weights), Some(&now));
+            changes.iter().any(|it| it.interrupts)
+        };
+        assert!(is_lost(" quorum 2\n", 0, &[1, 1]));
+        assert!(is_lost(" quorum 2\n", 0, &[1, 1, 0]));
+        assert!(!is_lost(" quorum 2\n", 0, &[2, 1]));
+        assert!(!is_lost(" quorum 2\n", 1, &[1, 1]));
     }
 
     #[test]
