@@ -342,15 +342,25 @@ fn loses_all(
 ) -> bool {
     let servers =
         config.proxies.iter().filter(|it| *it.name == *backend.name).flat_map(|it| &it.servers);
+    let spare: BTreeSet<&str> =
+        servers.clone().filter(|it| it.backup).map(|it| &*it.name).collect();
     let open = servers.filter(|it| !it.disabled && it.weight > 0);
     let addresses: BTreeSet<&str> =
         open.filter_map(|it| new.get(&*it.name).copied()).map(address).collect();
-    let serves =
-        |it: &&Server| it.weight > 0 && (it.state.starts_with("UP") || it.state == "no check");
     // Those of a template have no line of their own.
     let goes = |it: &Server| old.get(&*it.name).is_some_and(|it| !addresses.contains(address(it)));
-    let mut serving = backend.servers.iter().filter(serves).peekable();
-    serving.peek().is_some() && serving.all(goes)
+    let (backups, active): (Vec<&Server>, Vec<&Server>) =
+        usable(backend).partition(|it| spare.contains(it.name.as_str()));
+    let serving = if active.is_empty() { backups } else { active };
+    !serving.is_empty() && serving.into_iter().all(goes)
+}
+
+/// The servers that can take clients now.
+fn usable(backend: &Backend) -> impl Iterator<Item = &Server> {
+    backend
+        .servers
+        .iter()
+        .filter(|it| it.weight > 0 && (it.state.starts_with("UP") || it.state == "no check"))
 }
 
 /// An address of `bind` in one spelling: `*:80` and `0.0.0.0:80` are `:80`.
@@ -480,6 +490,37 @@ mod tests {
         assert!(told_while("DOWN", &without_b).contains(&missed));
         assert!(told(&BEFORE.replace("10.0.0.", "10.0.1.")).contains(&missed));
         assert!(!told(&BEFORE.replace("server ", "server new-")).contains(&missed));
+    }
+
+    /// Whether clients may notice a change of the lines of a backend. `up`: names and addresses of its servers now.
+    fn interrupts(before: &str, after: &str, up: &[(&str, &str)]) -> bool {
+        let server = |&(name, address): &(&str, &str)| Server {
+            name: name.into(),
+            address: address.into(),
+            state: "UP".into(),
+            weight: 1,
+            ..Server::default()
+        };
+        let servers = up.iter().map(server).collect();
+        let api = Backend { name: "api".into(), servers, ..Backend::default() };
+        let now = ProxyStatus { backends: vec![api], ..www() };
+        let [before, after] =
+            [before, after].map(|it| format!("frontend www\n bind :80\nbackend api\n{it}"));
+        let world = Memory::new().with("h", after.as_str());
+        let config = load(&world);
+        let old = Reading::old(&file(&before), &now, &world);
+        let new = Reading::new(&file(&after), &config, &world);
+        compare(&old, &new, &config, &now).iter().any(|it| it.interrupts)
+    }
+
+    #[test]
+    fn a_backup_server_takes_no_clients_now() {
+        let (active, backup) = (" server a 10.0.0.1:80\n", " server b 10.0.0.2:80 backup\n");
+        let both = format!("{active}{backup}");
+        let up = [("a", "10.0.0.1:80"), ("b", "10.0.0.2:80")];
+        assert!(interrupts(&both, backup, &up));
+        assert!(!interrupts(&both, active, &up));
+        assert!(!interrupts(&both, backup, &up[1..]));
     }
 
     #[test]
