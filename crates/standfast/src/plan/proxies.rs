@@ -2,11 +2,13 @@
 //! together, `standfast check` has read already.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddrV4;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
 use haproxy_cfg::model::Global;
+use haproxy_cfg::model::proxy::ServerState;
+use haproxy_cfg::model::server::{Address, Host, Port};
 use haproxy_cfg::{Config, Environment, Outline};
 use proxy::listen::BindError;
 use status::daemon::ConfigurationFile;
@@ -195,7 +197,13 @@ pub(super) fn compare(
     }
     changes.extend(doubt);
     // Files that are the same need no reload.
-    if renews_worker && !changes.is_empty() {
+    if changes.is_empty() {
+        return changes;
+    }
+    for (head, before) in old {
+        changes.extend(new.get(head).and_then(|after| unwritten(head, before, after, config, now)));
+    }
+    if renews_worker {
         let what = "a new worker takes over: counters and orders are forgotten, and so are states of servers \
                     without a state file and stick tables without peers";
         changes.push(Change::unjudged("the proxy", what));
@@ -353,6 +361,47 @@ fn loses_all(
         usable(backend).partition(|it| spare.contains(it.name.as_str()));
     let serving = if active.is_empty() { backups } else { active };
     !serving.is_empty() && serving.into_iter().all(goes)
+}
+
+/// Servers that take clients by `add server` or `set server … addr`. Any reload undoes these orders.
+fn unwritten(
+    head: &str,
+    before: &Section,
+    after: &Section,
+    config: &Config,
+    now: &ProxyStatus,
+) -> Option<Change> {
+    let (name, _) = behind("backend", head).or_else(|| behind("listen", head))?;
+    let backend = now.backends.iter().find(|it| it.name == name)?;
+    let next = config.proxies.iter().find(|it| it.kind.is_backend() && *it.name == *name)?;
+    let written: BTreeMap<&str, &Address> =
+        next.servers.iter().map(|it| (&*it.name, &it.address)).collect();
+    let forgets = matches!(next.server_state, ServerState::None);
+    let (old, new) = (before.called("server"), after.called("server"));
+    let is_lost = |server: &&Server| {
+        let name = server.name.as_str();
+        let is_told = old.get(name).copied().map(address) != new.get(name).copied().map(address);
+        !is_told && written.get(name).is_none_or(|it| forgets && is_elsewhere(server, it))
+    };
+    let lost: Vec<&Server> = usable(backend).filter(is_lost).collect();
+    let first = lost.first()?;
+    let more =
+        if lost.len() > 1 { format!(", and {} more", lost.len() - 1) } else { String::new() };
+    let what =
+        format!("what is not in the file goes: server {} at {}{more}", first.name, first.address);
+    Some(Change::unjudged(head, what).interrupts_if(lost.len() == usable(backend).count()))
+}
+
+/// Whether a server is known to have another address than this one.
+fn is_elsewhere(server: &Server, written: &Address) -> bool {
+    let Ok(now) = server.address.parse::<SocketAddr>() else { return false };
+    match written.host {
+        Host::Ip(ip) => {
+            ip != now.ip() || matches!(written.port, Port::Fixed(port) if port != now.port())
+        }
+        Host::AsAsked => !now.ip().is_unspecified(),
+        _ => false,
+    }
 }
 
 /// The servers that can take clients now.
@@ -521,6 +570,17 @@ mod tests {
         assert!(interrupts(&both, backup, &up));
         assert!(!interrupts(&both, active, &up));
         assert!(!interrupts(&both, backup, &up[1..]));
+    }
+
+    #[test]
+    fn any_reload_takes_servers_and_addresses_that_orders_have_brought() {
+        for lines in [" server a1 10.0.0.1:80\n", " server-template a 2 10.0.0.1:80\n"] {
+            let after = format!("{lines}backend other\n");
+            assert!(!interrupts(lines, &after, &[("a1", "10.0.0.1:80")]));
+            for server in [("a1", "10.0.0.2:80"), ("a1", "10.0.0.1:81"), ("b", "10.0.0.2:80")] {
+                assert!(interrupts(lines, &after, &[server]), "{server:?}");
+            }
+        }
     }
 
     #[test]
