@@ -246,6 +246,8 @@ impl fmt::Debug for Outlet {
 pub(crate) fn connect(spec: &ConnectSpec, to: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
     let socket = Socket::new(Domain::for_address(to), Type::DGRAM, Some(Protocol::UDP))?;
     link::prepare(&SockRef::from(&socket), spec, to)?;
+    // Any error of this socket ends its session, and a small MTU is no reason for that.
+    let _ = sys::accept::allow_fragments(&socket, to.is_ipv6());
     if let Some(from) = spec.from {
         link::bind(|from| socket.bind(&from.into()), from, spec.last_port)?;
     }

@@ -44,6 +44,25 @@ pub fn set_send_buffer(socket: impl AsFd, bytes: usize) -> io::Result<()> {
     ffi::set_buffer(socket.as_fd(), libc::SO_SNDBUFFORCE, libc::SO_SNDBUF, bytes)
 }
 
+/// Lets datagrams be fragmented on a path with a small MTU. Otherwise a router's "too big" becomes an error of a
+/// connected socket.
+///
+/// # Errors
+/// It is no socket of that family.
+pub fn allow_fragments(socket: impl AsFd, is_ipv6: bool) -> io::Result<()> {
+    let socket = socket.as_fd();
+    if is_ipv6 {
+        ffi::set_option(
+            socket,
+            libc::IPPROTO_IPV6,
+            libc::IPV6_MTU_DISCOVER,
+            libc::IPV6_PMTUDISC_DONT,
+        )?;
+    }
+    // A socket of IPv6 may lead to a mapped address.
+    ffi::set_option(socket, libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_DONT)
+}
+
 /// TCP socket options that the standard library does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
@@ -147,4 +166,28 @@ pub fn accept(listener: impl AsFd) -> io::Result<(Socket, SockAddr)> {
     }?;
     // SAFETY: the descriptor is new and has no other owner.
     Ok((unsafe { Socket::from_raw_fd(socket) }, address))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn datagrams_may_be_fragmented() {
+        let socket = Socket::new(Domain::IPV4, Type::DGRAM, None).unwrap();
+        allow_fragments(&socket, false).unwrap();
+        let mut value: libc::c_int = -1;
+        let mut length = size_of::<libc::c_int>() as libc::socklen_t;
+        // SAFETY: both pointers are to live locals, `length` says how large `value` is.
+        let result = unsafe {
+            libc::getsockopt(
+                socket.as_raw_fd(),
+                libc::IPPROTO_IP,
+                libc::IP_MTU_DISCOVER,
+                (&raw mut value).cast(),
+                &raw mut length,
+            )
+        };
+        assert_eq!((result, value), (0, libc::IP_PMTUDISC_DONT));
+    }
 }
