@@ -11,12 +11,15 @@ use super::line::{iso, stamp};
 
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+/// A number with more digits is not the length of a message.
+const LENGTH_DIGITS: usize = 7;
 
 /// The first message of a stream and what follows it: `LENGTH MESSAGE`, or up to an end of line
 /// (RFC 6587). `None`: it is not complete.
 pub fn first(input: &[u8]) -> Option<(&[u8], &[u8])> {
-    if input.first().is_some_and(u8::is_ascii_digit) {
-        let space = input.iter().position(|&byte| byte == b' ')?;
+    // A line may begin with digits too, as those of a date.
+    let space = input.iter().take(LENGTH_DIGITS).take_while(|byte| byte.is_ascii_digit()).count();
+    if space > 0 && input.get(space) == Some(&b' ') {
         let length: usize = std::str::from_utf8(&input[..space]).ok()?.parse().ok()?;
         return input[space + 1..].split_at_checked(length);
     }
@@ -235,6 +238,15 @@ mod tests {
         assert_eq!(first(b"<14>a\n"), Some((&b"<14>a"[..], &b""[..])));
         assert_eq!(first(b"10 short"), None);
         assert_eq!(first(b"<14>a"), None);
+    }
+
+    #[test]
+    fn digits_that_are_no_length_begin_a_line() {
+        for line in ["2026-12-17 text", "192.0.2.1 - -", "12", "1797501466 text"] {
+            let input = format!("{line}\n<14>a b\n");
+            assert_eq!(first(input.as_bytes()), Some((line.as_bytes(), &b"<14>a b\n"[..])));
+        }
+        assert_eq!(first(b"12"), None);
     }
 
     #[test]
