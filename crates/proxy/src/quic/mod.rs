@@ -74,10 +74,10 @@ impl Gate {
 
     /// Sends what was written.
     fn send(&self, transmit: &Transmit, contents: &[u8]) -> io::Result<()> {
-        let ecn = transmit.ecn.and_then(|ecn| quinn_udp::EcnCodepoint::from_bits(ecn as u8));
         let transmit = quinn_udp::Transmit {
             destination: transmit.destination,
-            ecn,
+            // Some networks drop marked packets, and the library stops marking only after an acknowledgement.
+            ecn: None,
             contents: &contents[..transmit.size],
             segment_size: transmit.segment_size,
             src_ip: transmit.src_ip,
@@ -338,5 +338,25 @@ impl Drop for Connection {
                 let _ = endpoint.send(told);
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn datagrams_leave_without_a_mark_of_ecn() {
+        let gate = Gate::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
+        gate.socket.set_nonblocking(false).unwrap();
+        gate.socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let destination = gate.socket.local_addr().unwrap();
+        let ecn = Some(quinn_proto::EcnCodepoint::Ect0);
+        let transmit = Transmit { destination, ecn, size: 1, segment_size: None, src_ip: None };
+        gate.send(&transmit, b"x").unwrap();
+        let (mut room, mut metas) = ([0; 8], [quinn_udp::RecvMeta::default()]);
+        let mut parts = [io::IoSliceMut::new(&mut room)];
+        gate.state.recv((&gate.socket).into(), &mut parts, &mut metas).unwrap();
+        assert_eq!((metas[0].len, metas[0].ecn), (1, None));
     }
 }
