@@ -180,6 +180,8 @@ async fn follow_agent(mut subject: Subject, agent: Agent) {
                 let Subject { world, proxy, server, .. } = &subject;
                 let reason = "its agent refuses connections after a reload";
                 tell(world, proxy, server, Event::AgentStopped, Some(reason));
+            } else {
+                lock(&subject.server.health).miss_agent();
             }
         }
         let next = Instant::now() + agent.interval;

@@ -49,6 +49,8 @@ pub struct Health {
     has_chance: bool,
     /// See [`Self::hear_agent_afresh`].
     is_agent_new: bool,
+    /// A question since then has had no answer that counts.
+    is_agent_late: bool,
     /// The last weight that the agent has told.
     agent_weight: Option<u32>,
     /// The agent has told a `maxconn`, which is still in force.
@@ -79,6 +81,7 @@ impl Health {
             agent: Counter::new(settings.agent.is_some() && !settings.added, 1, 1),
             has_chance: false,
             is_agent_new: false,
+            is_agent_late: false,
             agent_weight: None,
             is_limited_by_agent: false,
             tracked: None,
@@ -172,7 +175,12 @@ impl Health {
     /// `maxconn:` last only if its next answer repeats them. Many agents never say `up` or `ready`, and one that has
     /// been stopped repeats nothing.
     pub fn hear_agent_afresh(&mut self) {
-        self.is_agent_new = true;
+        (self.is_agent_new, self.is_agent_late) = (true, false);
+    }
+
+    /// The agent has not answered. If it brings the server back later, its machine may have just started.
+    pub fn miss_agent(&mut self) {
+        self.is_agent_late = true;
     }
 
     /// Ends a slow start that has begun `since` then; whether there was one. Whom a reload puts into service may have to
@@ -194,7 +202,7 @@ impl Health {
     pub fn is_heard_afresh(&self, event: &Event) -> bool {
         match event {
             Event::Check(_) => self.has_chance,
-            Event::Agent(_) | Event::AgentStopped => self.is_agent_new,
+            Event::Agent(_) | Event::AgentStopped => self.is_agent_new && !self.is_agent_late,
             _ => false,
         }
     }
@@ -240,7 +248,7 @@ impl Health {
             Event::Check(_) if !self.check.enabled || self.is_maintained() => {}
             Event::Check(outcome) => self.checked(outcome, now, &mut changes),
             Event::Agent(_) | Event::AgentStopped if !self.agent.enabled => {}
-            Event::Agent(report) if report.says_nothing() => {}
+            Event::Agent(report) if report.says_nothing() => self.miss_agent(),
             Event::Agent(report) => self.told_by_agent(&report, now, &mut changes),
             Event::AgentStopped => self.told_by_agent(&Report::default(), now, &mut changes),
             Event::Traffic(well) => self.saw(well, now, &mut changes),
