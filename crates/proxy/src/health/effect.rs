@@ -237,7 +237,8 @@ pub(super) fn happen(
     if first == changes.len() {
         log_check();
     }
-    if proxy.outages.set(pool.is_empty(), now) && !why.silent {
+    // A check that was only counted takes nothing from a backend that has been empty from the start.
+    if changes != [Change::Counted] && proxy.outages.set(pool.is_empty(), now) && !why.silent {
         tell_outage(world, proxy, pool.is_empty());
     } else {
         world.process.watchers.tell();
