@@ -119,6 +119,7 @@ fn converse(stream: &TcpStream, manners: &Manners, heard: &mut Heard) -> std::io
         let verb = line.split_whitespace().next().unwrap_or_default().to_uppercase();
         match verb.as_str() {
             "HELO" => say("250 sink")?,
+            "EHLO" if manners.ehlo.contains(&"hang up") => say("")?,
             "EHLO" if !manners.ehlo.is_empty() => {
                 let (last, first) = manners.ehlo.split_last().unwrap();
                 for line in first {
@@ -268,6 +269,11 @@ fn one_alert_is_keepalived_s_conversation_and_message() {
             "",
         ]
     );
+}
+
+#[test]
+fn a_server_that_hangs_up_at_ehlo_gets_helo() {
+    gets_it_at_once(Manners { ehlo: &["hang up"], ..POLITE }, PATIENCE);
 }
 
 #[test]

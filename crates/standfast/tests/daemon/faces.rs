@@ -1,5 +1,8 @@
 //! Both command lines: Keepalived's options, `-t`, signals and files; `standfast COMMAND`.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::Command;
 use std::time::Duration;
 
 use lab::journal::wait_until;
@@ -11,6 +14,7 @@ use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, send, text};
 pub(crate) const TESTS: &[Test] = &[
     ("version_and_help", version_and_help),
     ("wrong_options", wrong_options),
+    ("an_argument_that_is_not_utf_8_is_refused", latin_argument),
     ("config_test", config_test),
     ("check", check),
     ("check_reads_pipes", pipes),
@@ -83,6 +87,22 @@ fn wrong_options(stage: &mut Stage) {
     }
     assert_eq!(stage.run("standfast", &["nope"]).status.code(), Some(2));
     assert_eq!(stage.run("keepalived", &["-T"]).status.code(), Some(1));
+}
+
+fn latin_argument(stage: &mut Stage) {
+    for (name, command) in [("keepalived", None), ("haproxy", None), ("standfast", Some("run"))] {
+        let output = stage.lab.node(1).run(move || {
+            Command::new(format!("/run/lab/{name}"))
+                .args(command)
+                .arg("-f")
+                .arg(OsStr::from_bytes(b"/run/caf\xe9.conf"))
+                .output()
+        });
+        let output = output.expect("a process");
+        let said = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{name}: {said}");
+        assert!(said.contains("/run/caf") && said.contains("is not UTF-8"), "{name}: {said}");
+    }
 }
 
 fn config_test(stage: &mut Stage) {
