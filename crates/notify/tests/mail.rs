@@ -499,6 +499,20 @@ fn a_password_is_not_in_any_report() {
 }
 
 #[test]
+fn a_login_ends_when_the_server_says_so() {
+    let server = Server::start(vec![
+        Manners { ehlo: &["sink", "AUTH PLAIN"], auth: "334 ", mail: "501 no base64", ..POLITE },
+        Manners { ehlo: &["sink", "AUTH LOGIN"], auth: "235 known", ..POLITE },
+    ]);
+    let login = Some(("lb".into(), Secret::new("hunter2")));
+    let post = Post::start(MailConfig { login, ..config(server.port) });
+    post.mailer.send(alert("A"));
+    let why = post.failed();
+    assert!(why.contains("asks for more"), "{why}");
+    assert_eq!(post.delivered(), (1, 2));
+}
+
+#[test]
 fn a_stop_sends_what_waits_and_ends_in_time() {
     let server = Server::start(vec![POLITE]);
     let mut patient = config(server.port);

@@ -40,11 +40,13 @@ pub(super) struct Session {
     stream: BufReader<Box<dyn Stream>>,
     /// For a command and its answer.
     limit: Duration,
+    /// The last answer had a code of 3xx: what is sent next is not taken as a command.
+    pub(super) wants_more: bool,
 }
 
 impl Session {
     pub(super) fn new(stream: Box<dyn Stream>, limit: Duration) -> Self {
-        Self { stream: BufReader::new(stream), limit }
+        Self { stream: BufReader::new(stream), limit, wants_more: false }
     }
 
     /// Drops what was read beyond the last answer: it must not pass for something that has come by TLS.
@@ -84,6 +86,7 @@ impl Session {
                 break reply.code;
             }
         };
+        self.wants_more = (300..400).contains(&code);
         if code >= 400 {
             return Err(Fault::Refused {
                 code,

@@ -78,6 +78,12 @@ async fn connect(config: &MailConfig) -> Result<Session, String> {
                 Fault::Broken(_) => "it broke off at smtp_login".to_owned(),
                 Fault::Late => Fault::Late.to_string(),
             })?;
+            if !session.wants_more {
+                break;
+            }
+        }
+        if session.wants_more {
+            return Err("it asks for more than smtp_login has".to_owned());
         }
     }
     Ok(session)
