@@ -277,6 +277,15 @@ fn a_server_that_hangs_up_at_ehlo_gets_helo() {
 }
 
 #[test]
+fn a_server_that_hangs_up_at_ehlo_is_not_said_to_lack_starttls() {
+    let server = Server::start(vec![Manners { ehlo: &["hang up"], ..POLITE }]);
+    let post = Post::start(MailConfig { security: MailSecurity::StartTls, ..config(server.port) });
+    post.mailer.send(alert("A"));
+    let why = post.failed();
+    assert!(why.contains("closed the connection"), "{why}");
+}
+
+#[test]
 fn a_server_that_knows_only_helo_gets_it() {
     let server = Server::start(vec![Manners { ehlo: &[], ..POLITE }]);
     let post = Post::start(config(server.port));

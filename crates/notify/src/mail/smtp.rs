@@ -48,7 +48,9 @@ async fn connect(config: &MailConfig) -> Result<Session, String> {
     let (mut session, mut peer) = open(config).await?;
     let mut answer = session.command(&ehlo).await;
     // A server that knows only HELO (RFC 5321, 4.1.1.1). It may have hung up, also without an answer.
-    if matches!(answer, Err(Fault::Refused { code: 500..=502 | 504 | 550, .. } | Fault::Broken(_)))
+    let helo_suffices = config.security != MailSecurity::StartTls && config.login.is_none();
+    if matches!(answer, Err(Fault::Refused { code: 500..=502 | 504 | 550, .. }))
+        || (helo_suffices && matches!(answer, Err(Fault::Broken(_))))
     {
         drop(session);
         (session, peer) = open(config).await?;
