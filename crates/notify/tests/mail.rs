@@ -544,6 +544,15 @@ fn a_stop_sends_what_waits_and_ends_in_time() {
 }
 
 #[test]
+fn a_flush_tells_in_time_what_a_silent_server_has_not_taken() {
+    let server = Server::start(vec![Manners { greeting: "silence", ..POLITE }]);
+    let post = Post::start(config(server.port));
+    post.mailer.send(alert("A"));
+    post.mailer.flush(Duration::from_millis(100));
+    assert_eq!(post.pick(|report| Some(report.clone())), MailReport::Flushed { unsent: 1 });
+}
+
+#[test]
 fn new_settings_reach_what_waits() {
     let silent = Server::start(vec![Manners { greeting: "554 no service", ..POLITE }]);
     let server = Server::start(vec![POLITE]);

@@ -107,7 +107,7 @@ impl Frame {
     pub(crate) fn prepare_for_upgrade(&mut self) {
         self.upgrade_awaits = 1;
         if let Some(mailer) = &self.mailer {
-            mailer.flush();
+            mailer.flush(LAST_MAILS);
             self.upgrade_awaits += 1;
         }
     }

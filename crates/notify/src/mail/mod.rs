@@ -106,7 +106,7 @@ pub enum MailReport {
         /// Alerts that wait.
         waiting: usize,
     },
-    /// The attempts that [`Mailer::flush`] has asked for are over.
+    /// The attempts that [`Mailer::flush`] has asked for are over, or their time is.
     Flushed {
         /// Number of undelivered alerts.
         unsent: usize,
@@ -180,7 +180,7 @@ impl fmt::Display for MailReport {
 enum Order {
     Send(Alert),
     Configure(Box<MailConfig>),
-    Flush,
+    Flush(Duration),
     Stop(Duration),
 }
 
@@ -230,9 +230,9 @@ impl Mailer {
         self.order(Order::Configure(Box::new(config)));
     }
 
-    /// Tries to send queued alerts at once, and then reports [`MailReport::Flushed`].
-    pub fn flush(&self) {
-        self.order(Order::Flush);
+    /// Tries to send queued alerts at once, and reports [`MailReport::Flushed`] within a limited time.
+    pub fn flush(&self, within: Duration) {
+        self.order(Order::Flush(within));
     }
 
     /// Stops the queue: sends queued alerts at once, within a limited time and with few retries.
@@ -280,8 +280,8 @@ struct MailThread {
     queue: Queue,
     outbox: Sender<MailReport>,
     wake: Box<dyn Fn() + Send>,
-    /// [`MailReport::Flushed`] is awaited.
-    flushes: bool,
+    /// Until when [`MailReport::Flushed`] is awaited.
+    flush: Option<Instant>,
     stop: Option<Instant>,
     reports: Vec<MailReport>,
 }
@@ -296,7 +296,7 @@ impl MailThread {
             config: Arc::new(config),
             outbox,
             wake,
-            flushes: false,
+            flush: None,
             stop: None,
             reports: Vec::new(),
         }
@@ -312,7 +312,7 @@ impl MailThread {
             {
                 delivery = Some(self.deliver(parcel));
             }
-            if delivery.is_none() && std::mem::take(&mut self.flushes) {
+            if self.flush.take_if(|until| delivery.is_none() || *until <= now).is_some() {
                 self.reports.push(MailReport::Flushed { unsent: self.queue.unsent() });
             }
             self.tell();
@@ -349,8 +349,8 @@ impl MailThread {
                 self.queue.configure(config.window, config.pace, &config.recipients, now);
                 self.config = Arc::new(*config);
             }
-            Order::Flush => {
-                self.flushes = true;
+            Order::Flush(within) => {
+                self.flush = Some(now + within);
                 self.queue.flush(now);
             }
             Order::Stop(within) => {
@@ -380,7 +380,7 @@ impl MailThread {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        [self.queue.deadline(), self.stop].into_iter().flatten().min()
+        [self.queue.deadline(), self.flush, self.stop].into_iter().flatten().min()
     }
 
     fn is_done(&self, now: Instant) -> bool {
