@@ -109,6 +109,13 @@ impl Member<'_> {
         self.instance.vips.iter().map(crate::model::Address::ip).collect()
     }
 
+    fn peers(&self) -> HashSet<IpAddr> {
+        match &self.instance.transport {
+            Transport::Unicast { peers } => peers.iter().map(|peer| peer.address).collect(),
+            Transport::Multicast { .. } => HashSet::new(),
+        }
+    }
+
     /// The block of that keyword in the instance, or its name.
     fn block(&self, keyword: &str) -> Span {
         let item = self.tree.instance(&self.instance.name);
@@ -191,6 +198,7 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
             priorities(one, other, found);
             peers(one, other, found);
             peers(other, one, found);
+            copied(one, other, group.len(), found);
         }
     }
     weights(group, found);
@@ -429,7 +437,16 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
         return;
     };
     let Some(source) = to.instance.source else { return };
-    if peers.is_empty() || peers.iter().any(|peer| peer.address == source) {
+    let (entry, ttl) = (peers.iter().find(|peer| peer.address == source), to.instance.ttl);
+    if let Some(least) = entry.and_then(|peer| peer.min_ttl).filter(|least| ttl < *least) {
+        Pair::Peers
+            .error(format!("the adverts of {source} have too low a TTL for the other node"))
+            .at(from.block("unicast_peer"), format!("needs {least}"))
+            .also(to.block("unicast_ttl"), format!("sends {ttl}"))
+            .help("they are dropped, and both become MASTER")
+            .report_to(found);
+    }
+    if peers.is_empty() || entry.is_some() {
         return;
     }
     Pair::Peers
@@ -438,6 +455,30 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
         .also(to.at("unicast_src_ip"), "the address of the other node")
         .help("it hears nothing from here, and becomes MASTER beside this node")
         .report_to(found);
+}
+
+/// Addresses that were copied with the file, and cannot be right on both nodes. `nodes`: how many the group has.
+fn copied(one: &Member<'_>, other: &Member<'_>, nodes: usize, found: &mut Vec<Diagnostic>) {
+    let (a, b) = (one.instance, other.instance);
+    if let Some(source) = a.source.filter(|_| a.source == b.source) {
+        Pair::Peers
+            .error(format!("both nodes send from {source}"))
+            .at(other.at("unicast_src_ip"), "")
+            .also(one.at("unicast_src_ip"), "")
+            .help("a node that lacks this address never takes over; give each its own")
+            .report_to(found);
+        return;
+    }
+    // One list does for all nodes if it has them all. Where both addresses are known, `peers` tells which it lacks.
+    let (listed, are_known) = (one.peers(), a.source.is_some() && b.source.is_some());
+    if !are_known && (1..nodes).contains(&listed.len()) && listed == other.peers() {
+        Pair::Peers
+            .error("two nodes have the same peers, so one node is left out")
+            .at(other.block("unicast_peer"), "")
+            .also(one.block("unicast_peer"), "")
+            .help("it becomes MASTER beside the other; on each node list the other nodes")
+            .report_to(found);
+    }
 }
 
 fn preemption(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {

@@ -220,3 +220,16 @@ fn an_announced_address_needs_a_second_node() {
     assert!(found(&[&one, &one]).is_empty());
     assert_eq!(found(&[&one, &other, &one]), ["pair-only-here /b.conf: 203.0.113.8"]);
 }
+
+#[test]
+fn unicast_lines_that_cannot_be_right_on_both_nodes() {
+    let one = "unicast_peer {\n 192.0.2.1\n }";
+    assert_eq!(lines(one, one), ["pair-peers /b.conf: unicast_peer"]);
+    let all = "unicast_peer {\n 192.0.2.1\n 192.0.2.2\n }";
+    assert!(lines(all, all).is_empty());
+    let first = format!("unicast_src_ip 192.0.2.1\n unicast_ttl 64\n {all}");
+    assert_eq!(lines(&first, &first), ["pair-peers /b.conf: 192.0.2.1"]);
+    let needs = |ttl: u8| format!("unicast_peer {{\n 192.0.2.1 min_ttl {ttl}\n }}");
+    assert_eq!(lines(&first, &needs(65)), ["pair-peers /b.conf: unicast_peer"]);
+    assert!(lines(&first, &needs(64)).is_empty());
+}

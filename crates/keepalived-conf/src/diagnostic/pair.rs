@@ -18,7 +18,7 @@ findings::family! {
         Transport = "SF1007" "pair-transport":
             "One node sends to a multicast group and the other to unicast peers, or they use different groups. They do not hear each other, so both become MASTER.";
         Peers = "SF1008" "pair-peers":
-            "A node is not among the unicast peers of another: it gets no adverts from it and becomes MASTER beside it.";
+            "A node is not among the unicast peers of another: it gets no adverts from it and becomes MASTER beside it. Or its adverts have less than the `min_ttl` of the other, or both have the same source address.";
         EqualPriority = "SF1009" "pair-equal-priority":
             "Two nodes have the same priority. Then the higher address wins, which is nothing that anybody decided; give the node that should hold the addresses the higher priority.";
         TwoOwners = "SF1010" "pair-two-owners":
