@@ -192,6 +192,8 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
         checksum(one, other, found);
         transport(one, other, found);
         preemption(one, other, found);
+        excluded(one, other, found);
+        excluded(other, one, found);
     }
     for (i, one) in group.iter().enumerate() {
         for other in group.iter().skip(i + 1) {
@@ -250,6 +252,19 @@ fn identity(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) -
         }
     }
     true
+}
+
+/// Adverts do not list excluded addresses, so one that is missing shows only after a failover.
+fn excluded(has: &Member<'_>, lacks: &Member<'_>, found: &mut Vec<Diagnostic>) {
+    let known: HashSet<_> = lacks.instance.all_addresses().map(crate::model::Address::ip).collect();
+    for address in has.instance.excluded.iter().filter(|it| !known.contains(&it.ip())) {
+        Pair::AddressList
+            .warning(format!("{} is an excluded address on one node only", address.ip()))
+            .at(has.span(address.span), "here")
+            .also(lacks.block("virtual_ipaddress_excluded"), "not here")
+            .help("nobody holds it while the other node is MASTER")
+            .report_to(found);
+    }
 }
 
 /// Points at what both nodes say about a keyword.

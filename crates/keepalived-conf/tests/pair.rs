@@ -233,3 +233,11 @@ fn unicast_lines_that_cannot_be_right_on_both_nodes() {
     assert_eq!(lines(&first, &needs(65)), ["pair-peers /b.conf: unicast_peer"]);
     assert!(lines(&first, &needs(64)).is_empty());
 }
+
+#[test]
+fn an_excluded_address_needs_a_second_node() {
+    let excluded = "virtual_ipaddress_excluded {\n 2001:db8::9/64\n }";
+    assert!(lines(excluded, excluded).is_empty());
+    assert_eq!(lines(excluded, ""), ["pair-addresses /a.conf: 2001:db8::9/64"]);
+    assert_eq!(lines("", excluded), ["pair-addresses /b.conf: 2001:db8::9/64"]);
+}
