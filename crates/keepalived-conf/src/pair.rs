@@ -204,6 +204,10 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
         }
     }
     weights(group, found);
+    if let [other] = others {
+        tracked_peer(one, other, found);
+        tracked_peer(other, one, found);
+    }
 }
 
 /// Router id and addresses. Whether the two are one virtual router at all.
@@ -566,6 +570,24 @@ fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
         .help(format!(
             "take at least {need} more, or bring the priorities nearer to each other, or leave the weight out: then a failure is a FAULT"
         )).report_to(found);
+}
+
+/// Whether a node is in FAULT just when it is needed: it tracks the only other one by BFD.
+fn tracked_peer(member: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
+    let mut theirs = member.peers();
+    theirs.extend(other.instance.source);
+    theirs.extend(other.model.bfd_instances.iter().filter_map(|it| it.source));
+    let tracks = tracks_of(member.instance, member.model);
+    for track in tracks.bfds.iter().filter(|it| it.weight.value == 0 && !it.weight.reverse) {
+        let mut sessions = member.model.bfd_instances.iter();
+        if sessions.any(|it| it.name == track.name && theirs.contains(&it.neighbor)) {
+            Pair::TrackedPeer
+                .warning(format!("`{}` fails together with the other node", member.instance.name))
+                .at(member.span(track.name.span), "a session with the other node")
+                .help("then nobody is MASTER; give it a weight, or track a router instead")
+                .report_to(found);
+        }
+    }
 }
 
 /// Pairs of routers that move together on one node must do so on all.

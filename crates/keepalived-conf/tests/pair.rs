@@ -241,3 +241,16 @@ fn an_excluded_address_needs_a_second_node() {
     assert_eq!(lines(excluded, ""), ["pair-addresses /a.conf: 2001:db8::9/64"]);
     assert_eq!(lines("", excluded), ["pair-addresses /b.conf: 2001:db8::9/64"]);
 }
+
+#[test]
+fn a_node_that_tracks_the_other_by_bfd_cannot_replace_it() {
+    let with = |neighbor: &str, weight: i32| {
+        let a = "bfd_instance B {\n neighbor_ip 192.0.2.2\n source_ip 192.0.2.1\n}\n".to_owned();
+        let b = format!("bfd_instance B {{\n neighbor_ip {neighbor}\n}}\n");
+        let track = format!("priority 100\n track_bfd {{\n B weight {weight}\n }}");
+        found(&[&(a + &instance(7, VIP, "priority 150")), &(b + &instance(7, VIP, &track))])
+    };
+    assert_eq!(with("192.0.2.1", 0), ["pair-tracked-peer /b.conf: B"]);
+    assert!(with("192.0.2.1", -10).is_empty());
+    assert!(with("192.0.2.254", 0).is_empty());
+}

@@ -33,5 +33,7 @@ findings::family! {
             "Two nodes use the same virtual router id for different addresses. If they share a network they take each other for members of one group: one of them gives its addresses up.";
         DownTimer = "SF1015" "pair-down-timer":
             "The nodes wait for a different number of adverts before they take over.";
+        TrackedPeer = "SF1016" "pair-tracked-peer":
+            "A node tracks a BFD session with the other node, without a weight. When that node stops or fails, the session goes down and this one goes to FAULT, so nobody holds the addresses.";
     }
 }
