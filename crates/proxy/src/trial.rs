@@ -22,9 +22,10 @@ pub use crate::choose::AffinityReason;
 pub use crate::trace::{Change, Fact, Step};
 
 use crate::clock;
+use crate::health::with_tracked;
 use crate::proxy_protocol::{self, ClientInfo};
 use crate::session::{self, BindState, End, Session};
-use crate::state::{Counted, Process, ProxyState, World, lock};
+use crate::state::{Counted, Process, ProxyState, ServerState, World, lock};
 use crate::stream::{Socket, Stream};
 use crate::trace::Trace;
 use crate::transaction::{Transaction, time};
@@ -154,14 +155,22 @@ impl Trial {
                 }
             }
         }
-        for (backend, server) in &question.down {
-            let pool = world.backend(backend);
-            let place = pool
-                .and_then(|proxy| proxy.config.servers.iter().position(|it| *it.name == **server));
-            let (Some(proxy), Some(place)) = (pool, place) else {
-                return Err(Error::NoServer(backend.clone(), server.clone()));
+        let mut down: Vec<&ServerState> = Vec::new();
+        for (backend, name) in &question.down {
+            let Some(server) = world.backend(backend).and_then(|it| it.server(name)) else {
+                return Err(Error::NoServer(backend.clone(), name.clone()));
             };
-            lock(&proxy.pool).set_usable(place, Usable::No);
+            down.push(server);
+        }
+        let is_out = |server: &ServerState| {
+            server.config.disabled || down.iter().any(|it| std::ptr::eq(*it, server))
+        };
+        for proxy in &world.proxies {
+            for (place, server) in proxy.servers.iter().enumerate() {
+                if with_tracked(&world, server).any(is_out) {
+                    lock(&proxy.pool).set_usable(place, Usable::No);
+                }
+            }
         }
         runtime()?.block_on(follow(Arc::new(world), question))
     }

@@ -303,6 +303,16 @@ tcp://db:5432 --data hello
     }
 
     #[test]
+    fn a_server_is_out_with_the_one_that_it_tracks() {
+        assert_holds(
+            "defaults\n mode http\nlisten web\n bind :80\n server a 198.51.100.1:80 track checks/a\n\
+             server b 198.51.100.2:80 track checks/b\n server spare 198.51.100.3:80 backup\n\
+             backend checks\n server a 198.51.100.1:80 check\n server b 198.51.100.2:80 check disabled\n",
+            "http://a/\n server a\nhttp://a/ --down checks/a\n server spare\n",
+        );
+    }
+
+    #[test]
     fn a_guard_that_was_not_asked_is_told() {
         let subject = subject(
             "listen web\n mode http\n bind :80\n http-request auth-request sso /auth if { path /admin }\n\
