@@ -313,6 +313,16 @@ tcp://db:5432 --data hello
     }
 
     #[test]
+    fn an_address_needs_a_socket_of_its_ip_version() {
+        let subject =
+            subject("frontend web\n mode http\n bind :80\n bind :::81 v6only\n bind :::82\n");
+        let is_served = |url: &str| subject.ask(&[url.to_owned()], &Client::default()).is_ok();
+        assert!(!is_served("http://[2001:db8::1]/"));
+        assert!(!is_served("http://203.0.113.1:81/"));
+        assert!(is_served("http://203.0.113.1:82/"));
+    }
+
+    #[test]
     fn a_guard_that_was_not_asked_is_told() {
         let subject = subject(
             "listen web\n mode http\n bind :80\n http-request auth-request sso /auth if { path /admin }\n\

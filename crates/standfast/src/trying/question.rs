@@ -166,9 +166,13 @@ fn fits(proxy: &Proxy, bind: &Bind, scheme: Scheme) -> bool {
 
 /// Whether a client at this address, or one that asks for it, can come to a socket of this line.
 fn reaches(client: IpAddr, bind: &Bind, socket: IpAddr) -> bool {
+    takes_family(client, bind, socket) && (client.is_loopback() || !socket.is_loopback())
+}
+
+/// Whether a socket of this line takes the IP version of this address.
+fn takes_family(address: IpAddr, bind: &Bind, socket: IpAddr) -> bool {
     let takes_both = socket.is_ipv6() && socket.is_unspecified() && bind.v6_only != Some(true);
-    (takes_both || socket.is_ipv4() == client.is_ipv4())
-        && (client.is_loopback() || !socket.is_loopback())
+    takes_both || socket.is_ipv4() == address.is_ipv4()
 }
 
 /// The indexes of the frontend and the `bind` line that a client reaches, and the line's address.
@@ -196,6 +200,9 @@ fn listener(
                 _ => (None, false),
             };
             let is_likely = ip.is_some_and(|ip| reaches(asked.unwrap_or(source), bind, ip));
+            // Behind another proxy, the address that was asked for may be of either version.
+            let direct = asked.filter(|_| !bind.accept_proxy);
+            let here = here && direct.zip(ip).is_none_or(|(to, ip)| takes_family(to, bind, ip));
             let ip = ip.filter(|ip| !ip.is_unspecified());
             let here = here && (asked.is_none() || ip.is_none() || ip == asked);
             let wanted = name.is_none_or(|name| *proxy.name == *name);
