@@ -80,6 +80,11 @@ fn wait_drained(api: &Api, order: &Order<'_>, out: &mut dyn Write) -> Result<Str
                     "{name} is not draining any more: another command or a reload has ended that"
                 )));
             }
+            Verdict::Sorry(name) => {
+                return Err(Error::InVain(format!(
+                    "{name} still gets clients: it is the sorry server too, and the quorum is lost"
+                )));
+            }
             Verdict::Waits if before != Some(left.open) => {
                 let Open { active, inactive } = left.open;
                 // As in `ipvsadm`: inactive connections are closing, or their protocol has no end
@@ -114,6 +119,8 @@ struct Left {
     draining: usize,
     /// A server with another override, or none.
     other: Option<String>,
+    /// A server that goes on as the sorry server.
+    sorry: Option<String>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -125,6 +132,8 @@ enum Verdict<'a> {
     Waits,
     /// This server is not draining.
     Ended(&'a str),
+    /// This server gets new clients as the sorry server.
+    Sorry(&'a str),
 }
 
 impl Left {
@@ -136,6 +145,9 @@ impl Left {
             let names = (v.name.clone(), r.name.clone());
             if !(real_server == ALL || r.answers_to(real_server) || followed.contains(&names)) {
                 continue;
+            }
+            if v.sorry_server.as_ref().is_some_and(|it| it.active && it.name == r.name) {
+                left.sorry = Some(r.name.clone());
             }
             match r.order {
                 // A drain leaves a disabled server as it is: out.
@@ -155,6 +167,9 @@ impl Left {
     }
 
     fn verdict(&self) -> Verdict<'_> {
+        if let Some(name) = &self.sorry {
+            return Verdict::Sorry(name);
+        }
         match &self.other {
             _ if self.draining > 0 => Verdict::Waits,
             Some(name) => Verdict::Ended(name),
@@ -257,6 +272,21 @@ mod tests {
         assert_eq!(Left::of(&farm(vec![named]), "web1", &mut followed).verdict(), Verdict::Waits);
         let left = Left::of(&farm(vec![real(2, None)]), "web1", &mut followed);
         assert_eq!(left.verdict(), Verdict::Ended("[10.0.0.2]:tcp:80"));
+    }
+
+    #[test]
+    fn a_server_that_goes_on_as_the_sorry_server_is_not_drained() {
+        let name = "[10.0.0.2]:tcp:80";
+        for (active, expected) in [(true, Verdict::Sorry(name)), (false, Verdict::Drained)] {
+            let mut shown = farm(vec![real(2, DRAINED)]);
+            shown.virtual_servers[0].sorry_server = Some(balancing::SorryServer {
+                name: name.to_owned(),
+                active,
+                inhibit: false,
+                connections: Connections::default(),
+            });
+            assert_eq!(first_look(&shown, "10.0.0.2").verdict(), expected);
+        }
     }
 
     #[test]
