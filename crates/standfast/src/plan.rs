@@ -61,7 +61,7 @@ pub(crate) struct Change {
     what: String,
     /// Clients may notice it.
     interrupts: bool,
-    /// What it does to clients is known. Of other settings it is only known that they differ.
+    /// What it does to clients is known. It is not, until `interrupts_if` or `harmless_if` says so.
     judged: bool,
 }
 
@@ -76,7 +76,7 @@ enum Kind {
 
 impl Change {
     fn new(kind: Kind, subject: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { kind, subject: subject.into(), what: what.into(), interrupts: false, judged: true }
+        Self { kind, subject: subject.into(), what: what.into(), interrupts: false, judged: false }
     }
 
     fn added(subject: impl Into<String>, what: impl Into<String>) -> Self {
@@ -91,14 +91,16 @@ impl Change {
         Self::new(Kind::Changed, subject, what)
     }
 
-    /// Settings differ, with an effect that is not looked into.
-    fn unjudged(subject: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { judged: false, ..Self::changed(subject, what) }
+    /// The same, if under this condition clients are known not to notice it.
+    fn harmless_if(mut self, is_harmless: bool) -> Self {
+        self.judged |= is_harmless;
+        self
     }
 
     /// The same, if clients may notice it under this condition.
     fn interrupts_if(mut self, interrupts: bool) -> Self {
         self.interrupts = interrupts;
+        self.judged |= interrupts;
         self
     }
 
@@ -125,7 +127,7 @@ pub(crate) fn text(changes: &[Change], colour: bool) -> String {
     let _ = match (changes.len(), interrupting) {
         (0, _) => writeln!(out, "nothing would change"),
         (_, 0) if changes.iter().all(|it| it.judged) => writeln!(out, "nothing is interrupted"),
-        (_, 0) => writeln!(out, "whether clients notice the changed settings is not examined"),
+        (_, 0) => writeln!(out, "whether clients notice the changes is not examined"),
         (_, 1) => writeln!(out, "clients may notice 1 change"),
         (_, many) => writeln!(out, "clients may notice {many} changes"),
     };
@@ -174,7 +176,7 @@ pub(crate) fn of_reload(api: &Api, settings: Vec<ChangedSettings>) -> Option<Vec
     let mut all: Vec<Change> = nodes.iter().flat_map(|node| changes(node, &running)).collect();
     for ChangedSettings { subject, what, interrupts } in settings {
         if !all.iter().any(|it| it.subject == subject && it.what == what) {
-            all.push(Change::unjudged(subject, what).interrupts_if(interrupts));
+            all.push(Change::changed(subject, what).interrupts_if(interrupts));
         }
     }
     Some(all)
@@ -232,7 +234,7 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
     if let Some(file) = &node.failover {
         if configuration.files.is_empty() && crate::doctor::runs_only_original("keepalived") {
             let what = "Keepalived itself runs, and does not tell what it has read";
-            changes.push(Change::unjudged("keepalived.conf", what));
+            changes.push(Change::changed("keepalived.conf", what));
         } else {
             let new = files::<Keepalived>(&file.loaded.sources);
             changes.extend(failover(configuration, &new, status));
@@ -260,13 +262,13 @@ fn changes(node: &Checked, running: &Running) -> Vec<Change> {
                 all
             }
             None if status.proxies.iter().any(|it| it.silent) => {
-                vec![Change::unjudged(
+                vec![Change::changed(
                     "the proxy",
                     "it does not answer, so nobody knows what it runs",
                 )]
             }
             None if crate::doctor::runs_only_original("haproxy") => {
-                vec![Change::unjudged(
+                vec![Change::changed(
                     "the proxy",
                     "HAProxy itself runs, and does not tell what it has read",
                 )]
@@ -326,7 +328,7 @@ pub(crate) fn between(old: &Model, new: &Model, status: &Status) -> Vec<Change> 
         ..model.clone()
     };
     if others(old) != others(new) {
-        changes.push(Change::unjudged("keepalived.conf", "other settings change"));
+        changes.push(Change::changed("keepalived.conf", "other settings change"));
     }
     changes
 }
@@ -442,7 +444,8 @@ mod tests {
 
     #[test]
     fn nothing_is_promised_of_what_is_not_examined() {
-        let changes = [Change::added("a", "new"), Change::unjudged("b", "settings change")];
+        let changes =
+            [Change::added("a", "new").harmless_if(true), Change::changed("b", "settings change")];
         assert!(text(&changes[..1], false).ends_with("nothing is interrupted\n"));
         assert!(text(&changes, false).ends_with("is not examined\n"));
         let wider = told(&BEFORE.replace("100.2\n", "100.2/24\n"), State::Master);
@@ -457,6 +460,19 @@ mod tests {
         assert_eq!(told(&BEFORE.replace("100.2\n", "100.2 no_track\n"), State::Master), said);
         let second = "priority 100\n virtual_ipaddress_excluded {\n 198.51.100.2 dev lo\n }";
         assert_eq!(told(&BEFORE.replace("priority 100", second), State::Master), said);
+    }
+
+    #[test]
+    fn only_what_is_known_to_be_harmless_is_promised() {
+        for (from, to, is_promised) in [
+            ("instance A", "instance B", true),
+            ("priority 100", "priority 150", true),
+            ("10.0.0.", "10.0.1.", false),
+            (" priority", " virtual_ipaddress_excluded {\n 198.51.100.3\n }\n priority", false),
+        ] {
+            let said = text(&planned(&BEFORE.replace(from, to), State::Master, 0), false);
+            assert_eq!(said.ends_with("nothing is interrupted\n"), is_promised, "{said}");
+        }
     }
 
     #[test]

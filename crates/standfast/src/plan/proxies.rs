@@ -20,6 +20,9 @@ use super::{Change, tracked};
 const CONFINING: &[&str] =
     &["user", "group", "uid", "gid", "chroot", "setcap", "set-dumpable", "nbthread", "cpu-map"];
 
+/// Words of rules whose result depends on which servers there are.
+const COUNTING: &[&str] = &["nbsrv", "srv_is_up", "connslots", "be_conn_free", "use-server"];
+
 /// A section: its lines that count.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Section {
@@ -145,7 +148,7 @@ fn moved(old: &[Line], new: &[Line]) -> Option<Change> {
     }
     let (_, (head, line)) = shared(old, new).zip(shared(new, old)).find(|(a, b)| a != b)?;
     let what = if line.is_some() { "lines" } else { "sections" };
-    Some(Change::unjudged(head, format!("the order of {what} changes")))
+    Some(Change::changed(head, format!("the order of {what} changes")))
 }
 
 /// Compares two configurations; `config` is the new one, and the state says who is connected.
@@ -162,12 +165,16 @@ pub(super) fn compare(
     let mut changes: Vec<Change> = moved(&old.lines, &new.lines).into_iter().collect();
     // The variables of the proxy are not known for sure, and masking may have taken a quote away.
     let doubt = (old.outline.uncertain != new.outline.uncertain).then(|| {
-        Change::unjudged("the proxy", "lines with conditions, variables or secrets change")
+        Change::changed("the proxy", "lines with conditions, variables or secrets change")
     });
     let (old, new) = (&old.sections, &new.sections);
     let renews_worker = config.global.renews_worker
         || confining(old) != confining(new)
         || hidden_namespaces(old) != hidden_namespaces(new);
+    let lines = || new.values().flat_map(|it| &it.lines);
+    let counts_servers = lines().any(|line| COUNTING.iter().any(|word| line.contains(*word)));
+    let computes_backends =
+        lines().filter_map(|line| behind("use_backend", line)).any(|(name, _)| name.contains('%'));
     let nothing = Section::default();
     let bound: BTreeSet<&str> = new.values().flat_map(Section::addresses).collect();
     changes.extend(rivals(old, new));
@@ -175,7 +182,7 @@ pub(super) fn compare(
         match new.get(head) {
             Some(after) => {
                 binds(head, before, after, &bound, &mut changes);
-                differences(head, before, after, config, now, &mut changes);
+                differences(head, before, after, config, now, counts_servers, &mut changes);
             }
             None => {
                 let binds = before.called("bind").into_keys();
@@ -184,15 +191,16 @@ pub(super) fn compare(
                     true => "goes".to_owned(),
                     false => format!("goes: nobody can connect to {} any more", binds.join(", ")),
                 };
-                let gone = Change::removed(head, what).interrupts_if(!binds.is_empty());
                 // What takes its place is not compared with it.
-                changes.push(Change { judged: false, ..gone });
+                changes.push(Change::removed(head, what).interrupts_if(!binds.is_empty()));
             }
         }
     }
     for (head, after) in new.iter().filter(|(head, _)| !old.contains_key(*head)) {
         // Others count for sections that do not name them: `global`, `defaults`, `resolvers default`.
-        changes.push(Change { judged: part(head).is_some(), ..Change::added(head, "new") });
+        changes.push(
+            Change::added(head, "new").harmless_if(part(head).is_some() && !computes_backends),
+        );
         binds(head, &nothing, after, &bound, &mut changes);
     }
     changes.extend(doubt);
@@ -206,7 +214,7 @@ pub(super) fn compare(
     if renews_worker {
         let what = "a new worker takes over: counters and orders are forgotten, and so are states of servers \
                     without a state file and stick tables without peers";
-        changes.push(Change::unjudged("the proxy", what));
+        changes.push(Change::changed("the proxy", what));
     }
     changes
 }
@@ -282,6 +290,7 @@ fn differences(
     after: &Section,
     config: &Config,
     now: &ProxyStatus,
+    counts_servers: bool,
     changes: &mut Vec<Change>,
 ) {
     if before == after {
@@ -303,7 +312,9 @@ fn differences(
         match new.get(server) {
             None => {
                 let what = format!("server {server} goes{}", ending(server));
-                changes.push(Change::removed(head, what));
+                changes.push(
+                    Change::removed(head, what).harmless_if(backend.is_some() && !counts_servers),
+                );
             }
             Some(next) if next == settings => {}
             Some(next) if address(next) != address(settings) => {
@@ -313,11 +324,10 @@ fn differences(
                     address(next),
                     ending(server)
                 );
-                let judged = next.split(' ').skip(1).eq(settings.split(' ').skip(1));
-                changes.push(Change { judged, ..Change::changed(head, what) });
+                changes.push(Change::changed(head, what));
             }
             Some(_) => {
-                changes.push(Change::unjudged(head, format!("server {server}: settings change")));
+                changes.push(Change::changed(head, format!("server {server}: settings change")));
             }
         }
     }
@@ -332,7 +342,7 @@ fn differences(
         changes.push(Change::added(head, format!("server {server} is new")));
     }
     if !before.others().eq(after.others()) {
-        changes.push(Change::unjudged(head, "settings change"));
+        changes.push(Change::changed(head, "settings change"));
     }
 }
 
@@ -389,7 +399,7 @@ fn unwritten(
         if lost.len() > 1 { format!(", and {} more", lost.len() - 1) } else { String::new() };
     let what =
         format!("what is not in the file goes: server {} at {}{more}", first.name, first.address);
-    Some(Change::unjudged(head, what).interrupts_if(lost.len() == usable(backend).count()))
+    Some(Change::changed(head, what).interrupts_if(lost.len() == usable(backend).count()))
 }
 
 /// Whether a server is known to have another address than this one.
@@ -429,6 +439,14 @@ fn is_bound(addresses: &str, bound: &BTreeSet<&str>) -> bool {
     addresses.split(',').map(plain).all(|it| bound.contains(it) || bound.contains(wildcard(it)))
 }
 
+/// Whether each address of a `bind` line has one port, which no other address has.
+fn is_alone(addresses: &str, bound: &BTreeSet<&str>) -> bool {
+    let is_once = |port: u16| bound.iter().filter(|it| may_have(it, port)).count() == 1;
+    addresses
+        .split(',')
+        .all(|it| ports(it).is_some_and(|it| it.start() == it.end() && is_once(*it.start())))
+}
+
 /// New sockets that get clients of a section that stays: the kernel shares them out among equal addresses, and
 /// prefers the exact one.
 fn rivals(old: &BTreeMap<String, Section>, new: &BTreeMap<String, Section>) -> Vec<Change> {
@@ -466,20 +484,21 @@ fn binds(
         match new.get(address) {
             None if is_bound(address, bound) => {
                 changes
-                    .push(Change::unjudged(head, format!("bind {address} is in another line now")));
+                    .push(Change::changed(head, format!("bind {address} is in another line now")));
             }
             None => {
                 let what = format!("bind {address} goes: nobody can connect there any more");
                 changes.push(Change::removed(head, what).interrupts_if(true));
             }
             Some(next) if next != settings => {
-                changes.push(Change::unjudged(head, format!("bind {address}: settings change")));
+                changes.push(Change::changed(head, format!("bind {address}: settings change")));
             }
             Some(_) => {}
         }
     }
     for address in new.keys().filter(|it| !old.contains_key(*it)) {
-        changes.push(Change::added(head, format!("bind {address} is new")));
+        let change = Change::added(head, format!("bind {address} is new"));
+        changes.push(change.harmless_if(is_alone(address, bound)));
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn compare(old: &Model, new: &Model, now: Option<&Snapshot>) -> Vec<C
         let addresses = list(after.all_addresses().map(Address::ip));
         let what = format!("new, priority {}, {addresses}", after.priority);
         // It may take its addresses from another node, and brings routes and rules of the firewall.
-        changes.push(Change { judged: false, ..Change::added(subject(after), what) });
+        changes.push(Change::added(subject(after), what));
     }
     changes
 }
@@ -42,7 +42,11 @@ pub(super) fn no_longer_announced(old: &Model, new: &Model, now: Option<&Snapsho
                 false => format!("{ip} goes"),
             };
             let subject = format!("announce_instance {}", before.name);
-            changes.push(Change::removed(subject, what).interrupts_if(serves));
+            changes.push(
+                Change::removed(subject, what)
+                    .interrupts_if(serves)
+                    .harmless_if(now.is_some() && !serves),
+            );
         }
     }
     changes
@@ -74,6 +78,11 @@ fn list(addresses: impl Iterator<Item = IpAddr>) -> String {
     if all.is_empty() { "no addresses".to_owned() } else { all.join(", ") }
 }
 
+/// Whether it is known not to be MASTER.
+fn is_idle(live: Option<&Live>) -> bool {
+    live.is_some_and(|live| live.state != State::Master)
+}
+
 fn gone(before: &Instance, new: &Model, live: Option<&Live>) -> Change {
     let is_master = live.is_some_and(|live| live.state == State::Master);
     let addresses = list(before.all_addresses().map(Address::ip));
@@ -93,8 +102,8 @@ fn gone(before: &Instance, new: &Model, live: Option<&Live>) -> Change {
             .interrupts_if(true);
     }
     // On another interface, or from another source, it may not hear them.
-    let judged = new.instance(&before.name).is_none();
-    Change { judged, ..Change::removed(subject(before), what).interrupts_if(is_master) }
+    let is_harmless = is_idle(live) && new.instance(&before.name).is_none();
+    Change::removed(subject(before), what).interrupts_if(is_master).harmless_if(is_harmless)
 }
 
 fn differences(
@@ -107,7 +116,8 @@ fn differences(
     let subject = || subject(after);
     let is_master = live.is_some_and(|live| live.state == State::Master);
     if before.name != after.name {
-        changes.push(Change::changed(subject(), format!("was called {}", before.name)));
+        let what = format!("was called {}", before.name);
+        changes.push(Change::changed(subject(), what).harmless_if(true));
     }
     let has = |instance: &Instance, ip| instance.all_addresses().any(|it| it.ip() == ip);
     for ip in before.all_addresses().map(Address::ip).filter(|ip| !has(after, *ip)) {
@@ -116,7 +126,8 @@ fn differences(
             Some(other) => format!("{ip} moves to {}", other.name),
             None => format!("{ip} goes"),
         };
-        changes.push(Change::removed(subject(), what).interrupts_if(is_master));
+        let change = Change::removed(subject(), what).interrupts_if(is_master);
+        changes.push(change.harmless_if(is_idle(live) && other.is_none()));
     }
     for ip in after.all_addresses().map(Address::ip).filter(|ip| !has(before, *ip)) {
         changes.push(Change::added(subject(), format!("{ip} is new")));
@@ -127,7 +138,7 @@ fn differences(
     if advertised(before) != advertised(after) {
         let what = "its adverts list other addresses: a node with Keepalived may reject them and be \
                     MASTER too, until it has the same";
-        changes.push(Change::unjudged(subject(), what));
+        changes.push(Change::changed(subject(), what));
     }
     let staying = before.all_addresses().map(Address::ip).filter(|ip| has(after, *ip));
     for ip in staying.collect::<BTreeSet<_>>() {
@@ -136,10 +147,10 @@ fn differences(
             && let (Some(from), Some(to)) = (old.device(), new.device())
             && from != to
         {
-            changes.push(Change::unjudged(subject(), format!("{ip} moves from {from} to {to}")));
+            changes.push(Change::changed(subject(), format!("{ip} moves from {from} to {to}")));
         } else if old.len() != new.len() || old.iter().zip(new).any(|(old, new)| differs(old, new))
         {
-            changes.push(Change::unjudged(subject(), format!("{ip}: settings change")));
+            changes.push(Change::changed(subject(), format!("{ip}: settings change")));
         }
     }
     let incompatible = [
@@ -168,7 +179,7 @@ fn differences(
     rest.transport = before.transport.clone();
     rest.advert_interval = before.advert_interval;
     if rest != *before {
-        changes.push(Change::unjudged(subject(), "other settings change"));
+        changes.push(Change::changed(subject(), "other settings change"));
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn compare(old: &Model, new: &Model, now: Option<&Balancing>) -> Vec<
     for after in new.virtual_servers.iter().filter(|it| !known(it)) {
         let what = format!("new, with {} real servers", after.real_servers.len());
         // It takes the clients of whatever listens on that port now.
-        changes.push(Change { judged: false, ..Change::added(subject(after), what) });
+        changes.push(Change::added(subject(after), what));
     }
     changes
 }
@@ -56,6 +56,14 @@ fn real_name(of: &RealServer) -> String {
 /// Connections that are open at a real server.
 fn open(now: Option<&Balancing>, of: &VirtualServer, server: &RealServer) -> u64 {
     live(now, of, server).map(|it| it.connections.active).sum()
+}
+
+/// Whether a real server is known to have no clients. The kernel counts those of UDP as inactive.
+fn is_idle(now: Option<&Balancing>, of: &VirtualServer, server: &RealServer) -> bool {
+    let has_flows = service(now, of).is_none_or(|it| it.protocol != "tcp");
+    let mut all = live(now, of, server).map(|it| it.connections).peekable();
+    all.peek().is_some()
+        && all.all(|it| it.active == 0 && it.persistent == 0 && (it.inactive == 0 || !has_flows))
 }
 
 /// What a virtual server is now. One name may stand for several protocols, and a mark for both families.
@@ -128,16 +136,18 @@ fn differences(
             {
                 what += &format!("; first: standfast server drain '{}' '{name}'", service.name);
             }
-            changes.push(Change::removed(subject, what).interrupts_if(open > 0));
+            let change = Change::removed(subject, what).interrupts_if(open > 0);
+            changes.push(change.harmless_if(is_idle(now, before, server)));
             continue;
         };
         if next.weight != server.weight {
             let weight = |it: &RealServer| it.weight.unwrap_or(1);
             let what = format!("real_server {name}: weight {} → {}", weight(server), weight(next));
-            changes.push(Change::changed(&subject, what));
+            // One that has had no clients may not answer.
+            changes.push(Change::changed(&subject, what).harmless_if(weight(server) > 0));
         }
         if (RealServer { weight: server.weight, ..next.clone() }) != *server {
-            changes.push(Change::unjudged(subject, format!("real_server {name}: settings change")));
+            changes.push(Change::changed(subject, format!("real_server {name}: settings change")));
         }
     }
     let known = |it: &&RealServer| before.real_servers.iter().any(|old| same(old, it));
@@ -164,7 +174,7 @@ fn differences(
     }
     let rest = VirtualServer { real_servers: before.real_servers.clone(), ..after.clone() };
     if rest != *before {
-        changes.push(Change::unjudged(subject(after), "settings change"));
+        changes.push(Change::changed(subject(after), "settings change"));
     }
 }
 
@@ -216,6 +226,17 @@ mod tests {
         assert!(is_lost(" quorum 2\n", 0, &[1, 1, 0]));
         assert!(!is_lost(" quorum 2\n", 0, &[2, 1]));
         assert!(!is_lost(" quorum 2\n", 1, &[1, 1]));
+    }
+
+    #[test]
+    fn a_server_goes_unnoticed_only_if_it_is_known_to_be_idle() {
+        let (before, after) = (model("", &[1, 1]), model("", &[1]));
+        let virtual_servers = vec![running("tcp", 1, 0)];
+        let mut now = Balancing { virtual_servers, ..Balancing::default() };
+        assert!(compare(&before, &after, Some(&now))[0].judged);
+        assert!(!compare(&before, &after, None)[0].judged);
+        now.virtual_servers[0].real_servers[0].connections.persistent = 1;
+        assert!(!compare(&before, &after, Some(&now))[0].judged);
     }
 
     #[test]

@@ -56,8 +56,8 @@ fn the_last_server_that_serves_is_missed() {
     assert!(!told(&BEFORE.replace("server ", "server new-")).contains(&missed));
 }
 
-/// Whether clients may notice a change of the lines of a backend. `up`: names and addresses of its servers now.
-fn interrupts(before: &str, after: &str, up: &[(&str, &str)]) -> bool {
+/// What follows from a change of the lines of a backend. `up`: names and addresses of its servers now.
+fn planned(before: &str, after: &str, up: &[(&str, &str)]) -> Vec<Change> {
     let server = |&(name, address): &(&str, &str)| Server {
         name: name.into(),
         address: address.into(),
@@ -74,7 +74,33 @@ fn interrupts(before: &str, after: &str, up: &[(&str, &str)]) -> bool {
     let config = load(&world);
     let old = Reading::old(&file(&before), &now, &world);
     let new = Reading::new(&file(&after), &config, &world);
-    compare(&old, &new, &config, &now).iter().any(|it| it.interrupts)
+    compare(&old, &new, &config, &now)
+}
+
+fn interrupts(before: &str, after: &str, up: &[(&str, &str)]) -> bool {
+    planned(before, after, up).iter().any(|it| it.interrupts)
+}
+
+#[test]
+fn only_what_is_known_to_be_harmless_is_promised() {
+    let second = " server b 10.0.0.2:80\n";
+    let counting = "frontend f\n bind :90\n tcp-request connection reject if { nbsrv(api) lt 2 }\n";
+    let computing = "frontend f\n bind :90\n use_backend %[dst_port]\n";
+    for (from, to, rules, is_promised) in [
+        (second, "", "", true),
+        (second, "", counting, false),
+        (second, " server b 10.0.0.3:80\n", "", false),
+        ("", second, "", false),
+        ("", "backend new\n", "", true),
+        ("", "backend new\n", computing, false),
+        ("", "frontend new\n bind :443\n", "", true),
+        ("", "frontend new\n bind 127.0.0.1:79-80\n", "", false),
+    ] {
+        let [before, after] = [from, to].map(|it| format!(" server a 10.0.0.1:80\n{it}{rules}"));
+        let changes = planned(&before, &after, &[("a", "10.0.0.1:80")]);
+        let is_harmless = changes.iter().all(|it| it.judged && !it.interrupts);
+        assert_eq!(is_harmless, is_promised, "{changes:?}");
+    }
 }
 
 #[test]
