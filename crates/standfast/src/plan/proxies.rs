@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use haproxy_cfg::model::Global;
-use haproxy_cfg::model::proxy::ServerState;
+use haproxy_cfg::model::proxy::{Proxy, ServerState};
 use haproxy_cfg::model::server::{Address, Host, Port};
 use haproxy_cfg::{Config, Environment, Outline};
 use proxy::listen::BindError;
@@ -208,9 +208,19 @@ pub(super) fn compare(
     if changes.is_empty() {
         return changes;
     }
-    for (head, before) in old {
-        changes.extend(new.get(head).and_then(|after| unwritten(head, before, after, config, now)));
-    }
+    let running: BTreeMap<&str, &Backend> = now.backends.iter().map(|it| (&*it.name, it)).collect();
+    let written = config.proxies.iter().filter(|it| it.kind.is_backend());
+    let written: BTreeMap<&str, &Proxy> = written.map(|it| (&*it.name, &**it)).collect();
+    changes.extend(old.iter().filter_map(|(head, before)| {
+        let (name, _) = behind("backend", head).or_else(|| behind("listen", head))?;
+        unwritten(
+            head,
+            before,
+            new.get(head)?,
+            written.get(name).copied()?,
+            running.get(name).copied()?,
+        )
+    }));
     if renews_worker {
         let what = "a new worker takes over: counters and orders are forgotten, and so are states of servers \
                     without a state file and stick tables without peers";
@@ -378,12 +388,9 @@ fn unwritten(
     head: &str,
     before: &Section,
     after: &Section,
-    config: &Config,
-    now: &ProxyStatus,
+    next: &Proxy,
+    backend: &Backend,
 ) -> Option<Change> {
-    let (name, _) = behind("backend", head).or_else(|| behind("listen", head))?;
-    let backend = now.backends.iter().find(|it| it.name == name)?;
-    let next = config.proxies.iter().find(|it| it.kind.is_backend() && *it.name == *name)?;
     let written: BTreeMap<&str, &Address> =
         next.servers.iter().map(|it| (&*it.name, &it.address)).collect();
     let forgets = matches!(next.server_state, ServerState::None);
