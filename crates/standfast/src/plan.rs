@@ -311,7 +311,15 @@ fn failover(old: &Configuration, new: &[ConfigurationFile], status: &Status) -> 
         return Vec::new();
     }
     let id = old.config_id.as_deref();
-    between(&model(&old.files, id), &model(new, id), status)
+    let old = model(&old.files, id);
+    let mut changes = between(&old, &model(new, id), status);
+    // What a priority or a weight does depends on the state.
+    let is_known = (old.vrrp.is_empty() || status.failover.is_some())
+        && (old.virtual_servers.is_empty() || status.balancing.is_some());
+    for change in &mut changes {
+        change.judged &= is_known || change.interrupts;
+    }
+    changes
 }
 
 /// What changes from one keepalived.conf to another.
@@ -473,6 +481,15 @@ mod tests {
             let said = text(&planned(&BEFORE.replace(from, to), State::Master, 0), false);
             assert_eq!(said.ends_with("nothing is interrupted\n"), is_promised, "{said}");
         }
+    }
+
+    #[test]
+    fn nothing_is_promised_while_a_role_does_not_answer() {
+        let file = |text: &str| [ConfigurationFile { path: "/k.conf".into(), text: text.into() }];
+        let old = Configuration { files: file(BEFORE).into(), ..Configuration::default() };
+        let new = file(&BEFORE.replace("priority 100", "priority 50"));
+        let said = text(&failover(&old, &new, &Status::default()), false);
+        assert!(said.ends_with("is not examined\n"), "{said}");
     }
 
     #[test]
