@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::pending;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hickory_resolver::config::ResolveHosts;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
@@ -46,8 +48,19 @@ pub(crate) fn system() -> Source {
     Rc::new(|| {
         let mut builder = TokioResolver::builder_tokio()?;
         builder.options_mut().cache_size = 0;
-        builder.build()
+        builder.options_mut().use_hosts_file = ResolveHosts::Never;
+        let mut resolver = builder.build()?;
+        resolver.set_hosts(Arc::new(system_hosts()));
+        Ok(resolver)
     })
+}
+
+/// The library would drop the whole file for one byte that is no UTF-8.
+fn system_hosts() -> Hosts {
+    let mut hosts = Hosts::default();
+    // Reading a text from memory does not fail.
+    let _ = hosts.read_hosts_conf(sys::fsafe::text_or_empty("/etc/hosts").as_bytes());
+    hosts
 }
 
 /// The lookups that are in progress or scheduled.
@@ -126,7 +139,7 @@ async fn follow(
 ) {
     let mut failures = 0;
     loop {
-        let hosts = Hosts::from_system().unwrap_or_default();
+        let hosts = system_hosts();
         let asked = tokio::time::timeout(PATIENCE, ask(&lookup, &known, hosts, &source)).await;
         let lookup = lookup.clone();
         let (answer, pause) = match asked.unwrap_or(Err(LookupError::TooSlow)) {

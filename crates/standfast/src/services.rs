@@ -75,7 +75,7 @@ fn has_systemd() -> bool {
 
 /// The administrator's own unit of a service, as `systemctl edit --full` writes it; mostly there is none.
 pub(crate) fn unit(service: &str) -> String {
-    fs::read_to_string(format!("{UNITS}/{service}.service")).unwrap_or_default()
+    sys::fsafe::text_or_empty(format!("{UNITS}/{service}.service"))
 }
 
 /// The unit that a package, or `make install`, has brought.
@@ -97,7 +97,12 @@ pub(crate) fn added(service: &str) -> String {
     let files = folder.into_iter().flatten().flatten().map(|it| it.path());
     let files: BTreeSet<_> =
         files.filter(|path| path.extension().is_some_and(|it| it == "conf")).collect();
-    files.iter().flat_map(fs::read_to_string).collect::<Vec<_>>().join("\n")
+    files
+        .iter()
+        .map(sys::fsafe::text_or_empty)
+        .filter(|it| !it.is_empty())
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// The settings of that one of two services that this machine uses.
@@ -152,7 +157,12 @@ fn variables_of(units: &str, original: &str) -> String {
             _ => files.extend(RealFiles.glob(pattern.trim_start_matches(['-', ' ']))),
         }
     }
-    files.iter().flat_map(fs::read_to_string).collect::<Vec<_>>().join("\n")
+    files
+        .iter()
+        .map(sys::fsafe::text_or_empty)
+        .filter(|it| !it.is_empty())
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn of_failover(settings: &str) -> PathBuf {

@@ -257,6 +257,12 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// The text of a file that people edit, such as `/etc/hosts`; empty if it cannot be read. Bytes that are no UTF-8 are
+/// replaced: one comment in Latin-1 must not hide all other lines.
+pub fn text_or_empty(path: impl AsRef<Path>) -> String {
+    String::from_utf8_lossy(&read(path.as_ref()).unwrap_or_default()).into_owned()
+}
+
 /// A new file in the same directory, readable only by us.
 fn create_beside(path: &Path) -> io::Result<(PathBuf, File)> {
     let name = path.file_name().ok_or(io::Error::from(io::ErrorKind::InvalidInput))?;
@@ -280,6 +286,15 @@ fn create_beside(path: &Path) -> io::Result<(PathBuf, File)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_in_latin_1_hides_no_other() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("hosts");
+        assert_eq!(text_or_empty(&path), "");
+        std::fs::write(&path, b"# f\xfcr\n203.0.113.5 web1\n").unwrap();
+        assert_eq!(text_or_empty(&path).lines().last(), Some("203.0.113.5 web1"));
+    }
 
     #[test]
     fn a_link_is_replaced_and_its_target_left_alone() {

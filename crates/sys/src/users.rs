@@ -48,7 +48,7 @@ pub fn group(name: &str) -> io::Result<Option<u32>> {
 
 /// User and group id of a user of this machine. Directory services are not asked, because they may hang.
 pub fn local_ids(name: &str) -> Option<(u32, u32)> {
-    let table = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let table = crate::fsafe::text_or_empty("/etc/passwd");
     table.lines().find_map(|line| {
         let mut fields = line.split(':');
         (fields.next()? == name).then_some(())?;
@@ -63,7 +63,7 @@ pub fn who(pid: u32, uid: u32) -> String {
         return "the service manager".to_owned();
     }
     let login = std::fs::read_to_string(format!("/proc/{pid}/loginuid")).unwrap_or_default();
-    let table = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let table = crate::fsafe::text_or_empty("/etc/passwd");
     describe(&table, login.trim().parse().ok(), uid)
 }
 

@@ -70,7 +70,7 @@ fn user_name() -> String {
 /// The fully qualified host name, if /etc/hosts has it: mail servers prefer that.
 fn host_name() -> String {
     let short = sys::users::host_name();
-    let table = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+    let table = sys::fsafe::text_or_empty("/etc/hosts");
     whole_name(&short, &table).unwrap_or(short)
 }
 
