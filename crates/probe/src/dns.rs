@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
-pub use message::{Head, Query, Stray, head, records};
+pub use message::{Head, Query, Stray, decode, head, records};
 
 use crate::connect::{connect_tcp, connect_udp};
 use crate::deadline::{self, Deadline};

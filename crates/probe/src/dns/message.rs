@@ -84,9 +84,23 @@ pub fn head(bytes: &[u8], query: &Query) -> Result<Head, Stray> {
     })
 }
 
+/// Decodes an answer. Invalid authority or additional records are left out if it is complete without them: forwarders
+/// miscount or cut them, and other clients do not read that far.
+pub fn decode(bytes: &[u8]) -> Option<Message> {
+    Message::from_vec(bytes).ok().or_else(|| {
+        let mut bytes = bytes.to_vec();
+        // NSCOUNT and ARCOUNT.
+        bytes.get_mut(8..12)?.fill(0);
+        let message = Message::from_vec(&bytes).ok()?;
+        // SRV records would lose the addresses of their hosts.
+        let has_services = message.answers.iter().any(|it| it.record_type() == RecordType::SRV);
+        (!has_services && !message.answers.is_empty()).then_some(message)
+    })
+}
+
 /// The data of the answer section's records as text; `None` if they cannot be decoded.
 pub fn records(bytes: &[u8]) -> Option<Vec<String>> {
-    let message = Message::from_vec(bytes).ok()?;
+    let message = decode(bytes)?;
     Some(message.answers.iter().map(|record| text(&record.data)).collect())
 }
 

@@ -221,3 +221,15 @@ fn a_closed_port_is_told_at_once() {
     let failure = runtime.expect("a runtime").block_on(run(&check)).expect_err("nobody is there");
     assert_eq!(failure.cause, Cause::Refused);
 }
+
+#[test]
+fn invalid_records_after_the_answers_do_not_count() {
+    // The header announces an additional record.
+    let start = b"\0\x01\x81\x80\0\x01\0\x01\0\0\0\x01\x01a\0\0\x01\0\x01".as_slice();
+    let address = b"\xc0\x0c\0\x01\0\x01\0\0\0\x05\0\x04\xcb\0\x71\x05".as_slice();
+    for length in [0, 7] {
+        let bytes = [start, address, &address[..length]].concat();
+        assert_eq!(records(&bytes), Some(vec!["203.0.113.5".to_owned()]));
+    }
+    assert_eq!(records(&[start, &address[..7]].concat()), None);
+}

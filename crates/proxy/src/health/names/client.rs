@@ -301,7 +301,7 @@ async fn receive(
             stray();
             continue;
         }
-        let answer = Message::from_vec(&buffer[..length]).ok()?;
+        let answer = probe::dns::decode(&buffer[..length])?;
         // A refusal need not repeat the question.
         let is_bare = answer.queries.is_empty() && answer.answers.is_empty();
         if answer.message_type == MessageType::Response

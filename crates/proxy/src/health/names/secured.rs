@@ -189,6 +189,6 @@ async fn exchange(connection: &mut Connection, question: &Message) -> io::Result
     connection.flush().await?;
     let mut bytes = vec![0; connection.read_u16().await?.into()];
     connection.read_exact(&mut bytes).await?;
-    let answer = Message::from_vec(&bytes).ok().filter(|it| it.id == question.id);
+    let answer = probe::dns::decode(&bytes).filter(|it| it.id == question.id);
     answer.ok_or_else(|| ErrorKind::InvalidData.into())
 }
