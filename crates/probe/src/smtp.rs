@@ -133,6 +133,8 @@ struct Session<'a> {
 
 impl Session<'_> {
     async fn say(&mut self, line: &str) -> Result<(), Cause> {
+        // What came after the last reply does not answer this line. Keepalived drops it too.
+        self.reader = ReplyReader::new();
         let within = self.target.timeout;
         match deadline::within(within, self.stream.write_all(line.as_bytes())).await {
             Some(sent) => sent.map_err(|error| Cause::of(&error)),

@@ -121,6 +121,12 @@ fn a_mail_server_that_is_well() {
 }
 
 #[test]
+fn what_comes_with_the_greeting_does_not_answer_helo() {
+    assert_eq!(meeting(&["220 hi\r\n\r\n", "250 ok\r\n"]).0, "SMTP 250 \"ok\"");
+    assert_eq!(meeting(&["220 hi\r\n220 no spam\r\n", "250 ok\r\n"]).0, "SMTP 250 \"ok\"");
+}
+
+#[test]
 fn a_mail_server_that_is_not() {
     let helo = "HELO check.example\r\n".to_owned();
     assert_eq!(

@@ -89,11 +89,10 @@ impl Letter {
         sys::closing::by_reset(&socket);
         socket.set_read_timeout(Some(self.timeout))?;
         socket.set_write_timeout(Some(self.timeout))?;
-        let mut answers = BufReader::new(&socket);
-        expect(&mut answers, "220")?;
-        let mut say = |text: &str, wanted| {
+        expect(&socket, "220")?;
+        let say = |text: &str, wanted| {
             (&socket).write_all(text.as_bytes())?;
-            expect(&mut answers, wanted)
+            expect(&socket, wanted)
         };
         let Self { host, from, to, .. } = self;
         say(&format!("HELO {host}\r\n"), "250")?;
@@ -118,12 +117,13 @@ impl Letter {
     }
 }
 
-/// Reads an answer, which may have several lines.
-fn expect(answers: &mut impl io::BufRead, wanted: &str) -> io::Result<()> {
+/// Reads an answer, which may have several lines. What has come with it after its end is dropped, as by HAProxy.
+fn expect(socket: &TcpStream, wanted: &str) -> io::Result<()> {
+    let mut answers = BufReader::new(socket);
     loop {
         // A line of SMTP should be ASCII and have 512 bytes at most, but greetings are written by hand.
         let mut bytes = Vec::new();
-        io::Read::take(&mut *answers, 16384).read_until(b'\n', &mut bytes)?;
+        io::Read::take(&mut answers, 16384).read_until(b'\n', &mut bytes)?;
         let line = String::from_utf8_lossy(&bytes);
         match line.strip_prefix(wanted) {
             Some(rest) if rest.starts_with('-') => {}
