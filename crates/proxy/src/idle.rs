@@ -203,9 +203,17 @@ impl Idle {
         }
     }
 
-    /// The same, but only those that were made in this way.
-    pub(crate) fn trim_alike(&self, spec: &ConnectSpec, most: u32) {
-        while self.count() > most && self.take(spec, 0, Some(most)).is_some() {}
+    /// Closes one connection that was made in this way, of this thread if it has one.
+    pub(crate) fn close_one(&self, spec: &ConnectSpec) {
+        let Some(lists) = self.lists.get() else { return };
+        let (before, from_own) = lists.split_at(own());
+        let link = from_own.iter().chain(before).find_map(|list| {
+            let mut links = lock(&list.links);
+            let at = links.iter().position(|link| link.spec == *spec)?;
+            self.count.fetch_sub(1, Ordering::Relaxed);
+            links.remove(at)
+        });
+        drop(link);
     }
 
     fn find(&self, list: &mut VecDeque<Held>, spec: &ConnectSpec, least: u32) -> Option<Held> {

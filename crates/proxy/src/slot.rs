@@ -189,12 +189,14 @@ impl Slot {
         let pool = lock(&self.back.pool);
         let place = pool.find(self.seat.0, |it| it.is(server));
         let free = place.and_then(|at| Some(pool.limit(at)?.saturating_sub(pool.served(at))));
+        // With the lock: nobody gets a slot meanwhile.
+        let waiting = idle.count();
         drop(pool);
         match free {
             Some(free) if config.strict_maxconn => idle.trim(free),
-            // The new one can replace those, so that costs no later request a connection.
-            Some(free) => idle.trim_alike(spec, free.max(config.pool_low)),
-            None => {}
+            // Only the one that the new one replaces: requests that have just got their slots need the others.
+            Some(free) if waiting > free.max(config.pool_low) => idle.close_one(spec),
+            _ => {}
         }
     }
 
