@@ -2,13 +2,14 @@
 //! one can continue with the other's state.
 
 use std::hash::{DefaultHasher, Hasher as _};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use keepalived_conf::model::checker::{Checker, CheckerKind, Timing};
 use probe::http::Version;
 use probe::tls::Settings;
 
-use super::plan::CheckPlan;
+use super::plan::{CheckPlan, RsPlan};
 
 impl CheckPlan {
     /// Whether it is a `MISC_CHECK` whose script cannot be run.
@@ -24,6 +25,31 @@ impl CheckPlan {
             && Timing { alpha: theirs.schedule.alpha, ..*schedule } == theirs.schedule
             && *log_all_failures == theirs.log_all_failures
             && self.script == other.script
+    }
+
+    /// Like [`Self::question`], but also equal over the changes with which Keepalived keeps a result at a reload:
+    /// defaults that are written out, the `virtualhost` of its `block`, `enable_sni` and `payload`.
+    pub(super) fn rough_question(&self, block: &RsPlan, server: SocketAddr) -> u64 {
+        let mut kind = self.checker.kind.clone();
+        kind.targets().iter_mut().for_each(|target| target.complete(server));
+        match &mut kind {
+            CheckerKind::Http(http) => {
+                if let Some(tls) = &mut http.tls {
+                    tls.sni = false;
+                }
+                for page in &mut http.pages {
+                    if page.host.as_deref() == block.settings.model.virtualhost.as_deref() {
+                        page.host = None;
+                    }
+                    if page.status == [(200, 299)] {
+                        page.status.clear();
+                    }
+                }
+            }
+            CheckerKind::Udp(udp) => udp.payload = None,
+            _ => {}
+        }
+        question(&kind)
     }
 }
 

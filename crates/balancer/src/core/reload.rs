@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::engine::Core;
 use super::event::{EventKind, UpCause, WeightCause};
 use super::key::{RsKey, VsKey};
-use super::plan::{Plan, VsPlan};
+use super::plan::{Plan, RsPlan, VsPlan};
 use super::server::{Check, Ordered, VirtualServer};
 
 impl Core {
@@ -139,13 +139,15 @@ impl Core {
         let places: HashMap<&RsKey, u32> =
             new.servers.iter().zip(0..).map(|(server, p)| (&server.key, p)).collect();
         // From here on the new plan applies, also to notifications.
-        let before: Vec<(u32, u32)> = {
+        let before: Vec<(usize, u32, u32)> = {
             let vs = &self.virtual_servers[v];
             let weights = |server| (vs.plan_of(server), server);
             vs.servers
                 .iter()
                 .map(weights)
-                .map(|(plan, server)| (server.weight(plan), server.configured(plan)))
+                .map(|(plan, server)| {
+                    (server.block(), server.weight(plan), server.configured(plan))
+                })
                 .collect()
         };
         let vs = &mut self.virtual_servers[v];
@@ -156,8 +158,8 @@ impl Core {
         }
         vs.plan = new.clone();
         self.suspend_or_resume(v);
-        for (s, (weight, configured)) in before.into_iter().enumerate() {
-            self.change_checks(v, s);
+        for (s, (block, weight, configured)) in before.into_iter().enumerate() {
+            self.change_checks(v, s, &old.servers[block]);
             self.weight_event(v, s, weight, WeightCause::Reload);
             self.tell_conflict(v, s, configured);
         }
@@ -169,12 +171,14 @@ impl Core {
         self.populate(v, true, None);
     }
 
-    /// Applies a server's new checks. Equal checks continue; those with another schedule only keep
+    /// Applies a server's new checks. Equal checks continue; those that ask the same, or nearly, keep
     /// their state; others start anew: up if the server is up or they are not `alpha`, otherwise
-    /// down.
-    fn change_checks(&mut self, v: usize, s: usize) {
+    /// down. `before`: its block in the old plan.
+    fn change_checks(&mut self, v: usize, s: usize, before: &RsPlan) {
         let vs = &mut self.virtual_servers[v];
-        let wanted = vs.plan_of(&vs.servers[s]).checks.clone();
+        let all = Arc::clone(&vs.plan);
+        let block = &all.servers[vs.servers[s].block()];
+        let wanted = block.checks.clone();
         let server = &mut vs.servers[s];
         let (alive, address) = (server.alive, server.address);
         let mut old = std::mem::take(&mut server.checks).into_vec();
@@ -182,7 +186,14 @@ impl Core {
         for plan in wanted {
             let same = old.iter().position(|check| check.plan.runs_as(&plan));
             let asks = |check: &Check| check.plan.question == plan.question;
-            checks.push(match same.or_else(|| old.iter().position(asks)) {
+            let is_replaced = |check: &Check| {
+                block.checks.iter().all(|new| new.question != check.plan.question)
+                    && check.plan.rough_question(before, address)
+                        == plan.rough_question(block, address)
+            };
+            let earlier = same.or_else(|| old.iter().position(asks));
+            let earlier = earlier.or_else(|| old.iter().position(is_replaced));
+            checks.push(match earlier {
                 Some(c) => {
                     let mut check = old.remove(c);
                     if same.is_none() {

@@ -80,6 +80,40 @@ fn who_asks_brings_no_dead_server_back() {
 }
 
 #[test]
+fn a_check_that_asks_nearly_the_same_keeps_its_result() {
+    let (tcp, web) = ("TCP_CHECK {\n }", "SSL_GET {\n url {\n path /\n }\n }");
+    let text = |more: &str, check: &str| {
+        vs(&format!("{more}\n{}{}", rs_with(11, "", check), rs_with(12, "", check)))
+    };
+    for (before, after) in [
+        (text("", tcp), text("", "TCP_CHECK {\n connect_port 80\n }")),
+        (text("", web), text("virtualhost example.com", web)),
+        (text("virtualhost example.net", web), text("virtualhost example.com", web)),
+        (text("", web), text("", &web.replace("url", "enable_sni\n url"))),
+        (text("", web), text("", &web.replace("path", "status_code 200-299\n path"))),
+        (text("", "UDP_CHECK {\n }"), text("", "UDP_CHECK {\n payload 01\n }")),
+    ] {
+        let mut world = World::new(&before);
+        world.down(A, 0);
+        world.up(B, 0);
+        for next in [&after, &before] {
+            world.reload(next);
+            assert_eq!(world.servers(), [format!("{B} 1")], "{next}");
+            assert_eq!(resumed(&world), [Some(false), Some(true)], "{next}");
+        }
+    }
+}
+
+#[test]
+fn a_new_check_does_not_take_the_result_of_a_similar_one_that_stays() {
+    let udp = |payload: &str| format!("UDP_CHECK {{\n payload {payload}\n }}\n");
+    let mut world = World::new(&vs(&rs_with(11, "", &udp("01"))));
+    world.down(A, 0);
+    world.reload(&vs(&rs_with(11, "", &[udp("02"), udp("01")].concat())));
+    assert_eq!((world.servers(), resumed(&world)), (vec![], vec![None, None]));
+}
+
+#[test]
 fn a_check_that_asks_something_else_knows_nothing() {
     let text = |check: &str| vs(&rs_with(11, "", check));
     for (before, after) in [
