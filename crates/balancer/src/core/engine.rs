@@ -268,6 +268,7 @@ impl Core {
             answer_weight,
             alive: false,
             told_down: false,
+            is_new: true,
             change: self.change(self.now, String::new()),
             checks: started.into_boxed_slice(),
             order: None,

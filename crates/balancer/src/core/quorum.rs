@@ -28,12 +28,15 @@ impl Core {
         let enough = u64::from(quorum) + u64::from(hysteresis);
         let is_short = have == 0 || have < u64::from(quorum - hysteresis);
         let first = !vs.begun;
-        // Results that are known early lead to the same state as if they came right after the start.
-        let reached = if first && have < enough { vs.assumed_weight() } else { have };
+        // Results that are known early lead to the same state as if they came right after their server.
+        let reached = if !vs.up && have < enough { vs.assumed_weight() } else { have };
         let gained = !awaited && !vs.up && reached >= enough && !is_short;
-        let lost = !awaited && is_short && (vs.up || reached >= enough);
+        let lost = !awaited && is_short && (vs.up || first && reached >= enough);
         let vs = &mut self.virtual_servers[v];
         vs.begun = true;
+        if !awaited {
+            vs.servers.iter_mut().for_each(|server| server.is_new = false);
+        }
         if gained {
             vs.up = true;
             vs.starting = false;

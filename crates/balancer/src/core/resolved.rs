@@ -216,6 +216,7 @@ impl Core {
                         failed.for_each(|check| self.memory.keep(address, check));
                         let mut server = self.new_server(v, p, address, weight);
                         server.told_down = told_down;
+                        server.is_new = !told_down;
                         let vs = &mut self.virtual_servers[v];
                         vs.leaving.remove(&address);
                         let parked = vs.parked.remove(&address);

@@ -270,6 +270,7 @@ impl Core {
             answer_weight: weight,
             alive,
             told_down: earlier.told_down,
+            is_new: false,
             change: self.change(earlier.since.unwrap_or(saved.since), earlier.cause.clone()),
             checks: checks.into_boxed_slice(),
             order: earlier.order.map(|order| Box::new(order.0)),

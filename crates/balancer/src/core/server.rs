@@ -69,6 +69,8 @@ pub(super) struct RealServer {
     pub(super) alive: bool,
     /// Whether it was reported as down.
     pub(super) told_down: bool,
+    /// Whether it has joined since the quorum was last decided.
+    pub(super) is_new: bool,
     pub(super) change: Arc<Change>,
     pub(super) checks: Box<[Check]>,
     pub(super) order: Option<Box<Override>>,
@@ -157,9 +159,19 @@ impl VirtualServer {
         serving.map(|server| server.quorum_weight(self.plan_of(server))).sum()
     }
 
-    /// The total weight that it would start with if no probe had a result yet.
+    /// The total weight if no probe of a new server had a result yet. At first all servers are new.
     pub(super) fn assumed_weight(&self) -> u64 {
-        self.servers.iter().map(|server| server.assumed_weight(self.plan_of(server))).sum()
+        let weight = |server: &RealServer| {
+            let plan = self.plan_of(server);
+            if server.is_new || !self.begun {
+                server.assumed_weight(plan)
+            } else if server.alive {
+                server.quorum_weight(plan)
+            } else {
+                0
+            }
+        };
+        self.servers.iter().map(weight).sum()
     }
 
     /// Whether it lacks its first quorum only because servers have no result yet.

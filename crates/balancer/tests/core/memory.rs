@@ -192,6 +192,29 @@ fn a_virtual_server_that_moves_stays_up_within_its_hysteresis() {
 }
 
 #[test]
+fn servers_that_move_to_a_virtual_server_that_is_down_bring_it_up_within_its_hysteresis() {
+    let pool = [11, 12, 13].map(|n| rs(n, "")).concat();
+    let dead = [21, 22, 23].map(|n| rs(n, "")).concat();
+    let text = |servers: &str| {
+        vs(&format!("quorum 2\nhysteresis 1\nsorry_server 203.0.113.99 80\n{servers}"))
+    };
+    let third = "203.0.113.13:80";
+    let mut world = World::new(&[text(&dead), vs_on("198.51.100.2 80", &pool)].concat());
+    for server in [A, "203.0.113.21", "203.0.113.22", "203.0.113.23"] {
+        world.down(server, 0);
+    }
+    world.reload(&text(&pool));
+    assert_eq!(world.servers(), [format!("{B} 1"), format!("{third} 1")]);
+    // From now on the dead one does not count.
+    world.down(B, 0);
+    world.down(third, 0);
+    world.up(B, 0);
+    world.up(third, 0);
+    world.reload(&text(&format!("delay_loop 3\n{pool}")));
+    assert_eq!(world.servers(), ["203.0.113.99:80 1"]);
+}
+
+#[test]
 fn a_new_virtual_server_whose_servers_are_known_to_be_dead_is_told_down() {
     let mut world = World::new(&vs(&rs(11, "")));
     world.down(A, 0);
