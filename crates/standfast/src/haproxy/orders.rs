@@ -350,7 +350,7 @@ fn line(reader: &mut impl io::BufRead, most: u64) -> io::Result<Option<String>> 
 
 /// The lines up to the one that is `end`, as they are passed on: behind the command, with that line.
 fn payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
-    let mut text = format!(" <<{end}\n");
+    let mut text = format!("<<{end}\n");
     while text.len() < LONGEST_PAYLOAD {
         let line = line(reader, LONGEST_PAYLOAD as u64)?.ok_or(io::ErrorKind::UnexpectedEof)?;
         text.push_str(&line);
