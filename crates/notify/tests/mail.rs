@@ -311,6 +311,7 @@ fn the_text_of_an_answer_does_not_matter() {
         Manners { ehlo: &[""], ..POLITE },
         Manners { greeting: "220", mail: "250", data: "354", end: "250", ..POLITE },
         Manners { end: "latin", ..POLITE },
+        Manners { greeting: "220 sink\r\nwelcome", ..POLITE },
     ];
     for manners in odd {
         gets_it_at_once(manners, PATIENCE);

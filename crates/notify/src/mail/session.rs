@@ -70,6 +70,9 @@ impl Session {
     }
 
     async fn ask(&mut self, bytes: &[u8]) -> Result<Vec<String>, Fault> {
+        // What came with the last answer, after its end, does not answer this.
+        let rest = self.stream.buffer().len();
+        self.stream.consume(rest);
         self.stream.write_all(bytes).await?;
         self.stream.flush().await?;
         let mut reader = ReplyReader::new();
