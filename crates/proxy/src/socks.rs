@@ -23,7 +23,8 @@ pub(crate) async fn ask(socket: &mut Socket, to: SocketAddr) -> io::Result<()> {
     let mut answer = [0; 8];
     socket.read_exact(&mut answer).await?;
     match answer {
-        [0, 90, ..] => Ok(()),
+        // The first byte should be 0, but some proxies repeat their version there.
+        [_, 90, ..] => Ok(()),
         _ => Err(io::Error::new(io::ErrorKind::ConnectionRefused, "the SOCKS4 proxy refuses")),
     }
 }
