@@ -467,7 +467,15 @@ pub(crate) fn certificate(
             }
         }
     }
-    let pem = tidy_pem(&pem);
+    let mut pem = tidy_pem(&pem);
+    if let Some(rest) = without_damage(&pem) {
+        let path = path.display();
+        let message = format!("a block in '{path}' cannot be read: the chain may be incomplete");
+        let mut finding = Finding::warning(Consistency::Certificate, message).at(word.place, "");
+        finding.class = HaproxyLevel::Notice;
+        context.findings.push(finding);
+        pem = rest.into_bytes();
+    }
     let labels = ["BEGIN CERTIFICATE", "BEGIN TRUSTED CERTIFICATE", "BEGIN X509 CERTIFICATE"];
     if !labels.iter().any(|label| has(&pem, label.as_bytes())) {
         return Err(bad(
@@ -478,6 +486,28 @@ pub(crate) fn certificate(
     context.findings.extend(aged(context, word, path, &pem));
     context.issuers.extend(context.extras.skipped(&pem));
     Ok(vec![made(path.to_owned(), context.extras.complete(pem))])
+}
+
+/// The readable blocks of a file that has others too, if a certificate and a key are among them.
+fn without_damage(pem: &[u8]) -> Option<String> {
+    const BEGIN: &str = "\n-----BEGIN ";
+    let text = format!("\n{}", String::from_utf8_lossy(pem));
+    let (whole, damaged): (Vec<&str>, Vec<&str>) =
+        text.split(BEGIN).skip(1).partition(|block| is_readable(block));
+    let has = |label: &str| whole.iter().any(|block| block.contains(label));
+    (!damaged.is_empty() && has("CERTIFICATE-----") && has("PRIVATE KEY-----"))
+        .then(|| format!("{BEGIN}{}\n", whole.join(BEGIN)))
+}
+
+/// What follows `-----BEGIN ` is a label, lines of Base64, and the end with that label.
+fn is_readable(block: &str) -> bool {
+    let Some((label, rest)) = block.split_once("-----") else { return false };
+    let end = format!("-----END {label}-----");
+    let Some((body, _)) = rest.split_once(end.as_str()) else { return false };
+    let fits = |it: char| it.is_ascii_alphanumeric() || it.is_whitespace() || "+/=".contains(it);
+    body.trim_start_matches(' ').starts_with(['\r', '\n'])
+        && !body.trim().is_empty()
+        && body.chars().all(fits)
 }
 
 /// What is wrong with the dates of a certificate. HAProxy says nothing of them.
