@@ -494,9 +494,19 @@ fn without_damage(pem: &[u8]) -> Option<String> {
     let text = format!("\n{}", String::from_utf8_lossy(pem));
     let (whole, damaged): (Vec<&str>, Vec<&str>) =
         text.split(BEGIN).skip(1).partition(|block| is_readable(block));
+    // That stays an error: a reload must not replace a whole chain by one that is half written.
+    if damaged.iter().any(|block| begins_certificate(block)) {
+        return None;
+    }
     let has = |label: &str| whole.iter().any(|block| block.contains(label));
     (!damaged.is_empty() && has("CERTIFICATE-----") && has("PRIVATE KEY-----"))
         .then(|| format!("{BEGIN}{}\n", whole.join(BEGIN)))
+}
+
+/// What follows `-----BEGIN ` is the first line of a certificate, and its end does not come next.
+fn begins_certificate(block: &str) -> bool {
+    let (first, rest) = block.split_once('\n').unwrap_or((block, ""));
+    first.trim_end() == "CERTIFICATE-----" && !rest.trim_start().starts_with("-----END ")
 }
 
 /// What follows `-----BEGIN ` is a label, lines of Base64, and the end with that label.
