@@ -77,15 +77,17 @@ pub struct Outages {
 }
 
 impl Outages {
-    /// It is now down or not. Returns whether that is new.
+    /// It is now down or not. Returns whether that is new. So is the end of one that was not counted: the process
+    /// before this one may have told of its beginning.
     pub fn set(&self, down: bool, now: Time) -> bool {
+        let is_news = self.is_counted.swap(down, Ordering::Relaxed) != down;
         if down {
             self.begin(now);
         } else if let Some(since) = self.since.swap(0, Ordering::Relaxed).checked_sub(1) {
             self.total.fetch_add(now.as_millis().saturating_sub(since), Ordering::Relaxed);
             self.changed.store(now.as_millis(), Ordering::Relaxed);
+            return true;
         }
-        let is_news = self.is_counted.swap(down, Ordering::Relaxed) != down;
         if is_news && down {
             self.count.fetch_add(1, Ordering::Relaxed);
         }
@@ -121,6 +123,16 @@ impl Outages {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_end_of_an_inherited_outage_is_news() {
+        let at = Time::from_millis;
+        let outages = Outages::default();
+        assert!(outages.begin(at(0)));
+        assert!(outages.set(false, at(5)));
+        assert!(!outages.set(false, at(6)));
+        assert_eq!(outages.count.load(Ordering::Relaxed), 0);
+    }
 
     #[test]
     fn the_time_that_something_was_down_adds_up() {
