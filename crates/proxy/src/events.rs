@@ -7,7 +7,7 @@
 //!                                     every 5 s: `watch` compares counters and dates
 //! ```
 //!
-//! Whoever tells never waits. Without a journal an event costs one look.
+//! Whoever tells never waits for the journal. Checks begin before there is one: the first events are kept for it.
 
 mod watch;
 
@@ -28,6 +28,8 @@ use crate::state::{ProxyState, ServerState, lock};
 
 /// Maximum number of queued events. Further ones are lost, and counted.
 const QUEUE: usize = 4096;
+/// Maximum number of events that are kept until there is a journal.
+const EARLY: usize = 256;
 /// Interval at which counters are compared.
 const LOOK: Duration = Duration::from_secs(5);
 /// A limit that is reached again and again is told once in this time.
@@ -42,6 +44,8 @@ pub type Keep = Box<dyn FnMut(Record, u64) + Send>;
 #[derive(Debug, Default)]
 pub struct Events {
     queue: OnceLock<SyncSender<Record>>,
+    /// What happened before there was a queue.
+    early: Mutex<Vec<Record>>,
     lost: AtomicU64,
     /// When a limit was told last, by its kind and whose it is.
     limits: Mutex<HashMap<(&'static str, String), Instant>>,
@@ -50,9 +54,17 @@ pub struct Events {
 impl Events {
     /// Adds an event.
     pub(crate) fn tell(&self, record: impl FnOnce() -> Record) {
-        if let Some(queue) = self.queue.get()
-            && queue.try_send(record()).is_err()
-        {
+        let record = record();
+        let mut early = lock(&self.early);
+        let is_kept = match self.queue.get() {
+            Some(queue) => queue.try_send(record).is_ok(),
+            None if early.len() < EARLY => {
+                early.push(record);
+                true
+            }
+            None => false,
+        };
+        if !is_kept {
             self.lost.fetch_add(1, Relaxed);
         }
     }
@@ -134,9 +146,18 @@ impl Events {
         std::thread::Builder::new().name("events".to_owned()).spawn(move || {
             run(&*proxy, &records, keep);
         })?;
+        self.open(queue);
+        Ok(())
+    }
+
+    fn open(&self, queue: SyncSender<Record>) {
+        let mut early = lock(&self.early);
+        for record in early.drain(..) {
+            // It has room for them all.
+            let _ = queue.try_send(record);
+        }
         // Nobody starts a second one.
         let _ = self.queue.set(queue);
-        Ok(())
     }
 }
 
@@ -194,4 +215,20 @@ fn what_to_do(kind: &str) -> Option<&'static str> {
         "certificate-expiring" => "renew it and reload the proxy: clients refuse it after its end",
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_journal_gets_what_happened_before_it_began() {
+        let events = Events::default();
+        let (queue, records) = sync_channel(QUEUE);
+        events.tell(|| event(Severity::Error, None, "backend-down", "", None));
+        events.open(queue);
+        events.tell(|| event(Severity::Info, None, "backend-up", "", None));
+        let kinds: Vec<String> = records.try_iter().map(|it| it.kind).collect();
+        assert_eq!(kinds, ["backend-down", "backend-up"]);
+    }
 }
