@@ -200,7 +200,9 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
             priorities(one, other, found);
             peers(one, other, found);
             peers(other, one, found);
-            copied(one, other, group.len(), found);
+            if !may_differ(sides[one.side].node.sources, sides[other.side].node.sources) {
+                copied(one, other, group.len(), found);
+            }
         }
     }
     weights(group, found);
@@ -474,6 +476,16 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
         .also(to.at("unicast_src_ip"), "the address of the other node")
         .help("it hears nothing from here, and becomes MASTER beside this node")
         .report_to(found);
+}
+
+/// Whether two nodes may read differently what is the same here, where both have one `@ID` and one file for a path.
+fn may_differ(one: &SourceMap, other: &SourceMap) -> bool {
+    let is_chosen = |line: &str| line.starts_with('@') && !line.starts_with("@standfast");
+    one.files().any(|(_, file)| {
+        let is_shared =
+            file.included_from().is_some() && other.files().any(|(_, it)| it.path() == file.path());
+        is_shared || file.text().lines().map(str::trim_start).any(is_chosen)
+    })
 }
 
 /// Addresses that were copied with the file, and cannot be right on both nodes. `nodes`: how many the group has.

@@ -227,6 +227,8 @@ fn unicast_lines_that_cannot_be_right_on_both_nodes() {
     assert_eq!(lines(one, one), ["pair-peers /b.conf: unicast_peer"]);
     let all = "unicast_peer {\n 192.0.2.1\n 192.0.2.2\n }";
     assert!(lines(all, all).is_empty());
+    let chosen = "unicast_peer {\n @lb1 192.0.2.2\n @^lb1 192.0.2.1\n }";
+    assert!(lines(chosen, chosen).is_empty());
     let first = format!("unicast_src_ip 192.0.2.1\n unicast_ttl 64\n {all}");
     assert_eq!(lines(&first, &first), ["pair-peers /b.conf: 192.0.2.1"]);
     let needs = |ttl: u8| format!("unicast_peer {{\n 192.0.2.1 min_ttl {ttl}\n }}");
