@@ -63,6 +63,13 @@ impl Service {
     }
 }
 
+/// No check of the configuration with this number has passed yet for these servers.
+fn mark_untried(world: &World, generation: u64) {
+    for server in backends(world).flat_map(|proxy| &proxy.servers) {
+        server.checks.untried.store(generation, Ordering::Relaxed);
+    }
+}
+
 /// The configuration before a reload. It is looked at before the next one is built, which takes over its pools.
 pub(crate) struct Before<'a> {
     world: &'a World,
@@ -74,6 +81,8 @@ pub(crate) struct Before<'a> {
 
 impl<'a> Before<'a> {
     pub(crate) fn of(world: &'a World) -> Self {
+        // Its checks go on while the next one is built.
+        mark_untried(world, world.generation + 1);
         let services =
             backends(world).map(|it| (&*it.config.name, Service::of(world, it))).collect();
         Self { world, services, ended: Time::from_millis(clock::tick()) }
@@ -82,9 +91,7 @@ impl<'a> Before<'a> {
     /// Ends what does not fit the configuration that follows.
     pub(crate) fn give_way_to(self, world: &World) {
         let states = States::of(&world.config);
-        for server in backends(world).flat_map(|proxy| &proxy.servers) {
-            server.checks.untried.store(world.generation, Ordering::Relaxed);
-        }
+        mark_untried(world, world.generation);
         // Those that are to leave do so later, so that no backend is empty in between.
         follow_tracked(world, |server| !tracks_maintained(world, server));
         // All are found first: a server that comes back for one backend may stand in another.

@@ -181,7 +181,10 @@ async fn follow_agent(mut subject: Subject, agent: Agent) {
                 let reason = "its agent refuses connections after a reload";
                 tell(world, proxy, server, Event::AgentStopped, Some(reason));
             } else {
-                lock(&subject.server.health).miss_agent();
+                let mut health = lock(&subject.server.health);
+                if !checks.is_outdated(subject.world.generation) {
+                    health.miss_agent();
+                }
             }
         }
         let next = Instant::now() + agent.interval;

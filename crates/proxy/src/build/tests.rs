@@ -239,6 +239,23 @@ fn only_a_reload_lets_one_check_bring_a_server_up() {
 }
 
 #[test]
+fn a_check_that_fails_during_a_reload_does_not_count_as_the_first_after_it() {
+    let text = "backend x\n server s 192.0.2.1:80 check rise 5\n";
+    let has_chance_after_failure = |world: &World| {
+        let (proxy, failed) = (&world.proxies[0], health::Event::Check(health::Outcome::Failed));
+        crate::health::tell(world, proxy, &proxy.servers[0], failed, None);
+        lock(&proxy.servers[0].health).has_chance()
+    };
+    let before = world(text, None);
+    assert!(!has_chance_after_failure(&before));
+    let reload = crate::afresh::Before::of(&before);
+    let after = before.next((*world(text, None).config).clone(), Cause::Reload, None);
+    assert!(has_chance_after_failure(&before));
+    reload.give_way_to(&after);
+    assert!(!has_chance_after_failure(&after));
+}
+
+#[test]
 fn a_line_that_has_got_ssl_takes_no_port_for_clear_text_from_the_state_file() {
     let text = "global\n server-state-file state\nbackend x\n load-server-state-from-file global\n \
                 server s 192.0.2.1:443 ssl verify none\n";

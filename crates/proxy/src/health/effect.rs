@@ -155,7 +155,12 @@ pub(super) fn happen(
     let (changes, view, down, was_leaving, by_reload) = {
         let mut health = lock(&server.health);
         let was_leaving = health.state() == State::Stopping || health.is_drained();
-        let by_reload = why.by_reload || health.is_heard_afresh(&event);
+        let is_afresh = health.is_heard_afresh(&event);
+        // That first hearing belongs to the new settings, which may correct these.
+        if is_afresh && server.checks.is_outdated(world.generation) {
+            return Vec::new();
+        }
+        let by_reload = why.by_reload || is_afresh;
         let changes = health.handle(event, now);
         if by_reload {
             health.skip_slow_start(now);

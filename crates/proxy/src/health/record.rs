@@ -59,6 +59,11 @@ impl Record {
     pub(super) fn outlasts_reloads(&self) -> bool {
         self.attempts.load(Ordering::Relaxed) >= 3
     }
+
+    /// Whether a reload is replacing the configuration with this number.
+    pub(super) fn is_outdated(&self, generation: u64) -> bool {
+        self.untried.load(Ordering::Relaxed) > generation
+    }
 }
 
 /// How often and how long a server or a backend was down.
