@@ -252,6 +252,9 @@ fn a_check_that_fails_during_a_reload_does_not_count_as_the_first_after_it() {
     let after = before.next((*world(text, None).config).clone(), Cause::Reload, None);
     assert!(has_chance_after_failure(&before));
     reload.give_way_to(&after);
+    let after = Arc::new(after);
+    after.process.put_in_force(&after);
+    assert!(has_chance_after_failure(&before));
     assert!(!has_chance_after_failure(&after));
 }
 

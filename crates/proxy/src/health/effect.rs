@@ -147,6 +147,7 @@ pub(super) fn happen(
     event: Event,
     why: &Why<'_>,
 ) -> Vec<Change> {
+    let asked_by = world.generation;
     let newer = world.process.newer(world);
     let world = newer.as_deref().unwrap_or(world);
     // Who was waited for by an order is checked soon.
@@ -157,7 +158,7 @@ pub(super) fn happen(
         let was_leaving = health.state() == State::Stopping || health.is_drained();
         let is_afresh = health.is_heard_afresh(&event);
         // That first hearing belongs to the new settings, which may correct these.
-        if is_afresh && server.checks.is_outdated(world.generation) {
+        if is_afresh && server.checks.is_outdated(asked_by) {
             return Vec::new();
         }
         let by_reload = why.by_reload || is_afresh;
