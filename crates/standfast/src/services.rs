@@ -97,12 +97,13 @@ pub(crate) fn added(service: &str) -> String {
     let files = folder.into_iter().flatten().flatten().map(|it| it.path());
     let files: BTreeSet<_> =
         files.filter(|path| path.extension().is_some_and(|it| it == "conf")).collect();
-    files
-        .iter()
-        .map(sys::fsafe::text_or_empty)
-        .filter(|it| !it.is_empty())
-        .collect::<Vec<_>>()
-        .join("\n")
+    joined(files)
+}
+
+/// The texts of those files that can be read, one after the other.
+fn joined(files: impl IntoIterator<Item = PathBuf>) -> String {
+    let texts = files.into_iter().map(sys::fsafe::text_or_empty);
+    texts.filter(|it| !it.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
 /// The settings of that one of two services that this machine uses.
@@ -157,12 +158,7 @@ fn variables_of(units: &str, original: &str) -> String {
             _ => files.extend(RealFiles.glob(pattern.trim_start_matches(['-', ' ']))),
         }
     }
-    files
-        .iter()
-        .map(sys::fsafe::text_or_empty)
-        .filter(|it| !it.is_empty())
-        .collect::<Vec<_>>()
-        .join("\n")
+    joined(files)
 }
 
 fn of_failover(settings: &str) -> PathBuf {
