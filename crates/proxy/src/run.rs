@@ -121,6 +121,8 @@ impl Proxy {
         world.configure_process();
         process.logger.use_backends(&world);
         afresh::replace_lost(&world, options.states.as_deref());
+        // Clients may be waiting already, and be served before checks begin.
+        health::follow_tracked(&world, |_| true);
         if !options.quiet {
             unheeded::warn(&config);
         }
