@@ -181,6 +181,13 @@ pub struct View {
     pub(super) agent: Counter,
 }
 
+impl View {
+    /// Whether that server is in maintenance.
+    pub fn is_maintained(&self) -> bool {
+        self.maintained
+    }
+}
+
 /// What came of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {

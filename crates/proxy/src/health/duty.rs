@@ -212,8 +212,9 @@ pub(crate) fn follow_tracked(world: &World, is_due: impl Fn(&ServerState) -> boo
             true => Health::new(unchecked, time()).view(),
             false => lock(&tracked.health).view(),
         };
-        // Only the file can have made a difference.
-        let why = Why { spares: Some(world.generation), ..Why::default() };
+        // Only the file can have made a difference. Like `disabled` itself, maintenance that follows from it raises no alert.
+        let why =
+            Why { silent: view.is_maintained(), spares: Some(world.generation), ..Why::default() };
         happen(world, proxy, server, Event::Tracked(view), &why);
     }
 }
