@@ -47,10 +47,7 @@ pub struct Health {
     agent: Counter,
     /// See [`Self::give_chance`].
     has_chance: bool,
-    /// See [`Self::hear_agent_afresh`].
-    is_agent_new: bool,
-    /// A question since then has had no answer that counts.
-    is_agent_late: bool,
+    hearing: Hearing,
     /// The last weight that the agent has told.
     agent_weight: Option<u32>,
     /// The agent has told a `maxconn`, which is still in force.
@@ -60,6 +57,17 @@ pub struct Health {
     errors: u32,
     /// When the state last changed.
     changed: Time,
+}
+
+/// The agent's first answer after a reload: see [`Health::hear_agent_afresh`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Hearing {
+    /// It has come, or there was no reload.
+    Over,
+    /// It is awaited.
+    Due,
+    /// It is still awaited after a question without an answer that counts.
+    Late,
 }
 
 /// Who has a say on a server.
@@ -80,8 +88,7 @@ impl Health {
             check: Counter::new(settings.check && !settings.added, settings.rise, settings.fall),
             agent: Counter::new(settings.agent.is_some() && !settings.added, 1, 1),
             has_chance: false,
-            is_agent_new: false,
-            is_agent_late: false,
+            hearing: Hearing::Over,
             agent_weight: None,
             is_limited_by_agent: false,
             tracked: None,
@@ -175,12 +182,14 @@ impl Health {
     /// `maxconn:` last only if its next answer repeats them. Many agents never say `up` or `ready`, and one that has
     /// been stopped repeats nothing.
     pub fn hear_agent_afresh(&mut self) {
-        (self.is_agent_new, self.is_agent_late) = (true, false);
+        self.hearing = Hearing::Due;
     }
 
     /// The agent has not answered. If it brings the server back later, its machine may have just started.
     pub fn miss_agent(&mut self) {
-        self.is_agent_late = true;
+        if self.hearing == Hearing::Due {
+            self.hearing = Hearing::Late;
+        }
     }
 
     /// Ends a slow start that has begun `since` then; whether there was one. Whom a reload puts into service may have to
@@ -202,7 +211,7 @@ impl Health {
     pub fn is_heard_afresh(&self, event: &Event) -> bool {
         match event {
             Event::Check(_) => self.has_chance,
-            Event::Agent(_) | Event::AgentStopped => self.is_agent_new && !self.is_agent_late,
+            Event::Agent(_) | Event::AgentStopped => self.hearing == Hearing::Due,
             _ => false,
         }
     }
@@ -309,7 +318,7 @@ impl Health {
     }
 
     fn told_by_agent(&mut self, report: &Report, now: Time, changes: &mut Vec<Change>) {
-        let is_new = std::mem::take(&mut self.is_agent_new);
+        let is_new = std::mem::replace(&mut self.hearing, Hearing::Over) != Hearing::Over;
         let was_emptied = is_new && self.agent_weight == Some(0);
         let weight = report.weight.or(was_emptied.then_some(self.settings.weight));
         self.agent_weight = weight.or(self.agent_weight);
@@ -514,14 +523,16 @@ impl Health {
     }
 
     /// What HAProxy's columns do not tell: 1 it tracks another server, 2 the last order came from its agent, 16 that has
-    /// said `down`, 32 `0%`; and what is left of a reload: 4 [`Self::give_chance`], 8 [`Self::hear_agent_afresh`].
+    /// said `down`, 32 `0%`; and what is left of a reload: 4 [`Self::give_chance`], 8 [`Self::hear_agent_afresh`],
+    /// 64 [`Self::miss_agent`].
     pub fn own_bits(&self) -> u32 {
         u32::from(self.settings.track.is_some())
             | u32::from(self.by_agent) << 1
             | u32::from(self.has_chance) << 2
-            | u32::from(self.is_agent_new) << 3
+            | u32::from(self.hearing != Hearing::Over) << 3
             | u32::from(self.settings.agent.is_some() && !self.agent.is_up()) << 4
             | u32::from(self.agent_weight == Some(0)) << 5
+            | u32::from(self.hearing == Hearing::Late) << 6
     }
 
     /// After [`Self::restore`]: `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and [`Self::own_bits`]. What
@@ -531,7 +542,12 @@ impl Health {
         self.check.enabled &= !is_off(check);
         self.agent.enabled &= !is_off(agent);
         self.by_agent = own & 2 != 0;
-        (self.has_chance, self.is_agent_new) = (own & 4 != 0, own & 8 != 0);
+        self.has_chance = own & 4 != 0;
+        self.hearing = match (own & 8 != 0, own & 64 != 0) {
+            (false, _) => Hearing::Over,
+            (true, false) => Hearing::Due,
+            (true, true) => Hearing::Late,
+        };
         self.agent_weight = (own & 32 != 0).then_some(0);
         if own & 16 != 0 {
             self.agent.settle(false);

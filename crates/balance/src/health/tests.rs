@@ -165,6 +165,21 @@ fn the_next_worker_knows_what_an_agent_has_said() {
 }
 
 #[test]
+fn the_next_worker_knows_that_an_agent_is_late() {
+    let settings = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
+    let is_afresh_after = |old: &Health| {
+        let (mut new, (check, agent)) = (Health::new(settings.clone(), START), old.check_bits());
+        new.restore_sources(check.into(), agent.into(), old.own_bits(), START);
+        new.is_heard_afresh(&Event::AgentStopped)
+    };
+    let mut old = Health::new(settings.clone(), START);
+    old.hear_agent_afresh();
+    assert!(is_afresh_after(&old));
+    old.miss_agent();
+    assert!(!is_afresh_after(&old));
+}
+
+#[test]
 fn an_agent_that_says_nothing_after_a_reload_takes_nothing_back() {
     let agent = Some(Duration::from_secs(2));
     let mut health = Health::new(Settings { agent, ..Settings::default() }, START);
