@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use netlink::MonitorEvent;
-use notify::event::{Outcome, Report, Run, TrackerDetail, TrackerReport};
+use notify::event::{Outcome, ProxyFinding, Report, Run, TrackerDetail, TrackerReport};
 use role::{Asked, Order};
 use status::Severity;
 use status::api::{Reply, Request, RouterRequest};
@@ -305,6 +305,9 @@ impl Role {
             None => log::debug!("track_{kind} {name}: {detail}"),
         }
         self.tracker_is(kind, name, state, detail);
+        if matches!(report.detail, TrackerDetail::Proxy(ProxyFinding::CannotServe)) {
+            self.trackers.doubt(name);
+        }
     }
 
     /// How a tracked script ended: its user, duration and last line of output.

@@ -62,7 +62,8 @@ impl Role {
         self.frame.resume_records(self.store.records());
         self.forget_the_removed();
         self.start_journal();
-        let (worker, known) = (self.plan.worker.clone(), self.trackers.known_to_the_worker());
+        let (mut worker, known) = (self.plan.worker.clone(), self.trackers.known_to_the_worker());
+        worker.doubted = self.trackers.doubted_parts();
         self.frame.start_worker(worker, known, &self.store.kept().fifos)?;
         self.set_up_mail();
         self.frame.listen();

@@ -23,6 +23,9 @@ pub(crate) struct TrackerStatus {
     /// When it changed in the last [`LATELY`], oldest first.
     #[serde(default)]
     changes: VecDeque<Timestamp>,
+    /// A proxy that ran could not serve it, and it has been down since.
+    #[serde(default)]
+    is_doubted: bool,
 }
 
 /// Microseconds for which changes are counted.
@@ -71,6 +74,7 @@ impl Trackers {
         let old = self.facts.remove(&key);
         let same = old.as_ref().filter(|old| old.state == state).map(|old| old.since);
         let is_first = old.as_ref().is_none_or(|old| old.state == TrackerState::Unknown);
+        let is_doubted = same.is_some() && old.as_ref().is_some_and(|old| old.is_doubted);
         let (failure, mut changes) = old.map(|old| (old.failure, old.changes)).unwrap_or_default();
         let has_failed = matches!(state, TrackerState::Down | TrackerState::Absent);
         let failure = if has_failed { detail.clone() } else { failure };
@@ -78,11 +82,24 @@ impl Trackers {
             changes.push_back(now);
             changes.drain(..changes.len().saturating_sub(COUNTED));
         }
-        self.facts.insert(
-            key,
-            TrackerStatus { state, detail, since: same.unwrap_or(now), failure, changes },
-        );
+        let since = same.unwrap_or(now);
+        let fact = TrackerStatus { state, detail, since, failure, changes, is_doubted };
+        self.facts.insert(key, fact);
         self.unsaved = true;
+    }
+
+    /// A proxy that runs cannot serve this part. That is remembered while it stays down, for whatever reason.
+    pub(crate) fn doubt(&mut self, part: &str) {
+        if let Some(fact) = self.facts.get_mut(&(TrackKind::Proxy, part.to_owned())) {
+            fact.is_doubted = true;
+            self.unsaved = true;
+        }
+    }
+
+    /// The names of such parts.
+    pub(crate) fn doubted_parts(&self) -> HashSet<String> {
+        let doubted = self.iter().filter(|(_, _, fact)| fact.is_doubted);
+        doubted.map(|(_, name, _)| name.to_owned()).collect()
     }
 
     /// A script cannot be run; without a `reason` that is over.
@@ -243,4 +260,25 @@ fn scripts_by_dependent(model: &Model) -> HashMap<Dependent<'_>, HashSet<&str>> 
         all.entry(who).or_default().extend(scripts.map(|it| it.name.text.as_str()));
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_doubt_is_saved_and_lasts_until_the_part_is_up() {
+        const PART: &str = "backend app";
+        let now = role::timestamp(std::time::Duration::ZERO);
+        let mut trackers = Trackers::default();
+        trackers.set(TrackKind::Proxy, PART, TrackerState::Down, String::new(), now);
+        trackers.doubt(PART);
+        for (state, is_doubted) in
+            [(TrackerState::Down, true), (TrackerState::Up, false), (TrackerState::Down, false)]
+        {
+            trackers.set(TrackKind::Proxy, PART, state, String::new(), now);
+            trackers = Trackers::recall(trackers.unsaved().unwrap());
+            assert_eq!(trackers.doubted_parts().contains(PART), is_doubted);
+        }
+    }
 }

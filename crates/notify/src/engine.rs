@@ -42,7 +42,7 @@ const LONGEST_SCRIPT: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub(crate) enum Command {
     Notify(Notification),
-    Reload(WorkerConfig),
+    Reload(Box<WorkerConfig>),
     Stop(Duration),
     /// For a proxy that waits.
     HandedOver {
@@ -213,7 +213,7 @@ impl Engine {
             match self.commands.try_recv() {
                 Ok(Command::Notify(notification)) => self.deliver(&notification),
                 Ok(Command::Reload(config)) if self.stop.is_none() => {
-                    let config = WorkerConfig { occasion: Occasion::Reload, ..config };
+                    let config = WorkerConfig { occasion: Occasion::Reload, ..*config };
                     self.configure(config, &KnownTrackers::new(), Instant::now());
                 }
                 Ok(Command::Reload(_)) => {}

@@ -29,6 +29,8 @@ pub struct WorkerConfig {
     pub processes: Vec<TrackProcess>,
     /// `track_proxy` lines.
     pub proxies: ProxyTrackerConfig,
+    /// After a crash or an upgrade: the parts that a running proxy could not serve, and that have been down since.
+    pub doubted: HashSet<String>,
     /// Receive buffer for the kernel's process events (`process_monitor_rcv_bufs`): bytes, and
     /// whether they may exceed the system's limit; `None`: the default. It applies when the first
     /// process tracker is added.

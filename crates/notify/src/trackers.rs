@@ -48,6 +48,9 @@ impl Trackers {
         self.files.configure(&config.files, config.occasion, earlier, outbox, now);
         self.processes.configure(config, earlier, outbox, now);
         self.proxies.configure(&config.proxies, earlier, outbox, now);
+        for part in &config.doubted {
+            self.proxies.doubt(part);
+        }
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant, outbox: &mut Outbox) {

@@ -85,7 +85,7 @@ impl Worker {
     /// Applies a new configuration: equal FIFOs and trackers are not touched, changed trackers
     /// restart with their current state.
     pub fn reload(&self, config: WorkerConfig) {
-        self.send(Command::Reload(config));
+        self.send(Command::Reload(Box::new(config)));
     }
 
     /// Stops the worker: trackers at once, while queued notifications are delivered for at most

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
-use status::proxy::{ProxyReply, ProxyRequest, is_socket_name};
+use status::proxy::{Part, ProxyReply, ProxyRequest, is_socket_name};
 
 use super::known_of;
 use super::proxy::{Action, Peer, ProxyTrackers};
@@ -128,6 +128,13 @@ impl Proxies {
     pub(super) fn handed_over(&mut self, in_vain: bool, outbox: &mut Outbox, now: Instant) {
         self.trackers.handed_over(in_vain, now);
         self.settle(outbox, now);
+    }
+
+    /// See [`ProxyTrackers::doubt`].
+    pub(super) fn doubt(&mut self, part: &str) {
+        if let Ok(part) = part.parse::<Part>() {
+            self.trackers.doubt(&part);
+        }
     }
 
     /// See [`ProxyTrackers::script_runs`].
@@ -279,7 +286,7 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use nix::sys::socket::{Backlog, listen};
-    use status::proxy::{Part, socket_name};
+    use status::proxy::socket_name;
 
     use super::*;
 

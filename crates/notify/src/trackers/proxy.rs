@@ -179,6 +179,13 @@ impl ProxyTrackers {
         self.tracked.iter().any(|it| it.part == *part && it.has_failed)
     }
 
+    /// Goes on with such a doubt of an earlier process.
+    pub(crate) fn doubt(&mut self, part: &Part) {
+        if let Some(tracked) = self.tracked.iter_mut().find(|it| it.part == *part) {
+            tracked.has_failed = true;
+        }
+    }
+
     /// A proxy says that its threads stand still.
     pub(crate) fn stalled(&mut self, peer: Peer) {
         if let Some(proxy) = self.peers.get_mut(&peer) {

@@ -301,6 +301,15 @@ fn a_new_proxy_without_servers_moves_nothing(play: &mut Play) {
     play.cluster.start(1, &haproxy, &proxy(1)).expect("a proxy");
 }
 
+/// The same, and the VRRP role is replaced while no proxy runs.
+fn a_new_role_knows_that_the_backend_was_down(play: &mut Play) {
+    play.cluster.program(1, "haproxy").expect("it runs").kill_tree();
+    let is_absent = || play.get("/v1/node").contains("it says: no proxy runs").then_some(());
+    wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
+    play.cluster.lab().node(1).command("/run/lab/standfast upgrade").expect("an upgrade");
+    a_new_proxy_without_servers_moves_nothing(play);
+}
+
 /// The daemon of n1 has two connections to its proxy afterwards. On n3 a proxy runs alone, and loses the whole folder.
 fn a_deleted_socket_is_made_again(play: &Play) {
     let (lab, since) = (play.cluster.lab(), play.now());
@@ -406,6 +415,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     let status = play.cluster.lab().node(1).command("/run/lab/standfast status").expect("a status");
     assert!(status.contains("! servers: 1 of 1 servers are down"), "{status}");
     a_new_proxy_without_servers_moves_nothing(&mut play);
+    a_new_role_knows_that_the_backend_was_down(&mut play);
     play.cluster.restart(3, "haproxy").expect("a web server");
     play.settled(1, play.now());
 
