@@ -68,27 +68,32 @@ impl NameTables for MachineNames {
     }
 }
 
-/// Reads the files of these directories, each before the `*.conf` files of its `.d` directory.
+/// Reads the files of these directories, the last directory first, and then the `*.conf` files of their `.d` directories.
+/// A name keeps its first number, as in Keepalived: FRR adds a second protocol `static`, for its own routes.
 /// Missing files and invalid lines are passed over.
 fn load(directories: &[&Path]) -> Names {
     let mut names = Names::new();
-    for (directory, (kind, name)) in directories.iter().flat_map(|it| FILES.map(|file| (it, file)))
-    {
-        let mut paths = vec![directory.join(name)];
-        paths.extend(drop_ins(&directory.join(format!("{name}.d"))));
-        for text in paths.iter().filter_map(|path| read(path).ok()) {
-            names.extend(text.lines().filter_map(|line| {
-                let mut words = line.split('#').next()?.split_whitespace();
-                let first = words.next()?;
-                let number = match first.strip_prefix("0x").or_else(|| first.strip_prefix("0X")) {
-                    Some(digits) => number(digits, 16)?,
-                    None => number(first, 10)?,
-                };
-                Some(((kind, words.next()?.to_owned()), number))
-            }));
+    for (kind, file) in FILES {
+        let main = directories.iter().rev().map(|it| it.join(file));
+        let added = main.clone().flat_map(|path| drop_ins(&path.with_extension("d")));
+        for text in main.chain(added).filter_map(|path| read(&path).ok()) {
+            for (name, number) in text.lines().filter_map(definition) {
+                names.entry((kind, name.to_owned())).or_insert(number);
+            }
         }
     }
     names
+}
+
+/// The name and the number of a line.
+fn definition(line: &str) -> Option<(&str, u32)> {
+    let mut words = line.split('#').next()?.split_whitespace();
+    let first = words.next()?;
+    let number = match first.strip_prefix("0x").or_else(|| first.strip_prefix("0X")) {
+        Some(digits) => number(digits, 16)?,
+        None => number(first, 10)?,
+    };
+    Some((words.next()?, number))
 }
 
 /// Digits without a sign.
@@ -119,11 +124,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_directories_and_drop_ins_win_and_bad_lines_are_passed_over() {
+    fn later_directories_and_earlier_lines_win_and_bad_lines_are_passed_over() {
         let root = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("first/rt_tables", "100 blue\n101\tgreen # a comment\n# 5 x\n\n7\nx y\n+8 plus\n"),
-            ("second/rt_tables", "200 blue\n"),
+            ("second/rt_tables", "200 blue\n201 blue\n"),
+            ("first/rt_protos", "4 static\n"),
+            ("second/rt_protos.d/frr.conf", "196 static\n"),
             ("second/rt_tables.d/b.conf", "0x12d red\n"),
             ("second/rt_tables.d/a.conf", "300 red\n"),
             ("second/rt_tables.d/ignored.txt", "9 nine\n"),
@@ -137,9 +144,10 @@ mod tests {
         let find = |kind, name: &str| names.get(&(kind, name.to_owned())).copied();
         assert_eq!(find(NameKind::Table, "blue"), Some(200));
         assert_eq!(find(NameKind::Table, "green"), Some(101));
-        assert_eq!(find(NameKind::Table, "red"), Some(301));
+        assert_eq!(find(NameKind::Table, "red"), Some(300));
+        assert_eq!(find(NameKind::Protocol, "static"), Some(4));
         assert_eq!(find(NameKind::TypeOfService, "lowdelay"), Some(16));
-        assert_eq!(names.len(), 4);
+        assert_eq!(names.len(), 5);
     }
 
     #[test]
