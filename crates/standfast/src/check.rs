@@ -55,24 +55,38 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
         eprintln!("--pair compares the files of two nodes or more");
         return FOUND;
     }
-    let scope = Scope {
+    let ids = &options.config_id;
+    if ids.len() > 1 && ids.len() != nodes.len() {
+        if !unreadable.is_empty() {
+            return UNREADABLE;
+        }
+        eprintln!("give -i once, or once for each node");
+        return FOUND;
+    }
+    let scope = |node: usize| Scope {
         // The files of several nodes cannot all be for this machine.
         elsewhere: options.elsewhere || options.pair,
-        config_id: options.config_id.as_deref(),
+        config_id: ids.get(node).or(ids.first()).map(String::as_str),
+    };
+    let look = || -> Vec<Checked> {
+        nodes.iter().enumerate().map(|(at, it)| files::check(it, &texts, &scope(at))).collect()
     };
     let colour = terminal::colour(options.color);
-    if options.fix.fix {
-        let look = || nodes.iter().map(|it| files::check(it, &texts, &scope)).collect();
-        if let Err(status) = fix::run(look, &texts, options.fix, colour) {
-            return status;
-        }
+    if options.fix.fix
+        && let Err(status) = fix::run(look, &texts, options.fix, colour)
+    {
+        return status;
     }
     let json = options.json || options.format == Format::Json;
     let form = Form { json, style: Style { colour, width: terminal::WIDTH } };
-    let checked: Vec<Checked> = nodes.iter().map(|it| files::check(it, &texts, &scope)).collect();
+    let checked = look();
     let mut told: Vec<Told> = checked.iter().flat_map(|it| tell(it, form)).collect();
     if options.pair && unreadable.is_empty() {
         told.extend(compare(&checked, form));
+        if ids.len() < 2 && checked.iter().any(has_id_lines) {
+            let summary = "lines with @ID were read with one id for all nodes: give -i for each\n";
+            told.push(Told { summary: summary.to_owned(), ..Told::default() });
+        }
     }
     crate::print(&if json {
         let all: Vec<&render::Record> = told.iter().flat_map(|it| &it.records).collect();
@@ -90,6 +104,15 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
         Some(Severity::Warning | Severity::Deprecated) if options.strict => WARNED,
         _ => 0,
     }
+}
+
+/// Whether the node's keepalived.conf has lines that count for some ids only.
+fn has_id_lines(node: &Checked) -> bool {
+    let sources = node.failover.iter().flat_map(|it| it.loaded.sources.files());
+    sources
+        .flat_map(|(_, file)| file.text().lines())
+        .filter_map(|line| line.split_whitespace().next()?.strip_prefix('@'))
+        .any(|id| id.trim_start_matches('^') != "standfast")
 }
 
 /// What there is to say about the files of a node.

@@ -31,9 +31,9 @@ pub(crate) struct CheckOptions {
     /// Explain a code, such as SF0101
     #[arg(long, value_name = "CODE")]
     pub(crate) explain: Option<String>,
-    /// The id that selects lines with @ID (default: the service's, or the host name)
+    /// The id that selects lines with @ID (default: the service's, or the host name); once, or once for each node
     #[arg(short = 'i', long, value_name = "ID")]
-    pub(crate) config_id: Option<String>,
+    pub(crate) config_id: Vec<String>,
     /// Do not check interfaces, users and scripts of this machine
     #[arg(long)]
     pub(crate) elsewhere: bool,

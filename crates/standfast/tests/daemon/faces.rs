@@ -159,7 +159,8 @@ fn check(stage: &mut Stage) {
     stage.write("/run/h.cfg", proxy);
     stage.write("/run/j.cfg", &proxy.replace(":3030", "198.51.100.77:3030"));
     stage.write("/run/i.cfg", &proxy.replace("bind", "bimd"));
-    let cases: [(&[&str], i32, &str); 16] = [
+    stage.write("/run/f.conf", &CONFIG.replace("_id 51", "_id 51\n@lb2 virtual_router_id 52"));
+    let cases: [(&[&str], i32, &str); 19] = [
         (&["h.cfg"], 0, "warning[SH0405]"),
         (&["a.conf", "--strict", "h.cfg"], 1, "CREATE USER 'haproxy'@'%', then write `option"),
         (&["j.cfg"], 0, "no interface has 198.51.100.77"),
@@ -171,6 +172,9 @@ fn check(stage: &mut Stage) {
         (&["--pair", "a.conf", "b.conf"], 0, "together: they agree"),
         (&["--pair", "a.conf", "c.conf"], 2, "SF1001"),
         (&["--pair", "a.conf", "b.conf", "c.conf"], 2, "SF1001"),
+        (&["--pair", "-i", "lb1", "b.conf", "-i", "lb2", "f.conf"], 2, "SF1001"),
+        (&["--pair", "-i", "lb2", "b.conf", "-i", "lb1", "f.conf"], 0, "they agree"),
+        (&["--pair", "-i", "lb1", "b.conf", "f.conf"], 0, "give -i for each"),
         (&["--pair", "h.cfg", "i.cfg"], 2, "is not compared"),
         (&["e.conf"], 0, "e.conf"),
         (&["--strict", "e.conf"], 1, "e.conf"),
