@@ -72,7 +72,7 @@ pub(super) struct Master {
     has_served: bool,
     /// The worker is that of the program before: ours could not serve.
     pub(super) is_behind: bool,
-    /// The worker takes the place of one that died.
+    /// The worker takes the place of one that died, and does not serve yet.
     is_replaced: bool,
     /// Why the next worker gets the configuration before the last reload.
     undone: Option<String>,
@@ -219,6 +219,12 @@ impl Master {
         loop {
             let now = self.events.now();
             if self.worker.is_none() && self.ending.is_none() && self.start_at <= now {
+                // Clients are waiting, and must not meet an old certificate or list of revocations. If a worker could not
+                // start with the new files, the next one is offered them when it serves.
+                if self.is_replaced && self.before.is_none() && self.undone.is_none() {
+                    self.renew_files();
+                }
+                let now = self.events.now();
                 let started = self.start_worker(now);
                 match started.map_err(|error| format!("cannot start a worker: {error}")) {
                     // Memory, processes or descriptors are used up, and may come back.
@@ -266,7 +272,7 @@ impl Master {
             if let Some(mut worker) = ended {
                 orders::lock(&self.overview).forget(worker.child.id());
                 // The new configuration may be the cause.
-                self.is_replaced = self.before.is_none();
+                self.is_replaced |= self.before.is_none();
                 if self.before.is_some() {
                     let reason = "the worker died during the last reload";
                     orders::confirm(&self.overview, Err(reason));

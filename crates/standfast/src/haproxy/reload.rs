@@ -189,7 +189,7 @@ impl Master {
         Ok(())
     }
 
-    /// A worker has taken the place of one that died. Since the last reload certificates, maps and lists may have
+    /// A worker takes the place of one that died. Since the last reload certificates, maps and lists may have
     /// been renewed on the disk, and in the old worker by its runtime API: this one gets them too.
     pub(super) fn renew_files(&mut self) {
         let record = self.generation.record.clone();
