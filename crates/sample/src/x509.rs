@@ -483,6 +483,8 @@ impl<'a> RevocationList<'a> {
     pub fn parse(der: &'a [u8]) -> Option<Self> {
         // The issuing distribution point.
         const SCOPE: &[u8] = &[0x55, 0x1d, 0x1c];
+        // Which key has signed it: the signature tells that too.
+        const AUTHORITY_KEY: &[u8] = &[0x55, 0x1d, 0x23];
         let (rest, _) = expect(Signed::parse(der)?.content, SEQUENCE)?;
         let (_, rest) = optional(rest, 2);
         let (algorithm_used, rest) = expect(rest, SEQUENCE)?;
@@ -498,7 +500,7 @@ impl<'a> RevocationList<'a> {
             signature: algorithm(expect(algorithm_used, 6)?.0),
             since,
             until: short.or(long),
-            is_partial: critical(extensions).any(|it| it != SCOPE),
+            is_partial: critical(extensions).any(|it| it != SCOPE && it != AUTHORITY_KEY),
             scope: extension(extensions, SCOPE),
             entries: entries.unwrap_or_default(),
         })
