@@ -56,6 +56,7 @@ pub mod outages;
 mod outline;
 mod overlay;
 mod peers;
+mod pem;
 mod proxy;
 mod reader;
 mod reply;
@@ -88,9 +89,10 @@ pub use environment::{Environment, Memory, System};
 pub use lua_files::{change_list as change_list_for_scripts, proxies as proxies_for_scripts};
 pub use model::Config;
 pub use outline::Outline;
+pub use pem::tidy_pem;
 pub use saved::{States, publication_line, restore_publication, restore_tls};
 pub use secrets::secrets_of;
-pub use tls::{based, system_authorities, tidy_pem};
+pub use tls::{based, system_authorities};
 
 /// The version that we tell, and that `version_atleast()` compares with unless the file names another one.
 pub const VERSION: &str = "2.6.12";

@@ -15,6 +15,7 @@ use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option};
 use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
+use crate::pem::{first_certificate, tidy_pem, without_damage};
 use crate::reader::Prefix;
 use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set, text};
 
@@ -193,14 +194,6 @@ pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
     (!all.is_empty()).then(|| all.into_bytes())
 }
 
-/// The first certificate of a file, if it is whole. Keys may lie beside it.
-fn first_certificate(pem: &str) -> Option<&str> {
-    const END: &str = "-----END CERTIFICATE-----";
-    let rest = &pem[pem.find("-----BEGIN CERTIFICATE-----")?..];
-    let first = &rest[..rest.find(END)? + END.len()];
-    x509::Certificate::parse(&x509::from_pem(first.as_bytes())?).map(|_| first)
-}
-
 pub(crate) fn system(context: &Context<'_>) -> Option<PemFile> {
     let pem = system_authorities(context.environment)?;
     Some(PemFile { path: SYSTEM.into(), pem: pem.into() })
@@ -251,15 +244,6 @@ fn is_list(entry: &Path) -> bool {
 /// Such an entry of a folder does not count.
 fn is_hidden(entry: &Path) -> bool {
     entry.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
-}
-
-/// PEM without what would hide a block: the byte order mark that Windows writes (files that were joined have several),
-/// tabs and no-break spaces behind its label, and the end of the block before it,
-/// where `cat` met a file without a last line end.
-#[must_use]
-pub fn tidy_pem(pem: &[u8]) -> Vec<u8> {
-    let text = String::from_utf8_lossy(pem).replace('\u{feff}', "").replace(['\t', '\u{a0}'], " ");
-    text.replace("----------BEGIN ", "-----\n-----BEGIN ").into_bytes()
 }
 
 /// `ca-sign-file`: a certificate with its key, which may lie beside it.
@@ -486,38 +470,6 @@ pub(crate) fn certificate(
     context.findings.extend(aged(context, word, path, &pem));
     context.issuers.extend(context.extras.skipped(&pem));
     Ok(vec![made(path.to_owned(), context.extras.complete(pem))])
-}
-
-/// The readable blocks of a file that has others too, if a certificate and a key are among them.
-fn without_damage(pem: &[u8]) -> Option<String> {
-    const BEGIN: &str = "\n-----BEGIN ";
-    let text = format!("\n{}", String::from_utf8_lossy(pem));
-    let (whole, damaged): (Vec<&str>, Vec<&str>) =
-        text.split(BEGIN).skip(1).partition(|block| is_readable(block));
-    // That stays an error: a reload must not replace a whole chain by one that is half written.
-    if damaged.iter().any(|block| begins_certificate(block)) {
-        return None;
-    }
-    let has = |label: &str| whole.iter().any(|block| block.contains(label));
-    (!damaged.is_empty() && has("CERTIFICATE-----") && has("PRIVATE KEY-----"))
-        .then(|| format!("{BEGIN}{}\n", whole.join(BEGIN)))
-}
-
-/// What follows `-----BEGIN ` is the first line of a certificate, and its end does not come next.
-fn begins_certificate(block: &str) -> bool {
-    let (first, rest) = block.split_once('\n').unwrap_or((block, ""));
-    first.trim_end() == "CERTIFICATE-----" && !rest.trim_start().starts_with("-----END ")
-}
-
-/// What follows `-----BEGIN ` is a label, lines of Base64, and the end with that label.
-fn is_readable(block: &str) -> bool {
-    let Some((label, rest)) = block.split_once("-----") else { return false };
-    let end = format!("-----END {label}-----");
-    let Some((body, _)) = rest.split_once(end.as_str()) else { return false };
-    let fits = |it: char| it.is_ascii_alphanumeric() || it.is_whitespace() || "+/=".contains(it);
-    body.trim_start_matches(' ').starts_with(['\r', '\n'])
-        && !body.trim().is_empty()
-        && body.chars().all(fits)
 }
 
 /// What is wrong with the dates of a certificate. HAProxy says nothing of them.
