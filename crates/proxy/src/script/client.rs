@@ -161,7 +161,10 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     let silence = time.map_or(FOREVER, |time| Duration::from_millis(time as u64));
     let mut side = deliver(&addresses, tls, &method, &out, silence).await?;
     let answer = ask::answer(&mut side, &method, LARGEST, Some(silence)).await?;
-    if let Some(options) = side.stream.options() {
+    // A close in order would keep our port for a minute: it is only for a request that is still on its way.
+    if side.backlog().is_some()
+        && let Some(options) = side.stream.options()
+    {
         sys::closing::in_order(&*options);
     }
     Ok(answer)

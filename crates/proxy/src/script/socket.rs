@@ -40,17 +40,23 @@ pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Optio
             let text = args.get(1)?.text()?;
             connection.or_end(within(time, FOREVER, connection.write(&text))).await.ok()?;
             used.add(&connection, true);
+            connection.is_answered.store(false, Relaxed);
             Some(Datum::Int(text.len() as i64))
         }
         "read" => {
             let mut text = Vec::new();
             let read = connection.or_end(connection.read(args.get(1)?, time, &mut text)).await;
             used.add(&connection, false);
+            connection.is_answered.store(true, Relaxed);
             // What came before the end or the time-out is an answer too.
             (read.is_ok() || !text.is_empty()).then(|| text.into())
         }
         _ => {
             let mut side = connection.end()?;
+            // The server sees the end first. Without the reset behind it, our port would be kept for a minute.
+            if connection.is_answered.load(Relaxed) && side.backlog().is_none() {
+                side.stream.reset_on_drop();
+            }
             let _ = side.stream.close().await;
             see_off(side);
             None
@@ -182,6 +188,8 @@ struct Connection {
     ended: Notify,
     /// How often scripts have read or written.
     uses: AtomicU64,
+    /// The last of these was a read.
+    is_answered: AtomicBool,
     /// What comes next was meant for a script that is gone. That is no harm to those that only write.
     is_out_of_step: AtomicBool,
 }
