@@ -104,11 +104,15 @@ end
 -- It looks like any file, but must never say the same twice.
 local RANDOM = "/proc/sys/kernel/random/uuid"
 
+-- The file as the proxy has read it, if it has.
+local function recorded(path)
+    local text = path ~= RANDOM and inner.call("file", path)
+    return text and file { text = text, at = 1 }
+end
+
 function io.open(path, mode)
-    if (mode == nil or mode == "r" or mode == "rb") and path ~= RANDOM then
-        local text = inner.call("file", path)
-        if text then return file { text = text, at = 1 } end
-    end
+    local ours = (mode == nil or mode == "r" or mode == "rb") and recorded(path)
+    if ours then return ours end
     return open(path, mode)
 end
 
@@ -136,14 +140,20 @@ end
 function io.read(...) return io.input():read(...) end
 
 function io.lines(path, ...)
-    local opened = path and io.open(path) or not path and input
-    return opened and opened:lines(...) or raw.lines(path, ...)
+    local ours = path and recorded(path) or not path and input
+    if ours then return ours:lines(...) end
+    -- Unlike the method of a file, this closes it at its end.
+    local lines = raw.lines(path, ...)
+    if path then inner.has_used_system = true end
+    return lines
 end
 
 function loadfile(path, _, environment)
     local opened, why = io.open(path)
     if not opened then return nil, why end
-    local ok, chunk = pcall(inner.load, opened:read("a"), path, environment)
+    local text = opened:read("a")
+    opened:close()
+    local ok, chunk = pcall(inner.load, text, path, environment)
     if ok then return chunk end
     return nil, tostring(chunk)
 end
