@@ -59,6 +59,15 @@ struct Member {
     change: Notify,
 }
 
+impl Member {
+    /// Waits until no session stands.
+    async fn idle(&self) {
+        while self.session.get().is_some() {
+            self.change.notified().await;
+        }
+    }
+}
+
 impl Section {
     /// `before`: the section until now, whose peers go on where they were.
     pub(super) fn new(
@@ -235,7 +244,7 @@ impl Section {
         // Both called at the same moment: the connection of the first by name stays.
         if let Some((_, began, None)) = self.members[place].session.get()
             && began.elapsed() < FRESH
-            && *self.plan.own < *greeting.from
+            && self.precedes(place)
         {
             lock(&self.board.members[place].state).collisions += 1;
             return Err(Status::Later);
@@ -243,23 +252,27 @@ impl Section {
         Ok(place)
     }
 
+    /// Our name comes before that of this peer.
+    fn precedes(&self, place: usize) -> bool {
+        *self.plan.own < *self.plan.peers[place].name
+    }
+
     /// Calls a peer whenever there is no session with it.
     async fn call(self: Rc<Self>, place: usize, address: To) {
         let member = &self.members[place];
         let mut pause = PAUSES.0;
         loop {
-            let change = member.change.notified();
-            if member.session.get().is_some() {
-                change.await;
-                continue;
-            }
+            member.idle().await;
             let called =
                 timeout(PATIENCE, self.reach(place, &address, &self.plan.peers[place].name));
             lock(&self.board.members[place].state).calls += 1;
             match called.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-                // It has called us meanwhile.
-                Ok(_) if member.session.get().is_some() => continue,
                 Ok((stream, early)) => {
+                    // If each has welcomed the other's call, the first by name goes on with its own. The second
+                    // takes the one that is left open: HAProxy closes its own, whatever its name.
+                    if !self.precedes(place) && timeout(FRESH, member.idle()).await.is_err() {
+                        continue;
+                    }
                     let began = Instant::now();
                     self.serve(place, None, stream, early, Role::Peer(place)).await;
                     if began.elapsed() > PAUSES.1 {
@@ -327,7 +340,7 @@ impl Section {
         let caller = greeting.map(|it| it.process);
         // Both have called at once, or the same process again. Another one, as at a reload, has numbers of its own.
         let renews = member.session.get().is_some_and(|(_, began, before)| {
-            began.elapsed() < FRESH && (before.is_none() || before == caller)
+            began.elapsed() < FRESH && (before.is_none() || caller.is_none() || before == caller)
         });
         member.session.set(Some((number, Instant::now(), caller)));
         member.change.notify_waiters();
@@ -397,9 +410,8 @@ impl Section {
 
     /// Waits while the process before us tells what it knows.
     pub(super) async fn hear_predecessor_out(&self) {
-        let Some(member) = self.own_place().map(|place| &self.members[place]) else { return };
-        while member.session.get().is_some() {
-            member.change.notified().await;
+        if let Some(place) = self.own_place() {
+            self.members[place].idle().await;
         }
     }
 
