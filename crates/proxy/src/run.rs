@@ -146,9 +146,12 @@ impl Proxy {
             states: OnceLock::new(),
         });
         let _ = world.process.orders.0.set(Arc::new(Handle(Arc::clone(&shared))));
-        shared.serve(&world, bound_sockets);
-        shared.talk(&world);
+        // A task must not put another configuration in force before this one is.
+        let alone = lock(&shared.changing);
         script::task::begin(&world);
+        shared.serve(&world, bound_sockets);
+        drop(alone);
+        shared.talk(&world);
         Ok(Self(shared))
     }
 
@@ -413,17 +416,18 @@ impl Shared {
         }
         self.process.logger.configure(&world.config);
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
+        *lock(&self.listeners) = listeners;
+        // Orders go by the new configuration already, requests do not yet.
+        if has_scripts {
+            script::task::begin(&world);
+        }
         self.process.put_in_force(&world);
         before.close_what_is_not_in(&world);
         tls::forget_unused();
-        *lock(&self.listeners) = listeners;
         self.serve(&world, bound_sockets);
         // No order changes its sockets, and there may be no descriptors to begin anew.
         if cause != Cause::Order {
             self.talk(&world);
-        }
-        if has_scripts {
-            script::task::begin(&world);
         }
         Ok(())
     }

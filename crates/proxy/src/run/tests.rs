@@ -70,3 +70,30 @@ fn quick_changes_of_what_is_watched_are_no_standstill() {
     let client = UnixStream::connect(path).unwrap();
     assert!((0..20).all(|it| !watch(&client, &format!("backend b{it}")).contains("stalled")));
 }
+
+#[cfg(feature = "lua")]
+#[test]
+fn a_start_and_a_reload_wait_for_the_first_orders_of_scripts() {
+    let [old, new] = ["a", "b"].map(|name| {
+        let text = format!(
+            "global\n nbthread 1\n lua-load /lua\nlisten l\n bind abns@init-{}\n server {name} 192.0.2.1:80\n",
+            std::process::id()
+        );
+        let script =
+            format!("core.register_init(function() core.backends.l.servers.{name}:set_maint() end)");
+        let here = Memory::new().with("/cfg", text).with("/lua", script);
+        haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here).config.unwrap()
+    });
+    let has_waited = |proxy: &Proxy, since: Instant| {
+        lock(&proxy.world().proxies[0].servers[0].health).is_maintained()
+            || since.elapsed() >= script::task::HEAD_START
+    };
+    let listeners = crate::listen::bind(&old).unwrap();
+    let options = Options { quiet: true, ..Options::default() };
+    let began = Instant::now();
+    let proxy = Proxy::start(old, options, listeners.clone()).unwrap();
+    assert!(has_waited(&proxy, began));
+    let began = Instant::now();
+    proxy.reload(new, listeners, None, Cause::Reload).unwrap();
+    assert!(has_waited(&proxy, began));
+}

@@ -1,6 +1,7 @@
 //! `core.register_task`: scripts that belong to no connection. They have a thread of their own, which ends
 //! with their configuration, and begins again for a task of a request that still goes by that.
 
+use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ use crate::state::{World, lock};
 /// How long tasks that were registered while the proxy ran may outlive their configuration. Most of them finish the
 /// work of a request, but some never end.
 const GRACE: Duration = Duration::from_secs(10);
+/// How long a configuration waits for its tasks to begin. One may run a command, or give an order that waits for its turn
+/// to change the configuration.
+pub(crate) const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Former scripts whose thread takes no more tasks.
 #[derive(Debug, Default)]
@@ -36,9 +40,12 @@ impl Ended {
     }
 }
 
-/// Begins the tasks of a configuration.
+/// Begins the tasks of a configuration, and returns when each has come to its first wait. Requests count on what they
+/// set until then, and on the orders of `core.register_init`, which are tasks too.
 pub(crate) fn begin(world: &Arc<World>) {
-    start(world, true);
+    let (waiter, begun) = channel();
+    start(world, Some(waiter));
+    let _ = begun.recv_timeout(HEAD_START);
 }
 
 /// A request has registered a task. If it is from before a reload, nobody may be there to run that.
@@ -46,12 +53,12 @@ pub(super) fn resume(world: &World) {
     let scripts = world.config.global.scripts.as_ref();
     if scripts.is_some_and(|scripts| world.process.ended_tasks.remove(scripts)) {
         // The request's own: a later one with these scripts, made by an order, may be gone.
-        start(&Arc::new(world.clone()), false);
+        start(&Arc::new(world.clone()), None);
     }
 }
 
-/// `is_first`: the tasks that wait are those of the files.
-fn start(world: &Arc<World>, is_first: bool) {
+/// With a `waiter` the tasks that wait are those of the files. It is dropped when they have begun.
+fn start(world: &Arc<World>, waiter: Option<Sender<()>>) {
     let Some(scripts) = world.config.global.scripts.clone() else { return };
     let world = Arc::clone(world);
     let thread = std::thread::Builder::new().name("lua".to_owned());
@@ -59,7 +66,7 @@ fn start(world: &Arc<World>, is_first: bool) {
         Ok(runtime) => {
             runtime.block_on(async {
                 tokio::select! {
-                    () = tasks(world, &scripts, is_first) => {}
+                    () = tasks(world, &scripts, waiter) => {}
                     () = socket::end_forgotten(&scripts) => {}
                 }
             });
@@ -75,11 +82,13 @@ fn start(world: &Arc<World>, is_first: bool) {
 }
 
 /// Runs tasks until other scripts are in force, and no request can be waiting for these.
-async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>, is_first: bool) {
+async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>, waiter: Option<Sender<()>>) {
     let process = Arc::clone(&world.process);
     let (mut of_files, mut later) = (JoinSet::new(), JoinSet::new());
-    if is_first {
+    if let Some(waiter) = waiter {
         spawn(&world, scripts, &mut of_files);
+        // They run in this order.
+        of_files.spawn_local(async move { drop(waiter) });
     }
     loop {
         let registered = process.new_tasks.notified();
