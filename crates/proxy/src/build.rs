@@ -270,6 +270,7 @@ fn state(
             server_state(it, old, lasts(it), is_reload, &dealt, resolvers)
         })
         .collect();
+    crate::restore::restore_new_health(&proxy.name, &servers, before, reload);
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
     let offered = if proxy.disabled { &[][..] } else { &servers };
     let is_another = is_reload && pools::is_another_application(proxy, &known);

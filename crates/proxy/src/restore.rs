@@ -2,6 +2,7 @@
 //! `show servers state`. A worker that takes the place of another one gets the same from its master: after a death, or
 //! after an upgrade, with which the configuration may have changed.
 
+use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -157,6 +158,23 @@ pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
             }
         }
         proxy.serve_queue();
+    }
+}
+
+/// The part of that which cannot wait: a server that was not there `before` gets clients as soon as it is in its pool.
+pub(crate) fn restore_new_health(
+    backend: &str,
+    servers: &[Arc<ServerState>],
+    before: &[Arc<ServerState>],
+    states: Option<&States<'_>>,
+) {
+    let Some(states) = states.filter(|it| !it.is_empty()) else { return };
+    let known: HashSet<&str> = before.iter().map(|it| &*it.config.name).collect();
+    for it in servers.iter().filter(|it| !known.contains(&*it.config.name)) {
+        if let Some(line) = states.line(backend, &it.config.name) {
+            put_back(it, line);
+            let _ = set_state(it, line);
+        }
     }
 }
 

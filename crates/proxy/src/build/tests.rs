@@ -281,3 +281,14 @@ fn a_hard_stop_tells_old_sessions_from_new_ones_after_many_orders() {
     assert_eq!(clients.hard_stop(Some(40_000)), 1);
     assert_eq!((old.cause(), new.cause()), (Some(b'K'), None));
 }
+
+#[test]
+fn a_new_server_enters_its_pool_as_the_state_file_says() {
+    let text = "global\n server-state-file state\nbackend x\n load-server-state-from-file global\n server s 192.0.2.1:80\n";
+    let state = "1\n1 x 2 t 192.0.2.2 0 1 1 1 9 1 0 0 0 0 0 0 - 80 - 0 0 - - 0\n";
+    let [before, new] = ["", " server t 192.0.2.2:80\n"].map(|more| {
+        world_of(Memory::new().with("h.cfg", format!("{text}{more}")).with("state", state), None)
+    });
+    let after = before.next((*new.config).clone(), Cause::Reload, None);
+    assert_eq!(lock(&after.proxies[0].pool).usable(), (1, 0));
+}
