@@ -14,8 +14,10 @@ const LONGEST_WAIT: Duration = RELEASE_WITHIN.saturating_sub(Duration::from_mill
 /// The virtual routers that are handed over because of a proxy.
 #[derive(Debug, Default)]
 pub(crate) struct Departure {
-    /// They take part in elections again once the proxy is known to be down.
+    /// The proxy waits for their successors.
     routers: Vec<RouterId>,
+    /// Those that no operator has handed over too. They take part in elections again once the proxy is known to be down.
+    returning: Vec<RouterId>,
     /// The proxy waits.
     waits: bool,
 }
@@ -23,8 +25,8 @@ pub(crate) struct Departure {
 impl Departure {
     /// Goes on with the routers that an earlier process has handed over.
     pub(crate) fn resume(engine: &vrrp::Engine, names: &[String]) -> Self {
-        let routers = names.iter().filter_map(|name| engine.find(name)).collect();
-        Self { routers, waits: false }
+        let routers: Vec<_> = names.iter().filter_map(|name| engine.find(name)).collect();
+        Self { returning: routers.clone(), routers, waits: false }
     }
 }
 
@@ -36,6 +38,9 @@ impl Role {
             let mut proxies = tracks.proxies.iter().filter(|it| !it.weight.reverse);
             proxies.any(|it| parts.contains(&it.name.text))
         };
+        // Before the first member of a sync group takes the others along.
+        let under_way: Vec<RouterId> =
+            self.routers.ids.iter().copied().filter(|&it| self.engine.is_yielding(it)).collect();
         let groups = &self.model.sync_groups;
         for instance in &self.model.vrrp {
             let group = groups.iter().find(|group| group.members.contains(&instance.name));
@@ -46,13 +51,25 @@ impl Role {
             if self.engine.state(router) == Some(State::Master) {
                 log::info!("({}) the proxy is told to stop: handing over first", instance.name);
                 self.departure.routers.push(router);
-                self.store.update(|kept| kept.departing.push(instance.name.text.clone()));
+                if !under_way.contains(&router) {
+                    self.departure.returning.push(router);
+                    self.store.update(|kept| kept.departing.push(instance.name.text.clone()));
+                }
                 self.engine.handle(Input::Handover { router }, now);
             }
         }
         self.withdraw_served(&depends);
         self.departure.waits = true;
         self.timers.departure = Some(now.mono + LONGEST_WAIT);
+    }
+
+    /// An operator hands a router over: it and its sync group do not come back with the proxy.
+    pub(crate) fn outlast_departure(&mut self, router: RouterId) {
+        let returning = &mut self.departure.returning;
+        returning.retain(|&it| !self.engine.moves_with(router, it));
+        let configs = returning.iter().filter_map(|&it| self.engine.config(it));
+        let names: Vec<String> = configs.map(|it| it.name.clone()).collect();
+        self.store.update(|kept| kept.departing = names);
     }
 
     /// Lets the proxy stop once nobody needs it any more.
@@ -79,7 +96,7 @@ impl Role {
     /// The proxy is known to be down: from now on elections see to it.
     pub(crate) fn proxy_left(&mut self) {
         let now = self.now();
-        for router in std::mem::take(&mut self.departure).routers {
+        for router in std::mem::take(&mut self.departure).returning {
             self.engine.handle(Input::Reclaim { router }, now);
         }
         self.store.update(|kept| kept.departing.clear());

@@ -379,6 +379,7 @@ impl Role {
     fn hand_over(&mut self, instance: &str) -> Result<RouterId, String> {
         let router = self.router_called(instance)?;
         if self.engine.is_handed_over(router) {
+            self.outlast_departure(router);
             return Ok(router);
         }
         if self.engine.state(router) != Some(vrrp::State::Master) {
@@ -389,6 +390,7 @@ impl Role {
         if self.frame.is_stopping() {
             return Err("this node is stopping, and hands everything over".to_owned());
         }
+        self.outlast_departure(router);
         let now = self.now();
         self.engine.handle(Input::Handover { router }, now);
         Ok(router)

@@ -186,6 +186,11 @@ impl Engine {
         unit
     }
 
+    /// Whether `other` is this router, or a member of its sync group.
+    pub fn moves_with(&self, router: RouterId, other: RouterId) -> bool {
+        self.routers.get(router).is_some() && self.unit(router).contains(&other)
+    }
+
     /// Whether a router is BACKUP because it was handed over.
     pub fn is_handed_over(&self, router: RouterId) -> bool {
         self.routers.get(router).is_some_and(|it| it.handed_over && it.state == State::Backup)

@@ -342,6 +342,19 @@ fn a_dead_worker_is_replaced(play: &Play) {
     lab.write(1, file, &proxy(1)).expect("a file");
 }
 
+/// An operator hands over while the proxy of n1 stops. An order that comes too late is refused; one that succeeds lasts.
+fn a_handover_outlasts_the_proxy(play: &mut Play) {
+    let (node, since) = (play.cluster.lab().node(1), play.now());
+    send(play.pid("haproxy"), Signal::SIGTERM);
+    let is_accepted = node.command("/run/lab/standfast handover WEB").is_ok();
+    let is_absent = || play.get("/v1/node").contains("it says: no proxy runs").then_some(());
+    wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
+    play.settled(2, since);
+    let said = node.command("/run/lab/standfast handover WEB --undo").expect("an answer");
+    assert!(!is_accepted || said.contains("takes part in elections again"), "{said}");
+    play.start_proxy();
+}
+
 pub(crate) fn the_address_follows_the_proxy() {
     let mut play = Play::start();
     parts_are_explained(&play);
@@ -365,6 +378,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(wait_until(LIMIT, is_absent).is_some(), "{}", play.get("/v1/node"));
     play.start_proxy();
 
+    a_handover_outlasts_the_proxy(&mut play);
     a_dead_worker_is_replaced(&play);
 
     // The whole proxy dies.
