@@ -146,7 +146,12 @@ impl Machine {
     /// Lets an instance be announced again, if it was withdrawn for this reason.
     pub(crate) fn release(&mut self, name: &str, halt: Halt) {
         for it in self.instances.iter_mut().filter(|it| it.standing.name == name) {
-            it.standing.halt.take_if(|present| *present == halt);
+            let ended = it.standing.halt.take_if(|present| *present == halt);
+            if ended == Some(Halt::Operator) && it.standing.cause == halt.cause() {
+                // Seen only if it is not announced now.
+                "the handover was undone, but this node cannot serve"
+                    .clone_into(&mut it.standing.cause);
+            }
         }
     }
 
@@ -342,6 +347,17 @@ mod tests {
         node.machine.release("web", Halt::Operator);
         assert_eq!(node.becomes(200), None);
         assert_eq!(node.becomes(700).unwrap().0, Withdrawn);
+    }
+
+    #[test]
+    fn a_handover_that_was_undone_is_not_the_cause() {
+        let mut node = Node::new(Machine::default(), TrackerState::Up);
+        node.becomes(0);
+        node.machine.halt("web", Halt::Operator);
+        node.becomes(100);
+        node.script.set(TrackerState::Down);
+        node.machine.release("web", Halt::Operator);
+        assert!(node.becomes(2100).unwrap().1.contains("was undone"));
     }
 
     #[test]
