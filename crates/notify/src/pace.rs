@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+/// Maximum time for a server's name. The system's resolver waits 5 s for a dead name server before it asks the next,
+/// and does so for each domain of its search list.
+pub(crate) const LOOK_UP: Duration = Duration::from_secs(60);
+
 /// Limits and intervals of a queue whose server may be away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
@@ -13,7 +17,7 @@ pub struct Pace {
     pub give_up: Duration,
     /// Maximum length of the queue; default 1,000. Beyond it the oldest are dropped.
     pub queue: usize,
-    /// Timeout for a whole attempt; default 15 s.
+    /// Timeout for a whole attempt to mail, or for a webhook's request and answer; default 15 s.
     pub attempt: Duration,
 }
 

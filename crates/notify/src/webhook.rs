@@ -21,6 +21,7 @@ mod sign;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -33,7 +34,7 @@ use tokio::runtime::LocalOptions;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{AbortHandle, spawn_local};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use self::progress::Progress;
 pub use self::published::Published;
@@ -158,6 +159,8 @@ struct Common {
 /// The events that wait for a URL.
 struct Queue {
     url: Url,
+    /// The address that took the last event. It is tried first, so that dead ones do not delay each event.
+    proven: Cell<Option<SocketAddr>>,
     waiting: RefCell<VecDeque<Rc<Post>>>,
     /// Whether events were dropped since the last delivery, which was said.
     overflows: Cell<bool>,
@@ -226,6 +229,7 @@ fn update(common: &Rc<Common>, targets: &mut Vec<Target>) {
         if targets.iter().all(|target| target.0.url != url) {
             let queue = Rc::new(Queue {
                 url,
+                proven: Cell::new(None),
                 waiting: RefCell::default(),
                 overflows: Cell::new(false),
                 filled: Notify::new(),
@@ -282,10 +286,7 @@ async fn deliver(common: Rc<Common>, queue: Rc<Queue>) {
             continue;
         };
         let pace = common.config.borrow().pace;
-        let outcome = match timeout(pace.attempt, request::send(&common, url, &post)).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(Failure::Later("it does not answer in time".to_owned(), None)),
-        };
+        let outcome = request::send(&common, &queue, &post).await;
         let late = sys::clock::unix_now().saturating_sub(post.at) > pace.give_up;
         match outcome {
             Ok(()) => {

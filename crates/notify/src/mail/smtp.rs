@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use super::queue::Attempt;
 use super::session::{Fault, Session, Stream, one_line};
 use super::settings::MailConfig;
+use crate::pace::LOOK_UP;
 
 /// Minimum timeout for the answer to the message itself. A server that is slow here mostly delivers it all the same,
 /// and so it would at each further attempt (RFC 5321, 4.5.3.2.6).
@@ -141,7 +142,7 @@ async fn dial(
     (host, port): (&str, u16),
     limit: Duration,
 ) -> Result<(TcpStream, SocketAddr), String> {
-    let addresses = match tokio::time::timeout(limit, sys::blocking::look_up(host, port)).await {
+    let addresses = match tokio::time::timeout(LOOK_UP, sys::blocking::look_up(host, port)).await {
         Ok(Ok(addresses)) => addresses,
         Ok(Err(error)) => return Err(format!("its name: {}", one_line(&error.to_string()))),
         Err(_) => return Err("its name was not resolved in time".to_owned()),

@@ -8,12 +8,14 @@ use keepalived_conf::arguments::file_of_secret;
 use keepalived_conf::model::webhook::{Url, Webhooks};
 use probe::{Target, tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::timeout;
 
-use super::{Common, Post, sign};
+use super::{Common, Post, Queue, WebhookConfig, sign};
+use crate::pace::LOOK_UP;
 
 /// Maximum length of an answer's head in bytes.
 const HEAD: usize = 16 << 10;
-/// Maximum time for the name, for connecting and for the handshake, each.
+/// Maximum time for connecting and for the handshake, each.
 const STEP: Duration = Duration::from_secs(5);
 
 /// Why an event was not delivered.
@@ -29,16 +31,19 @@ fn later(why: impl ToString) -> Failure {
     Failure::Later(why.to_string(), None)
 }
 
-/// Sends an event.
-pub(super) async fn send(common: &Common, url: &Url, post: &Post) -> Result<(), Failure> {
-    let settings = common.config.borrow().settings.clone();
+/// Sends an event to the first address that can be reached. Each step has its own time: with one limit for all, each
+/// attempt would end at the same dead name server or addresses.
+pub(super) async fn send(common: &Common, queue: &Queue, post: &Post) -> Result<(), Failure> {
+    let WebhookConfig { settings, pace } = common.config.borrow().clone();
+    let url = &queue.url;
     let request = request(&settings, url, post)?;
-    let lookup = sys::blocking::look_up(&url.host, url.port);
-    let addresses = match tokio::time::timeout(STEP, lookup).await {
+    let mut addresses = match timeout(LOOK_UP, sys::blocking::look_up(&url.host, url.port)).await {
         Ok(Ok(addresses)) => addresses,
         Ok(Err(error)) => return Err(later(format!("its name: {error}"))),
         Err(_) => return Err(later("its name is not resolved in time")),
     };
+    let proven = queue.proven.take();
+    addresses.sort_by_key(|address| Some(*address) != proven);
     let mut failure = later("its name has no address");
     for address in addresses {
         let target = Target { timeout: STEP, ..Target::new(address) };
@@ -50,21 +55,23 @@ pub(super) async fn send(common: &Common, url: &Url, post: &Post) -> Result<(), 
             }
         };
         let socket = stream.as_fd().try_clone_to_owned().map_err(later)?;
-        if !url.is_secure {
-            return exchange(stream, &socket, &request).await;
-        }
-        let secure = tls::Settings {
-            verify: true,
-            sni: true,
-            ca: settings.ca.clone(),
-            ..tls::Settings::default()
+        let answered = if url.is_secure {
+            let secure = tls::Settings {
+                verify: true,
+                sni: true,
+                ca: settings.ca.clone(),
+                ..tls::Settings::default()
+            };
+            let name = Some(url.host.as_str()).filter(|host| !host.contains(':'));
+            let session = common.clients.handshake(&secure, name, address.ip(), stream, STEP);
+            let stream = session.await.map_err(later)?;
+            timeout(pace.attempt, exchange(stream, &socket, &request)).await
+        } else {
+            timeout(pace.attempt, exchange(stream, &socket, &request)).await
         };
-        let name = Some(url.host.as_str()).filter(|host| !host.contains(':'));
-        let session = common.clients.handshake(&secure, name, address.ip(), stream, STEP);
-        return match session.await {
-            Ok(stream) => exchange(stream, &socket, &request).await,
-            Err(error) => Err(later(error)),
-        };
+        answered.map_err(|_| later("it does not answer in time"))??;
+        queue.proven.set(Some(address));
+        return Ok(());
     }
     Err(failure)
 }

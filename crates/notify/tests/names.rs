@@ -1,0 +1,93 @@
+//! Mail and webhooks on a machine whose names are in DNS.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::process::Command;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use keepalived_conf::model::global::Global;
+use keepalived_conf::model::webhook::{Url, Webhooks as Settings};
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use standfast_notify::mail::{Mail, MailConfig, Mailer};
+use standfast_notify::webhook::{Post, WebhookConfig, Webhooks};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Runs a test on the machine `lb1` with this resolv.conf. The name server 127.0.0.1 answers, 127.0.0.2 is silent.
+fn with_resolver(settings: &'static str, test: fn()) {
+    // The namespaces are the thread's, and those of the threads that it starts.
+    let thread = std::thread::spawn(move || {
+        let kinds = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS;
+        if let Err(error) = unshare(kinds) {
+            eprintln!("skipped: no namespaces to be had ({error})");
+            return;
+        }
+        assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
+        let none = None::<&str>;
+        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
+        mount(Some("tmpfs"), "/etc", Some("tmpfs"), MsFlags::empty(), none).unwrap();
+        std::fs::write("/etc/resolv.conf", settings).unwrap();
+        nix::unistd::sethostname("lb1").unwrap();
+        let _silent = UdpSocket::bind("127.0.0.2:53").unwrap();
+        let socket = UdpSocket::bind("127.0.0.1:53").unwrap();
+        std::thread::spawn(move || serve_names(&socket));
+        test();
+    });
+    thread.join().unwrap();
+}
+
+/// Every name has the address 127.0.0.1.
+fn serve_names(socket: &UdpSocket) {
+    let mut question = [0_u8; 512];
+    while let Ok((length, from)) = socket.recv_from(&mut question) {
+        let mut answer = question[..length].to_vec();
+        answer[2..4].copy_from_slice(&[0x81, 0x80]);
+        // Type A, class IN.
+        if answer.ends_with(&[0, 1, 0, 1]) {
+            answer[7] = 1;
+            answer.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 127, 0, 0, 1]);
+        }
+        socket.send_to(&answer, from).unwrap();
+    }
+}
+
+fn accept(listener: TcpListener) -> TcpStream {
+    let (tell, told) = channel();
+    std::thread::spawn(move || tell.send(listener.accept().unwrap().0));
+    told.recv_timeout(PATIENCE).expect("a connection")
+}
+
+/// The first two commands for an alert.
+fn commands(mut global: Global) -> [String; 2] {
+    let listener = TcpListener::bind("127.0.0.1:25").unwrap();
+    global.mail.server = Some(("mail.example.net".into(), 25));
+    global.mail.recipients.push("ops@example.net".into());
+    let mailer = Mailer::start(MailConfig::of(&global).unwrap(), Box::new(|| {})).unwrap();
+    mailer.send(Mail::new("subject", "body"));
+    let mut stream = BufReader::new(accept(listener));
+    ["220 sink\r\n", "250 sink\r\n"].map(|answer| {
+        stream.get_mut().write_all(answer.as_bytes()).unwrap();
+        let mut line = String::new();
+        stream.read_line(&mut line).unwrap();
+        line.trim_end().to_owned()
+    })
+}
+
+#[test]
+fn a_dead_first_name_server_only_delays() {
+    with_resolver("nameserver 127.0.0.2\nnameserver 127.0.0.1\noptions timeout:6\n", || {
+        let directory = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:80").unwrap();
+        let urls = vec![Url::parse("http://hook.example.net/").unwrap()];
+        let config = WebhookConfig::of(&Settings { urls, ..Settings::default() }).unwrap();
+        let (webhooks, _) = Webhooks::start(config, directory.path().join("state"), 0).unwrap();
+        let at = sys::clock::unix_now();
+        webhooks.post(Post { number: 1, id: "1".into(), at, body: Vec::new() });
+        let mut global = Global::default();
+        global.mail.timeout = Duration::from_secs(3);
+        assert!(commands(global)[0].starts_with("EHLO "));
+        accept(listener);
+    });
+}
