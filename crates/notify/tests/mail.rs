@@ -12,7 +12,7 @@ use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::MailSecurity;
 use standfast_notify::Pace;
 use standfast_notify::event::NotifyKind;
-use standfast_notify::mail::{Mail, MailConfig, MailReport, Mailer, text};
+use standfast_notify::mail::{Mail, MailConfig, MailReport, Mailer, Unqualified, text};
 use support::PATIENCE;
 
 /// What a server says at each step; an empty text: it hangs up instead.
@@ -164,6 +164,7 @@ fn config(port: u16) -> MailConfig {
         from: "daemon@example.org".into(),
         server: ("127.0.0.1".into(), port),
         helo: "lb1.example.org".into(),
+        unqualified: Unqualified::default(),
         timeout: Duration::from_secs(10),
         security: MailSecurity::None,
         login: None,

@@ -14,7 +14,7 @@ use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::MailSecurity;
 use standfast_notify::Pace;
 use standfast_notify::event::NotifyKind;
-use standfast_notify::mail::{MailConfig, MailReport, Mailer, text};
+use standfast_notify::mail::{MailConfig, MailReport, Mailer, Unqualified, text};
 use support::{PATIENCE, await_true};
 
 const PROGRAM: &str = "/usr/sbin/exim4";
@@ -110,6 +110,7 @@ impl Exim {
             from: "daemon@example.org".into(),
             server: ("localhost".into(), self.port),
             helo: "lb1.example.org".into(),
+            unqualified: Unqualified::default(),
             timeout: Duration::from_secs(20),
             security: MailSecurity::StartTls,
             login: Some(("lb".into(), Secret::new("hunter2"))),

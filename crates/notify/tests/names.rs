@@ -91,3 +91,22 @@ fn a_dead_first_name_server_only_delays() {
         accept(listener);
     });
 }
+
+#[test]
+fn greeting_and_sender_have_the_domain_from_dns() {
+    with_resolver("nameserver 127.0.0.1\nsearch example.net\n", || {
+        let [greeting, sender] = commands(Global::default());
+        assert_eq!(greeting, "EHLO lb1.example.net");
+        assert!(sender.ends_with("@lb1.example.net>"), "{sender}");
+    });
+}
+
+#[test]
+fn a_greeting_and_a_sender_that_are_written_stay() {
+    with_resolver("nameserver 127.0.0.1\nsearch example.net\n", || {
+        let mut global = Global::default();
+        global.mail.helo = Some("lb1".into());
+        global.mail.from = Some("root@lb1".into());
+        assert_eq!(commands(global), ["EHLO lb1", "MAIL FROM:<root@lb1>"]);
+    });
+}

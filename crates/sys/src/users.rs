@@ -161,6 +161,29 @@ pub fn host_name() -> String {
         .unwrap_or_else(|_| "localhost".to_owned())
 }
 
+/// The host name with its domain, as printed by `hostname -f`. It may wait for name servers.
+pub fn canonical_host_name() -> Option<String> {
+    let short = std::ffi::CString::new(host_name()).ok()?;
+    // SAFETY: a struct of integers, and of pointers that may be null.
+    let mut hints: libc::addrinfo = unsafe { std::mem::zeroed() };
+    hints.ai_flags = libc::AI_CANONNAME;
+    let mut found: *mut libc::addrinfo = std::ptr::null_mut();
+    // SAFETY: the arguments outlive the call. After a success `found` is a list with at least one entry, whose name
+    // is null or a C string. That is copied before the list is freed.
+    unsafe {
+        if libc::getaddrinfo(short.as_ptr(), std::ptr::null(), &raw const hints, &raw mut found)
+            != 0
+        {
+            return None;
+        }
+        let name = (*found).ai_canonname;
+        let name = (!name.is_null())
+            .then(|| std::ffi::CStr::from_ptr(name).to_string_lossy().into_owned());
+        libc::freeaddrinfo(found);
+        name
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -126,7 +126,7 @@ mod tests {
 
     use super::*;
     use crate::Pace;
-    use crate::mail::Mail;
+    use crate::mail::{Mail, Unqualified};
 
     fn config() -> MailConfig {
         MailConfig {
@@ -135,6 +135,7 @@ mod tests {
             from: "daemon@example.org".into(),
             server: ("192.0.2.25".into(), 25),
             helo: "lb1".into(),
+            unqualified: Unqualified::default(),
             timeout: Duration::from_secs(5),
             security: MailSecurity::None,
             login: None,

@@ -12,6 +12,7 @@
 //! with backoff for a day ([`Pace`](crate::Pace)); the configured security (`smtp_security`) is never reduced.
 //! [`text`] has the text of every alert.
 
+mod host;
 mod message;
 mod queue;
 mod session;
@@ -22,13 +23,14 @@ pub mod text;
 use std::fmt;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use sys::queue::{Receiver, Sender, channel};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+pub use self::host::Unqualified;
+use self::host::WholeName;
 use self::queue::{Alert, Attempt, MessageContent, Queue};
 pub use self::settings::MailConfig;
 
@@ -276,7 +278,8 @@ impl fmt::Debug for Mailer {
 
 /// The state of the mail thread.
 struct MailThread {
-    config: Arc<MailConfig>,
+    config: MailConfig,
+    host: WholeName,
     queue: Queue,
     outbox: Sender<MailReport>,
     wake: Box<dyn Fn() + Send>,
@@ -293,7 +296,8 @@ impl MailThread {
     fn new(config: MailConfig, outbox: Sender<MailReport>, wake: Box<dyn Fn() + Send>) -> Self {
         Self {
             queue: Queue::new(config.window, config.pace, &config.recipients),
-            config: Arc::new(config),
+            config,
+            host: WholeName::default(),
             outbox,
             wake,
             flush: None,
@@ -303,6 +307,8 @@ impl MailThread {
     }
 
     async fn run(mut self, mut inbox: UnboundedReceiver<Order>) {
+        // So that the name is known by the first alert.
+        tokio::spawn(self.host.clone().complete(self.config.clone()));
         let mut delivery: Option<Delivery> = None;
         let mut attended = true;
         loop {
@@ -343,11 +349,11 @@ impl MailThread {
             Order::Send(alert) => self.queue.push(alert, now, &mut self.reports),
             Order::Configure(config) => {
                 // An attempt with the old settings may hang for minutes, and its alerts are for the new recipients.
-                if delivery.take_if(|_| *config != *self.config).is_some() {
+                if delivery.take_if(|_| *config != self.config).is_some() {
                     self.queue.call_off(&mut self.reports);
                 }
                 self.queue.configure(config.window, config.pace, &config.recipients, now);
-                self.config = Arc::new(*config);
+                self.config = *config;
             }
             Order::Flush(within) => {
                 self.flush = Some(now + within);
@@ -363,8 +369,9 @@ impl MailThread {
     }
 
     fn deliver(&self, parcel: MessageContent) -> Delivery {
-        let config = Arc::clone(&self.config);
+        let config = self.host.clone().complete(self.config.clone());
         Box::pin(async move {
+            let config = config.await;
             let message = message::compose(&config, &parcel, SystemTime::now());
             let delivery = smtp::deliver(&config, &parcel.to, &message);
             let attempt = match tokio::time::timeout(config.pace.attempt, delivery).await {

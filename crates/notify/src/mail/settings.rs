@@ -6,6 +6,7 @@ use std::time::Duration;
 use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::{Global, MailSecurity};
 
+use super::host::Unqualified;
 use crate::Pace;
 
 /// The mail server, the recipients and other settings.
@@ -22,6 +23,8 @@ pub struct MailConfig {
     pub server: (String, u16),
     /// `smtp_helo_name`; default: the host name.
     pub helo: String,
+    /// The defaults that the mail thread completes: the role must not wait for DNS.
+    pub unqualified: Unqualified,
     /// `smtp_connect_timeout`: for connecting and for each answer of the server before the message.
     pub timeout: Duration,
     /// `smtp_security`.
@@ -46,12 +49,18 @@ impl MailConfig {
             return None;
         }
         let host = host_name();
+        let is_short = !host.contains('.');
         Some(Self {
             router_id: global.router_id.clone().unwrap_or_else(|| host.clone()),
             recipients: mail.recipients.clone(),
             from: mail.from.clone().unwrap_or_else(|| format!("{}@{host}", user_name())),
             server,
             helo: mail.helo.clone().unwrap_or(host),
+            unqualified: Unqualified {
+                router_id: is_short && global.router_id.is_none(),
+                from: is_short && mail.from.is_none(),
+                helo: is_short && mail.helo.is_none(),
+            },
             timeout: mail.timeout,
             security: mail.security,
             login: mail.login.clone(),

@@ -1,0 +1,50 @@
+//! This host's name with its domain, where only DNS has it. Many mail servers refuse a greeting or a sender without.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use super::settings::MailConfig;
+
+/// How long an alert waits for the name. A later answer serves the next one.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Which settings are defaults, made of a host name without domain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unqualified {
+    pub(super) router_id: bool,
+    pub(super) from: bool,
+    pub(super) helo: bool,
+}
+
+/// The name, once it was found: name servers may be out of reach when there is something to tell.
+#[derive(Clone, Default)]
+pub(super) struct WholeName(Arc<OnceLock<String>>);
+
+impl WholeName {
+    /// Puts the name into the settings that lack it.
+    pub(super) async fn complete(self, mut config: MailConfig) -> MailConfig {
+        let Unqualified { router_id, from, helo } = config.unqualified;
+        if (router_id || from || helo) && self.0.get().is_none() {
+            let known = Arc::clone(&self.0);
+            let search = sys::blocking::call(move || {
+                if let Some(name) = sys::users::canonical_host_name().filter(|it| it.contains('.'))
+                {
+                    let _ = known.set(name);
+                }
+                Ok(())
+            });
+            let _ = tokio::time::timeout(PATIENCE, search).await;
+        }
+        let Some(name) = self.0.get() else { return config };
+        if router_id {
+            config.router_id.clone_from(name);
+        }
+        if from && let Some((user, _)) = config.from.rsplit_once('@') {
+            config.from = format!("{user}@{name}");
+        }
+        if helo {
+            config.helo.clone_from(name);
+        }
+        config
+    }
+}
