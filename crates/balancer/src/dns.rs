@@ -4,19 +4,20 @@
 //! The resolver is created for each lookup from the system's configuration, so that changes to
 //! `/etc/resolv.conf` or `/etc/hosts` apply at once. Nothing is cached.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::future::pending;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hickory_resolver::config::ResolveHosts;
+use hickory_resolver::config::{ResolveHosts, ResolverConfig};
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use hickory_resolver::{Hosts, TokioResolver, lookup};
+use hickory_resolver::{Hosts, TokioResolver, lookup, system_conf};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -35,24 +36,41 @@ const RETRY_LAST: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// SRV targets without an answer by then have failed; the others still count.
 const TARGETS_PATIENCE: Duration = Duration::from_secs(29);
+/// The time that a name server has before the next one is asked too.
+const HEAD_START: Duration = Duration::from_secs(2);
 /// Maximum number of addresses; more are a mistake or an attack.
 const MOST_ANSWERS: usize = 512;
 /// Maximum number of SRV targets that are looked up at the same time.
 const TARGETS_AT_ONCE: usize = 8;
 
-/// Creates resolvers.
-pub type Source = Rc<dyn Fn() -> Result<TokioResolver, NetError>>;
+/// Creates a resolver for each name server, in the order in which they are asked.
+pub type Source = Rc<dyn Fn() -> Result<Vec<TokioResolver>, NetError>>;
 
-/// The system's configuration.
+/// The system's configuration. Given all name servers at once, the library would believe the faster of any two.
 pub(crate) fn system() -> Source {
     Rc::new(|| {
-        let mut builder = TokioResolver::builder_tokio()?;
-        builder.options_mut().cache_size = 0;
-        builder.options_mut().use_hosts_file = ResolveHosts::Never;
-        let mut resolver = builder.build()?;
-        resolver.set_hosts(Arc::new(system_hosts()));
-        Ok(resolver)
+        let (config, mut options) = system_conf::read_system_conf()?;
+        options.cache_size = 0;
+        options.use_hosts_file = ResolveHosts::Never;
+        let hosts = Arc::new(system_hosts());
+        let mut resolvers = Vec::new();
+        for config in split(config) {
+            let runtime = TokioRuntimeProvider::default();
+            let mut builder = TokioResolver::builder_with_config(config, runtime);
+            builder.options_mut().clone_from(&options);
+            let mut resolver = builder.build()?;
+            resolver.set_hosts(Arc::clone(&hosts));
+            resolvers.push(resolver);
+        }
+        Ok(resolvers)
     })
+}
+
+/// A configuration for each name server.
+fn split(config: ResolverConfig) -> Vec<ResolverConfig> {
+    let (domain, search, servers) = config.into_parts();
+    let alone = |server| ResolverConfig::from_parts(domain.clone(), search.clone(), vec![server]);
+    servers.into_iter().map(alone).collect()
 }
 
 /// The library would drop the whole file for one byte that is no UTF-8.
@@ -208,6 +226,7 @@ impl From<NetError> for LookupError {
     }
 }
 
+/// Asks the name servers in their order: later ones are often public, with other addresses for a name or none.
 async fn ask(
     lookup: &Lookup,
     known: &Servers,
@@ -222,12 +241,44 @@ async fn ask(
         let servers = listed.into_iter().map(|answer| (answer, None)).collect();
         return Ok(Found { servers, until: Instant::now() + LATEST, failure: None });
     }
-    let resolver = source()?;
+    let mut waiting = VecDeque::from(source()?);
+    let mut running = JoinSet::new();
+    let mut failure = LookupError::TooSlow;
+    loop {
+        if let Some(resolver) = waiting.pop_front() {
+            let (name, lookup, known) = (name.clone(), lookup.clone(), known.clone());
+            running.spawn_local(async move {
+                ask_one(&resolver, &name, &lookup, &known, deadline).await
+            });
+        }
+        let Ok(ended) = tokio::time::timeout(HEAD_START, running.join_next()).await else {
+            continue;
+        };
+        let Some(Ok(result)) = ended else { return Err(failure) };
+        match result {
+            Ok(found) => return Ok(found),
+            Err(error) => failure = error,
+        }
+        // A denial is an answer, so nobody else is asked. One who has been asked may still know the name.
+        if !matches!(failure, LookupError::Resolver(_)) {
+            waiting.clear();
+        }
+    }
+}
+
+/// Asks one name server. `deadline`: for the targets of SRV records.
+async fn ask_one(
+    resolver: &TokioResolver,
+    name: &Name,
+    lookup: &Lookup,
+    known: &Servers,
+    deadline: Instant,
+) -> Result<Found, LookupError> {
     let mut all = Collected::default();
     let mut failure = None;
     if lookup.is_srv() {
-        let services = services(&resolver, lookup, &mut all).await?;
-        let mut failed = targets(&resolver, services, lookup, deadline, &mut all).await;
+        let services = services(resolver, lookup, &mut all).await?;
+        let mut failed = targets(resolver, services, lookup, deadline, &mut all).await;
         if all.answers.is_empty()
             && let Some((_, error)) = failed.pop_first()
         {
@@ -236,7 +287,7 @@ async fn ask(
         all.keep(known, &failed);
         failure = failed.pop_first();
     } else {
-        for ip in addresses(&resolver, &name, lookup, &mut all).await? {
+        for ip in addresses(resolver, name, lookup, &mut all).await? {
             all.answers.insert((Answer::address(ip), None));
         }
     }

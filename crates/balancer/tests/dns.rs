@@ -90,23 +90,26 @@ impl Zone {
     }
 
     fn source(&self) -> Box<dyn FnOnce() -> Source + Send> {
-        let server = self.serve();
-        Box::new(move || {
-            Rc::new(move || {
-                let mut connection = ConnectionConfig::udp();
-                connection.port = server.port();
-                let server = NameServerConfig::new(server.ip(), true, vec![connection]);
-                let config = ResolverConfig::from_name_servers(vec![server]);
-                let runtime = TokioRuntimeProvider::default();
-                let mut builder = TokioResolver::builder_with_config(config, runtime);
-                let options = builder.options_mut();
-                options.cache_size = 0;
-                options.timeout = Duration::from_secs(2);
-                options.attempts = 1;
-                builder.build()
-            })
-        })
+        source_of(vec![self.serve()])
     }
+}
+
+fn source_of(servers: Vec<SocketAddr>) -> Box<dyn FnOnce() -> Source + Send> {
+    Box::new(move || Rc::new(move || Ok(servers.iter().copied().map(resolver).collect())))
+}
+
+fn resolver(server: SocketAddr) -> TokioResolver {
+    let mut connection = ConnectionConfig::udp();
+    connection.port = server.port();
+    let server = NameServerConfig::new(server.ip(), true, vec![connection]);
+    let config = ResolverConfig::from_name_servers(vec![server]);
+    let runtime = TokioRuntimeProvider::default();
+    let mut builder = TokioResolver::builder_with_config(config, runtime);
+    let options = builder.options_mut();
+    options.cache_size = 0;
+    options.timeout = Duration::from_secs(2);
+    options.attempts = 1;
+    builder.build().unwrap()
 }
 
 fn scene(zone: &Zone, family: &str, servers: &str) -> Stage {
@@ -165,6 +168,24 @@ fn destinations_come_and_go_with_the_answer() {
     let status = stage.status();
     let real = &status.virtual_servers[0].real_servers[0];
     assert_eq!(real.found_by.as_deref(), Some("web.example.com:8080"));
+}
+
+#[test]
+fn a_later_name_server_counts_only_while_the_earlier_ones_fail() {
+    let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let (inner, public) = (Zone::default(), Zone::default());
+    inner.addresses("web.example.com.", &["203.0.113.1"]);
+    public.addresses("web.example.com.", &["203.0.113.2"]);
+    let text = "virtual_server 198.51.100.1 80 {\n protocol TCP\n real_server web.example.com 80 {\n }\n}\n";
+    let mut scene = Scene::new(text);
+    scene.names =
+        Some(source_of(vec![inner.serve(), silent.local_addr().unwrap(), public.serve()]));
+    let stage = scene.start();
+    stage.await_table(VIP, &[(at("203.0.113.1:80"), 1)]);
+    inner.0.lock().unwrap().sick = true;
+    stage.await_table(VIP, &[(at("203.0.113.2:80"), 1)]);
+    inner.0.lock().unwrap().sick = false;
+    stage.await_table(VIP, &[(at("203.0.113.1:80"), 1)]);
 }
 
 #[test]
