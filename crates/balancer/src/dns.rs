@@ -69,6 +69,8 @@ pub(crate) fn system() -> Source {
 /// A configuration for each name server.
 fn split(config: ResolverConfig) -> Vec<ResolverConfig> {
     let (domain, search, servers) = config.into_parts();
+    // The library would try the domain of this machine's name first. For the C library a `search` line replaces it.
+    let domain = domain.filter(|_| search.is_empty());
     let alone = |server| ResolverConfig::from_parts(domain.clone(), search.clone(), vec![server]);
     servers.into_iter().map(alone).collect()
 }
@@ -487,6 +489,20 @@ mod tests {
         assert_eq!(limited((0..256).map(record).collect()).len(), 256);
         let backwards = limited((0..600).rev().map(record).collect());
         assert_eq!(limited((0..600).map(record).collect()), backwards);
+    }
+
+    #[test]
+    fn each_name_server_is_asked_alone_and_only_for_the_domains_of_search() {
+        let text =
+            "domain a.example\nsearch b.example\nnameserver 203.0.113.2\nnameserver 203.0.113.1\n";
+        let configs = split(system_conf::parse_resolv_conf(text).unwrap().0);
+        assert_eq!(configs.len(), 2);
+        for (config, ip) in configs.iter().zip(["203.0.113.2", "203.0.113.1"]) {
+            let asked: Vec<_> = config.name_servers().iter().map(|it| it.ip.to_string()).collect();
+            assert_eq!(asked, [ip]);
+            assert_eq!(config.domain(), None);
+            assert_eq!(config.search(), [parse("b.example").unwrap()]);
+        }
     }
 
     #[tokio::test]
