@@ -46,6 +46,9 @@ pub(crate) struct Flow {
     tunnel: bool,
     /// It is a tunnel that `Upgrade` has opened, and ends with the other direction. One of `CONNECT` goes on, as TCP does.
     is_upgrade: bool,
+    /// The end of this tunnel is not passed on: the other direction ends with it, and its owner resets the connection.
+    /// After a FIN no reset would free the port. Not so if the other side lags behind.
+    pub ends_by_reset: bool,
     /// It is an answer after whose end nobody needs the rest of the request.
     pub ends_request: bool,
     /// The body is read, but not passed on.
@@ -117,6 +120,7 @@ impl Flow {
             body: Body::new(framing),
             tunnel: false,
             is_upgrade: false,
+            ends_by_reset: false,
             ends_request: false,
             mute: false,
             unchunks: false,
@@ -421,7 +425,12 @@ impl Flow {
             if self.state == State::Ended || self.body.is_done() {
                 self.state = State::Ended;
                 ready!(to.stream.poll_flush(context)).map_err(|_| Fault::Sink)?;
-                if self.tunnel {
+                if self.ends_by_reset {
+                    ready!(to.stream.poll_sent(context)).map_err(|_| Fault::Sink)?;
+                    self.ends_by_reset =
+                        !self.silent && to.backlog().is_none_or(|it| !it.has_unsent);
+                }
+                if self.tunnel && !self.ends_by_reset {
                     // Who has closed its side already needs not be told.
                     let _ = ready!(to.stream.poll_close(context));
                 }

@@ -117,6 +117,7 @@ impl Session {
         self.remember_answer(&back, &coming);
         up.head.extend_from_slice(&std::mem::take(&mut self.txn.ahead));
         if back.config.mode != Mode::Udp {
+            up.ends_by_reset = back.config.options.no_linger;
             up.sieve = Sieve::new(&self.txn, false, Framing::UntilClose);
             down.sieve = Sieve::new(&self.txn, true, Framing::UntilClose);
         }

@@ -222,6 +222,11 @@ impl Exchange<'_> {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
+            if self.up.ends_by_reset && self.up.is_whole() && down.is_reading() {
+                down.end().map_err(|_| Halt::BadServer)?;
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             if up.is_ready() && back.is_ready() {
                 return Poll::Ready(if broken { Err(Halt::Server) } else { Ok(()) });
             }
