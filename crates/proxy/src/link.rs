@@ -307,6 +307,10 @@ async fn make(
                 if spec.watched {
                     socket.listen_in();
                 }
+                // Handshakes that fail or are given up must not use up the ports to this server.
+                if let Some(options) = socket.options() {
+                    sys::closing::by_reset(&*options);
+                }
                 let made = tls::connect(tls, spec.name.as_deref(), socket).await;
                 if let Some(server) = server
                     && casts_doubt(server, made.as_ref().ok().map(|(_, session)| &**session))
@@ -324,6 +328,9 @@ async fn make(
                     }
                 }
                 let (stream, session) = made?;
+                if let Some(options) = stream.options() {
+                    sys::closing::in_order(&*options);
+                }
                 (stream, source, Some(session))
             }
             (stream, _) => (stream, source, None),
