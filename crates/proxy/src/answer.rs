@@ -143,7 +143,7 @@ pub(crate) fn authenticate(txn: &mut Transaction, realm: &str) -> Option<Body> {
 pub(crate) fn elsewhere(txn: &mut Transaction, prefix: &str) -> Body {
     // `//a` would name a host.
     let prefix = if prefix == "/" { "" } else { prefix };
-    let place = [prefix.as_bytes(), txn.request.path_and_query()].concat();
+    let place = [&*raw::show(prefix.as_bytes()), txn.request.path_and_query()].concat();
     let head = &mut txn.response;
     head.begin_response(302, pages::moved(302).as_bytes(), Version::Http11);
     head.add(b"cache-control", b"no-cache");

@@ -3,6 +3,7 @@
 use haproxy_cfg::model::server::{Cookie, CookieMode};
 use http::Head;
 use http::cache_control::{Directive, directives};
+use sample::raw;
 
 use crate::checkcache::{has_hint, has_plain_pragma, is_usually_kept};
 use crate::choose::{Affinity, AffinityReason, PersistRule, is_up};
@@ -88,7 +89,7 @@ fn named(cookie: &Cookie, proxy: &ProxyState, id: &[u8]) -> impl Iterator<Item =
     let mut scratch = Vec::new();
     proxy.servers.iter().enumerate().filter_map(move |(place, server)| {
         let is_named = match &server.config.cookie {
-            Some(own) => !id.is_empty() && own.as_bytes() == id,
+            Some(own) => !id.is_empty() && *raw::show(own.as_bytes()) == *id,
             None => number.is_some() && server.dynamic_cookie(cookie, &mut scratch) == number,
         };
         is_named.then_some(place)
@@ -104,7 +105,8 @@ fn telling<'a>(
     request: &'a Head,
 ) -> Option<&'a [u8]> {
     let all = request.all(b"cookie").flat_map(http::cookie::all);
-    let mut values = all.filter(|it| it.name == cookie.name.as_bytes()).map(|it| it.value);
+    let name = &*raw::show(cookie.name.as_bytes());
+    let mut values = all.filter(|it| it.name == name).map(|it| it.value);
     let first = values.next()?;
     let Some(second) = values.next() else { return Some(first) };
     let end = if cookie.mode == CookieMode::Prefix { b'~' } else { b'|' };
@@ -123,7 +125,7 @@ fn telling<'a>(
 
 /// Takes out of every `Cookie` field what servers must not see.
 fn hide(cookie: &Cookie, request: &mut Head) {
-    let name = cookie.name.as_bytes();
+    let name = &*raw::show(cookie.name.as_bytes());
     let mut emptied = false;
     change(request, b"cookie", |line| {
         let line = match cookie.mode {
@@ -168,7 +170,7 @@ pub(crate) fn write(
     if affinity.rule == Some(PersistRule::Ignore) {
         return b'N';
     }
-    let name = cookie.name.as_bytes();
+    let name = &*raw::show(cookie.name.as_bytes());
     let ours = |(field, line): (&[u8], &[u8])| {
         SETTERS.contains(&field)
             && http::cookie::set_cookie(line).is_some_and(|set| set.name == name)
@@ -185,11 +187,12 @@ pub(crate) fn write(
                 letter = b'D';
             }
             (CookieMode::Rewrite | CookieMode::Prefix, Some(id)) => {
+                let id = &*raw::show(id.as_bytes());
                 let new = |line: &[u8]| {
                     let own = http::cookie::set_cookie(line).filter(|set| set.name == name)?;
                     let value = match cookie.mode {
-                        CookieMode::Prefix => [id.as_bytes(), b"~", own.value].concat(),
-                        _ => id.as_bytes().to_vec(),
+                        CookieMode::Prefix => [id, b"~", own.value].concat(),
+                        _ => id.to_vec(),
                     };
                     http::cookie::replace_set(line, &value)
                 };
@@ -235,7 +238,7 @@ pub(crate) fn write(
         line += attribute;
     }
     let cacheable = cookie.no_cache && is_cacheable(request, response);
-    response.add(b"set-cookie", line.as_bytes());
+    response.add(b"set-cookie", &raw::show(line.as_bytes()));
     if cacheable {
         response.add(b"cache-control", b"private");
     }

@@ -127,9 +127,10 @@ pub(crate) fn cookie(
     begins: bool,
     length: usize,
 ) -> Option<Vec<u8>> {
+    let name = &*sample::raw::show(name.as_bytes());
     let fits = |found: &[u8]| match begins {
-        true => found.starts_with(name.as_bytes()),
-        false => found == name.as_bytes(),
+        true => found.starts_with(name),
+        false => found == name,
     };
     let found = head.all(field).find_map(|line| match head.status() {
         0 => http::cookie::all(line).find(|cookie| fits(cookie.name)),

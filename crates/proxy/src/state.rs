@@ -19,7 +19,7 @@ use balance::stick::Table;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Cookie, HashKey, Host, Port, Server};
 use haproxy_cfg::model::{Config, Proxy};
-use sample::{xxh32, xxh64};
+use sample::{raw, xxh32, xxh64};
 
 pub use counters::{Counted, Counters, Rate, Times, count};
 pub(crate) use listening::Access;
@@ -471,7 +471,8 @@ impl ServerState {
     pub(crate) fn dynamic_cookie(&self, settings: &Cookie, scratch: &mut Vec<u8>) -> Option<u64> {
         let key = settings.dynamic.as_ref().filter(|key| !key.is_empty())?;
         let at = self.own_address()?;
-        key.as_bytes().clone_into(scratch);
+        scratch.clear();
+        scratch.extend_from_slice(&raw::show(key.as_bytes()));
         match at.ip() {
             IpAddr::V4(ip) => scratch.extend(ip.octets()),
             IpAddr::V6(ip) => scratch.extend(ip.octets()),
