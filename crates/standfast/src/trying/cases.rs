@@ -335,6 +335,18 @@ tcp://db:5432 --data hello
     }
 
     #[test]
+    fn a_server_without_an_address_is_told() {
+        let subject = subject(
+            "listen web\n mode http\n bind :80\n use-server a if { path /a }\n use-server b if TRUE\n\
+             server a a.example.com:80 init-addr none\n server b 198.51.100.1:80\n",
+        );
+        for (url, is_told) in [("http://a/a", true), ("http://a/", false)] {
+            let text = subject.ask(&[url.to_owned()], &Client::default()).unwrap().text(true);
+            assert_eq!(text.contains("without an address"), is_told, "{text}");
+        }
+    }
+
+    #[test]
     fn what_everybody_sees_is_not_hidden() {
         let subject = subject(
             "listen static\n mode http\n bind :80\n http-request set-header X-Cache-Key static\n\

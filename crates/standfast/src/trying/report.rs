@@ -7,6 +7,7 @@ use findings::source::Span;
 use haproxy_cfg::HaProxy;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::bind::{Bind, Verify};
+use haproxy_cfg::model::server::Host;
 use proxy::trial::{AffinityReason, Change, Course, Ending, Question, Step, Why};
 use sample::Holds;
 use serde::Serialize;
@@ -143,7 +144,7 @@ impl Report {
             config.proxies.iter().find(|it| it.kind.is_backend() && it.name == *name)
         });
         let because = because(subject, front, back.map(|back| &**back), &course);
-        let caveats = caveats(&front.binds[question.bind.1], &course);
+        let mut caveats = caveats(&front.binds[question.bind.1], &course);
         let judged =
             course.steps.iter().map(|step| (plain_line(subject, step.place).2, &*step.changes));
         let secrets = Secrets::new(judged, subject, &request.join(" "));
@@ -164,6 +165,7 @@ impl Report {
                 }
                 let all: Vec<_> =
                     std::iter::once(&*name).chain(others.iter().map(|it| &**it)).collect();
+                caveats.extend(back.and_then(|back| unresolved(back, &all)));
                 facts.push(("server".to_owned(), all.join(" ")));
                 facts.extend(course.facts);
                 server = Some(name.to_string());
@@ -315,6 +317,13 @@ fn caveats(bind: &Bind, course: &Course) -> Vec<&'static str> {
         (tls.strict_sni, "a name without a certificate does not get this far (`strict-sni`)"),
     ];
     unasked.chain(all.into_iter().filter_map(|(applies, text)| applies.then_some(text))).collect()
+}
+
+/// The caveat if one of the `chosen` servers counts as up although its name has no address.
+fn unresolved(back: &Proxy, chosen: &[&str]) -> Option<&'static str> {
+    let mut servers = back.servers.iter().filter(|it| chosen.contains(&&*it.name));
+    let text = "a server without an address counts as up here; the proxy skips it until it has one";
+    servers.any(|it| matches!(it.address.host, Host::Name(_, None))).then_some(text)
 }
 
 /// Explains why the request ended like this.
