@@ -85,6 +85,8 @@ pub struct Compiler<'a> {
     /// Those of [`PREDEFINED`] that the proxy has used.
     predefined: BTreeMap<&'static str, Arc<Acl>>,
     lists: Vec<Arc<Reference>>,
+    /// Those of them that came from a file, by its path and whether it is a map.
+    loaded: BTreeMap<(String, bool), Arc<Reference>>,
     /// Servers that expressions name, with their backends.
     pub(crate) servers: BTreeSet<(Arc<str>, Arc<str>)>,
     pub(crate) variables: HashSet<Name>,
@@ -144,6 +146,7 @@ impl<'a> Compiler<'a> {
             acls,
             predefined: BTreeMap::new(),
             lists,
+            loaded: BTreeMap::new(),
             servers,
             variables,
             needs,
@@ -155,6 +158,8 @@ impl<'a> Compiler<'a> {
     /// The same, with lists that were read before.
     #[must_use]
     pub fn with_lists(mut self, lists: Vec<Arc<Reference>>) -> Self {
+        let named = |it: &Arc<Reference>| Some(((it.file.clone()?, it.is_map), Arc::clone(it)));
+        self.loaded = lists.iter().filter_map(named).collect();
         self.lists = lists;
         self
     }
@@ -603,9 +608,7 @@ impl<'a> Compiler<'a> {
     /// The same; `resolve`: it has addresses, and names of hosts stand for theirs.
     fn load(&mut self, name: &str, is_map: bool, resolve: bool) -> Result<Arc<Reference>, String> {
         let path = path_in(name);
-        if let Some(list) =
-            self.lists.iter().find(|list| list.is_from(path) && list.is_map == is_map)
-        {
+        if let Some(list) = self.loaded.get(&(path.to_owned(), is_map)) {
             return Ok(Arc::clone(list));
         }
         let text = match self.files.read(path) {
@@ -641,6 +644,7 @@ impl<'a> Compiler<'a> {
             list = Reference::new(None, file, about, is_map, patterns);
         }
         let list = Arc::new(list);
+        self.loaded.insert((path.to_owned(), is_map), Arc::clone(&list));
         self.lists.push(Arc::clone(&list));
         Ok(list)
     }
