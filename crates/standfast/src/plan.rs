@@ -46,6 +46,10 @@ const CHANGES: u8 = 2;
 /// What a reload may change although the plan does not show it.
 const NOT_COMPARED: &str = "not compared: passwords, keys, tokens, paths of webhooks, and the contents of\n    certificates, lists, maps and scripts\n";
 
+/// What a reload does to a proxy even if its files are the same. It does not count as a change: a script that reloads
+/// whenever there is one would undo these orders for nothing.
+const UNDONE: &str = "any reload of the proxy undoes `add server`, and changes to maps and lists\n    that are not in their files\n";
+
 /// What follows if nodes do not agree on how they speak.
 const UNTIL_ALL: &str =
     "until the other nodes have the same, two may be MASTER; reload all of them at once";
@@ -160,9 +164,10 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
             return 1;
         }
     };
+    let undone = if nodes.iter().any(|node| node.proxy.is_some()) { UNDONE } else { "" };
     let printed = crate::print(&match options.json {
         true => serde_json::to_string_pretty(&changes).unwrap_or_default() + "\n",
-        false => text(&changes, colour) + NOT_COMPARED,
+        false => text(&changes, colour) + NOT_COMPARED + undone,
     });
     if changes.is_empty() { printed } else { printed.max(CHANGES) }
 }

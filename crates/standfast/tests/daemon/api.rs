@@ -569,6 +569,7 @@ fn planned_lines(stage: &mut Stage) {
     stage.write("/run/web.cfg", &before.replace("\" }", "\"   } # it's new"));
     let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
     assert!(told.contains("nothing would change"), "{told}");
+    assert!(told.contains("undoes `add server`"), "{told}");
 }
 
 fn planned_conditions(stage: &mut Stage) {
