@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use balance::health;
 use haproxy_cfg::{Memory, Options};
 
 use super::*;
