@@ -8,7 +8,7 @@
 //! | `routes` | which backends get other clients |
 //! | `warning` | the orders that stay |
 //! | `moved` | sessions at a server's former address |
-//! | `pools` | slots and queues that stay with the old file |
+//! | `pools` | slots and queues that stay with the old file; when new servers get slots |
 //! | `demoted`, `tables` | entries of stick tables: their servers, and their counts |
 
 pub(crate) mod demoted;

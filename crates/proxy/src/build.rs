@@ -52,7 +52,8 @@ impl World {
         Self::build(config, process, before, generation, false, None)
     }
 
-    /// The next state. `maxconn`: that of the process from then on, if it changes.
+    /// The next state. `maxconn`: that of the process from then on, if it changes. After a reload, new servers in
+    /// pools that go on serve nobody until [`pools::admit_new`].
     pub(crate) fn next(&self, config: Config, cause: Cause, maxconn: Option<u32>) -> Self {
         let is_reload = cause == Cause::Reload;
         let (config, process) = (Arc::new(config), Arc::clone(&self.process));
@@ -301,6 +302,9 @@ fn state(
                 own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
             } else {
                 pool.renew(settings, members);
+                if is_reload {
+                    pools::hold_new(old, &mut pool, &servers);
+                }
                 pools::follow_slow_starts(&mut pool);
                 drop(pool);
                 old.serve_queue();

@@ -134,7 +134,22 @@ fn has_other_port(server: &Server, fields: &[&str]) -> bool {
     number(fields, PORT).is_some_and(|port| port != u32::from(crate::build::first_port(server)))
 }
 
-/// The same at a reload, for servers that are new. Of those that were `running` ([`crate::api::states`] before the reload)
+/// The same at a reload, for servers that were not there `before`.
+pub(crate) fn restore_new_servers(world: &World, before: &World) {
+    let states = States::of(&world.config);
+    for proxy in &world.proxies {
+        let old = before.backend(&proxy.config.name);
+        for it in &proxy.servers {
+            if let Some(line) = states.line(&proxy.config.name, &it.config.name)
+                && old.is_none_or(|old| old.server(&it.config.name).is_none())
+            {
+                let _ = server(proxy, it, line);
+            }
+        }
+    }
+}
+
+/// Of servers that were `running` ([`crate::api::states`] before the reload)
 /// we know health and port better than any file. It can bring orders for them, which another node or a tool has written:
 /// those that it did not have at the last load.
 pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
@@ -144,10 +159,7 @@ pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
         for it in &proxy.servers {
             let (backend, name) = (&*proxy.config.name, &*it.config.name);
             let Some(line) = states.line(backend, name) else { continue };
-            let Some(running) = running.line(backend, name) else {
-                let _ = server(proxy, it, line);
-                continue;
-            };
+            let Some(running) = running.line(backend, name) else { continue };
             let (said, known) = (Orders::of(line), Orders::of(running));
             let last = last.line(backend, name).map(Orders::of).unwrap_or_default();
             if said.state != known.state && said.state != last.state {
@@ -161,7 +173,7 @@ pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
     }
 }
 
-/// The part of that which cannot wait: a server that was not there `before` gets clients as soon as it is in its pool.
+/// The part of [`restore_new_servers`] that cannot wait: whether a backend keeps its pool depends on who can serve.
 pub(crate) fn restore_new_health(
     backend: &str,
     servers: &[Arc<ServerState>],

@@ -412,6 +412,7 @@ impl Shared {
         let bound_sockets = openings.into_iter().filter_map(|it| it.belongs_to(&world)).collect();
         // An order does not undo others.
         if cause != Cause::Order {
+            afresh::pools::prepare_new(&world, &before);
             world.configure_process();
         }
         self.process.logger.configure(&world.config);
@@ -420,6 +421,9 @@ impl Shared {
         // Orders go by the new configuration already, requests do not yet.
         if has_scripts {
             script::task::begin(&world);
+        }
+        if cause == Cause::Reload {
+            afresh::pools::admit_new(&world);
         }
         self.process.put_in_force(&world);
         before.close_what_is_not_in(&world);

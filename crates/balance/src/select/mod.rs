@@ -66,6 +66,8 @@ struct Server<T> {
     who: T,
     /// Slow start: so many percent of weight and `maxconn`.
     throttle: u32,
+    /// See [`Pool::hold`].
+    is_held: bool,
     /// Slots taken.
     served: u32,
     /// See [`Pool::dequeued`].
@@ -90,6 +92,7 @@ impl<T> Server<T> {
             member,
             who,
             throttle: 100,
+            is_held: false,
             served: 0,
             dequeued: 0,
             turn: None,
@@ -177,6 +180,25 @@ impl<T> Pool<T> {
         self.queues.rearrange(&places);
         self.served = self.servers.iter().map(|it| it.served).sum();
         self.regroup();
+        self.hash_again();
+    }
+
+    /// A server has no slots until [`Self::admit`]. It counts like one that is full: others take its turns, and who has
+    /// no other waits, instead of being refused or sent to a backup.
+    pub fn hold(&mut self, server: usize) {
+        if let Some(it) = self.servers.get_mut(server) {
+            it.is_held = true;
+        }
+    }
+
+    /// Ends each [`Self::hold`]. Call [`Self::next`] afterwards.
+    pub fn admit(&mut self) {
+        for (place, it) in self.servers.iter_mut().enumerate() {
+            // A weight of 0 alone sends nobody away who waits.
+            if std::mem::take(&mut it.is_held) && !it.is_usable() {
+                self.queues.release(place, false);
+            }
+        }
         self.hash_again();
     }
 
@@ -468,7 +490,10 @@ impl<T> Pool<T> {
     }
 
     fn has_room(&self, server: usize) -> bool {
-        let served = self.servers[server].served;
+        let Server { served, is_held, .. } = self.servers[server];
+        if is_held {
+            return false;
+        }
         // Who asks is a session too.
         let sessions = self.served + self.queues.total() as u32 + 1;
         let Some(limit) = self.limit_with(server, sessions) else { return true };
@@ -478,7 +503,7 @@ impl<T> Pool<T> {
 
     fn is_queue_full(&self, server: usize) -> bool {
         let most = self.servers[server].member.maxqueue as usize;
-        most > 0 && self.queued_at(server) >= most
+        most > 0 && self.queued_at(server) >= most && !self.servers[server].is_held
     }
 
     fn take(&mut self, server: usize, now: Time) -> Answer {
@@ -499,7 +524,7 @@ impl<T> Pool<T> {
 
     /// The next waiter for this server, who takes a slot.
     fn next_at(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
-        let it = self.servers.get(server)?;
+        let it = self.servers.get(server).filter(|it| !it.is_held)?;
         if self.queues.is_empty() || self.limit(server).is_some_and(|limit| it.served >= limit) {
             return None;
         }

@@ -1,4 +1,5 @@
 //! When a backend gets a new pool at a reload. Requests from before keep the old one, and its servers answer them.
+//! And how new servers enter a pool that goes on.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -7,7 +8,9 @@ use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::ServerChoice;
 
 use crate::build::goes_on;
-use crate::state::{ProxyState, ServerState, Servers, lock};
+use crate::health::follow_tracked;
+use crate::restore::restore_new_servers;
+use crate::state::{ProxyState, ServerState, Servers, World, lock};
 use crate::transaction::time;
 
 /// Without any of its servers the name may stand for another application now, as when two backends swap names.
@@ -38,6 +41,36 @@ pub(crate) fn would_mislead(
     let kept: HashSet<usize> = kept.collect();
     let mut lost = (0..old.servers.len()).filter(|place| !kept.contains(place));
     lost.any(|place| pool.queued_at(place) > 0 || is_named(place))
+}
+
+/// Requests use this pool all through the reload. Its new `servers` get none of them before state files, `track` and
+/// scripts have had their say.
+pub(crate) fn hold_new(old: &ProxyState, pool: &mut Servers, servers: &[Arc<ServerState>]) {
+    // Log lines cannot wait.
+    if old.config.takes_logs {
+        return;
+    }
+    let known: HashSet<_> = old.servers.iter().map(|it| it.identity()).collect();
+    for (place, server) in servers.iter().enumerate() {
+        if !known.contains(&server.identity()) {
+            pool.hold(place);
+        }
+    }
+}
+
+/// Servers that were not there `before` become what state files say, and what those are that they track.
+pub(crate) fn prepare_new(world: &World, before: &World) {
+    restore_new_servers(world, before);
+    let known: HashSet<_> = before.servers().map(|it| it.identity()).collect();
+    follow_tracked(world, |it| !known.contains(&it.identity()));
+}
+
+/// Ends [`hold_new`].
+pub(crate) fn admit_new(world: &World) {
+    for proxy in &world.proxies {
+        lock(&proxy.pool).admit();
+        proxy.serve_queue();
+    }
 }
 
 /// Slow starts go on, in whichever pool.

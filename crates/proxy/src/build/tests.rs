@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use balance::health;
+use balance::select::{Answer, Wish};
 use haproxy_cfg::{Memory, Options};
 
 use super::*;
@@ -292,4 +293,31 @@ fn a_new_server_enters_its_pool_as_the_state_file_says() {
     });
     let after = before.next((*new.config).clone(), Cause::Reload, None);
     assert_eq!(lock(&after.proxies[0].pool).usable(), (1, 0));
+}
+
+#[test]
+fn a_new_server_gets_no_client_before_all_is_known_of_it() {
+    let state = "1\n1 x 2 light 192.0.2.2 2 0 0 1 9 1 0 2 0 0 0 0 - 80 - 0 0 - - 0\n";
+    let with = |more: &str| {
+        let text = format!(
+            "global\n server-state-file state\nbackend x\n load-server-state-from-file global\n \
+             server s 192.0.2.1:80\n{more}\nbackend y\n server off 192.0.2.3:80 check disabled\n"
+        );
+        world_of(Memory::new().with("h.cfg", text).with("state", state), None)
+    };
+    for (line, serves) in [
+        (" server t 192.0.2.2:80", true),
+        (" server t 192.0.2.2:80 track y/off", false),
+        (" server light 192.0.2.2:80", false),
+    ] {
+        let before = with("");
+        let ask = || lock(&before.proxies[0].pool).ask(&Wish::default(), time());
+        let is_chosen = || (0..4).any(|_| ask() == Answer::Server(1));
+        let after = before.next((*with(line).config).clone(), Cause::Reload, None);
+        assert!(!is_chosen(), "{line}");
+        pools::prepare_new(&after, &before);
+        assert!(!is_chosen(), "{line}");
+        pools::admit_new(&after);
+        assert_eq!(is_chosen(), serves, "{line}");
+    }
 }
