@@ -77,6 +77,12 @@ impl Handovers {
 
 /// The answer for a router that is handed over already. A handover that has failed must not succeed by being repeated.
 pub(crate) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
+    if all.routers.iter().any(|it| it.id == router && it.state == State::Fault) {
+        return Reply::Done(format!(
+            "{name} is handed over\n\
+             warning: it is in FAULT, and does not hear who is MASTER: run `standfast status` on the other node"
+        ));
+    }
     let group = all.groups.iter().find(|group| group.members.contains(&router));
     let members = all.routers.iter().filter(|it| group.is_some_and(|g| g.members.contains(&it.id)));
     let mut unheard = members.filter(|it| it.state == State::Backup && it.master.is_none());

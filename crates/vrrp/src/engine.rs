@@ -191,9 +191,11 @@ impl Engine {
         self.routers.get(router).is_some() && self.unit(router).contains(&other)
     }
 
-    /// Whether a router is BACKUP because it was handed over.
+    /// Whether a router was handed over, and is BACKUP or has entered FAULT since.
     pub fn is_handed_over(&self, router: RouterId) -> bool {
-        self.routers.get(router).is_some_and(|it| it.handed_over && it.state == State::Backup)
+        self.routers
+            .get(router)
+            .is_some_and(|it| it.handed_over && matches!(it.state, State::Backup | State::Fault))
     }
 
     /// Whether a router must have its addresses.

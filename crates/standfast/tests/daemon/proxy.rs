@@ -355,6 +355,20 @@ fn a_handover_outlasts_the_proxy(play: &mut Play) {
     play.start_proxy();
 }
 
+/// A script for planned work hands over, stops the proxy, and is run again.
+fn a_handover_is_repeated_in_fault(play: &mut Play) {
+    let (node, since) = (play.cluster.lab().node(1), play.now());
+    node.command("/run/lab/standfast handover WEB").expect("n2 takes over");
+    play.settled(2, since);
+    send(play.pid("haproxy"), Signal::SIGTERM);
+    let is_absent = || play.get("/v1/node").contains("it says: no proxy runs").then_some(());
+    wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
+    let said = node.command("/run/lab/standfast handover WEB").expect("no error");
+    assert!(said.contains("WEB is handed over"), "{said}");
+    node.command("/run/lab/standfast handover WEB --undo").expect("an answer");
+    play.start_proxy();
+}
+
 pub(crate) fn the_address_follows_the_proxy() {
     let mut play = Play::start();
     parts_are_explained(&play);
@@ -379,6 +393,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     play.start_proxy();
 
     a_handover_outlasts_the_proxy(&mut play);
+    a_handover_is_repeated_in_fault(&mut play);
     a_dead_worker_is_replaced(&play);
 
     // The whole proxy dies.
