@@ -123,6 +123,7 @@ impl Core {
             for (address, leaving) in &vs.leaving {
                 add(&mut entry, key, *address, Destination::new(leaving.forwarding, 0));
             }
+            keep_replaced(&mut entry, key, vs);
             let Some(sorry) = sorry else { continue };
             if is_open && let Some(address) = destination(key, sorry.address, sorry.forwarding) {
                 entry.hold_back(address);
@@ -174,6 +175,20 @@ fn share(vs: &VirtualServer, server: &RealServer) -> Share {
         _ if !server.alive && server.told_down => Share::Failed,
         Some(Ordered::Drained | Ordered::Disabled) => Share::OrderedOut,
         _ => Share::Weight(server.weight(vs.plan_of(server))),
+    }
+}
+
+/// While a new name is looked up and nobody else serves, the servers that it replaces stay as the kernel has them.
+fn keep_replaced(entry: &mut Entry, key: &ServiceKey, vs: &VirtualServer) {
+    if vs.replaced.is_empty() || vs.weight() > 0 {
+        return;
+    }
+    for (server, forwarding) in &vs.replaced {
+        if vs.servers.iter().all(|it| it.address != *server)
+            && let Some(address) = destination(key, *server, *forwarding)
+        {
+            entry.leave_undecided(address);
+        }
     }
 }
 

@@ -37,6 +37,7 @@ impl Core {
         if !awaited {
             vs.servers.iter_mut().for_each(|server| server.is_new = false);
         }
+        let relieved = !awaited && !std::mem::take(&mut vs.replaced).is_empty();
         if gained {
             vs.up = true;
             vs.starting = false;
@@ -47,7 +48,7 @@ impl Core {
         } else if initial && vs.is_sorry() && vs.shown_sorry.is_none() {
             self.tell_quorum(v, needed, false);
         }
-        if self.tell_sorry(v) || first || gained || lost {
+        if self.tell_sorry(v) || first || gained || lost || relieved {
             self.touch(v);
         }
     }

@@ -124,9 +124,14 @@ impl Core {
         self.drop_names_out(v, &kept);
         let mut s = 0;
         while let Some(server) = self.virtual_servers[v].servers.get(s) {
-            if kept.contains(&old.servers[server.block()].key) {
+            let block = &old.servers[server.block()];
+            if kept.contains(&block.key) {
                 s += 1;
             } else {
+                if new.named && server.alive {
+                    let (address, forwarding) = (server.address, block.settings.model.forwarding);
+                    self.virtual_servers[v].replaced.insert(address, forwarding);
+                }
                 self.tell_dropped(v, s);
                 self.remove_server(v, s, false);
             }

@@ -42,6 +42,8 @@ pub(super) struct VirtualServer {
     pub(super) names_out: BTreeMap<RsKey, Override>,
     /// Servers that a name does not resolve to any more, as long as they have connections.
     pub(super) leaving: BTreeMap<SocketAddr, Leaving>,
+    /// Servers that were up when a reload removed them, until it is known what the new names stand for.
+    pub(super) replaced: BTreeMap<SocketAddr, Forwarding>,
     /// Failed checks of servers that were reported as down because their name stopped resolving to them, or before;
     /// the oldest first. Successes are not kept: nobody checks these servers.
     pub(super) absent: VecDeque<(SocketAddr, Vec<SavedCheck>)>,
@@ -139,6 +141,7 @@ impl VirtualServer {
             parked: BTreeMap::new(),
             names_out: BTreeMap::new(),
             leaving: BTreeMap::new(),
+            replaced: BTreeMap::new(),
             absent: VecDeque::new(),
         }
     }

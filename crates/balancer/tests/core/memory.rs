@@ -262,6 +262,26 @@ fn a_server_that_is_down_stays_so_behind_a_name() {
 }
 
 #[test]
+fn servers_that_a_name_replaces_serve_until_it_is_looked_up() {
+    let staying = |world: &World| -> Vec<String> {
+        let (_, entry) = world.core.desired().services().next().unwrap();
+        entry.undecided().iter().map(ToString::to_string).collect()
+    };
+    for is_found in [true, false] {
+        let mut world = World::new(&vs(&format!("{}{}", rs(11, ""), rs(12, ""))));
+        world.down(A, 0);
+        world.reload(&vs(" real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n"));
+        assert_eq!(staying(&world), [B]);
+        if is_found {
+            world.resolve_to("web.example.com", &["203.0.113.13"]);
+        } else {
+            world.fail_lookup("web.example.com");
+        }
+        assert!(staying(&world).is_empty());
+    }
+}
+
+#[test]
 fn with_alpha_a_server_that_is_back_in_an_answer_is_checked_first() {
     let name = " real_server web.example.com 80 {\n TCP_CHECK {\n }\n }\n";
     let mut world = World::new(&vs(&format!("alpha\n{name}")));
