@@ -279,8 +279,13 @@ impl<W: Environment> Environment for Recorder<W> {
 
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
         let answer = self.world.addresses(host);
-        self.record.borrow_mut().hosts.insert(host.into(), answer.clone());
-        answer
+        let mut record = self.record.borrow_mut();
+        let kept = record.hosts.entry(host.into()).or_default();
+        // The worker gets one answer for all lines with this name: a failure must not replace what earlier ones have got.
+        if !answer.is_empty() {
+            *kept = answer;
+        }
+        kept.clone()
     }
 
     fn host_name(&self) -> String {
@@ -293,6 +298,18 @@ impl<W: Environment> Environment for Recorder<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_keeps_its_address_when_a_later_look_up_fails() {
+        let address = IpAddr::from([198, 51, 100, 1]);
+        let mut recorder = Recorder::new(Record::default());
+        assert!(recorder.addresses("web").is_empty());
+        recorder.world.hosts.insert("web".to_owned(), vec![address]);
+        assert_eq!(recorder.addresses("web"), [address]);
+        recorder.world.hosts.clear();
+        assert_eq!(recorder.addresses("web"), [address]);
+        assert_eq!(recorder.into_record().addresses("web"), [address]);
+    }
 
     #[test]
     fn a_record_answers_as_the_system_did() {
