@@ -32,7 +32,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use self::awaited::ask_all;
+use self::awaited::{ask_all, either};
 use self::client::Client;
 use self::family::only_ipv4;
 pub(super) use self::lookup::Lookups;
@@ -603,14 +603,16 @@ pub(crate) async fn look_up_anywhere(
 ) -> Vec<SocketAddr> {
     let is_chosen =
         section.is_some_and(|it| it.name != "default") && host.parse::<IpAddr>().is_err();
-    let mut addresses = match is_chosen {
-        true => Vec::new(),
-        false => sys::blocking::look_up(host, port).await.unwrap_or_default(),
-    };
-    if let Some(section) = section.filter(|_| addresses.is_empty()) {
+    let of_system = async { sys::blocking::look_up(host, port).await.unwrap_or_default() };
+    let of_section = async {
+        let Some(section) = section else { return Vec::new() };
         let found = look_up_host(section, ipv4_first.unwrap_or(true), host).await;
-        addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, port)));
-    }
+        found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
+    };
+    let mut addresses: Vec<SocketAddr> = match is_chosen {
+        true => of_section.await,
+        false => either(of_system, of_section).await,
+    };
     addresses.sort_by_key(|it| ipv4_first == Some(it.is_ipv6()));
     addresses
 }
