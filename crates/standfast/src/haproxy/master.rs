@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use proxy::listen::Listeners;
@@ -38,6 +39,8 @@ pub(super) const TRIED: Token = Token(6);
 pub(super) const SIGKILL: i32 = 9;
 /// A worker that ran for less than this is restarted after this time, others at once.
 const PAUSE: u64 = 1_000_000_000;
+/// How long the successor of a dead worker waits for files that may have changed.
+const DISK_PATIENCE: Duration = Duration::from_secs(1);
 /// How often we look whether the socket for `track_proxy` is still there.
 const SOCKET_LOOK: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
@@ -220,8 +223,12 @@ impl Master {
             let now = self.events.now();
             if self.worker.is_none() && self.ending.is_none() && self.start_at <= now {
                 // Clients are waiting, and must not meet an old certificate or list of revocations. If a worker could not
-                // start with the new files, the next one is offered them when it serves.
-                if self.is_replaced && self.before.is_none() && self.undone.is_none() {
+                // start with the new files, or they hang, the next one is offered them when it serves.
+                if self.is_replaced
+                    && self.before.is_none()
+                    && self.undone.is_none()
+                    && self.generation.record.is_at_hand(&self.options.files, DISK_PATIENCE)
+                {
                     self.renew_files();
                 }
                 let now = self.events.now();

@@ -5,6 +5,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
 use findings::files::ReadError;
 use haproxy_cfg::{Environment, System};
@@ -111,6 +113,25 @@ impl Record {
         };
         self.files.iter().any(is_other)
             || self.folders.iter().any(|(path, entries)| now.folder(path) != *entries)
+    }
+
+    /// Whether all those files can be read in time. Their disk or file server may be dead.
+    pub(super) fn is_at_hand(&self, given: &[PathBuf], patience: Duration) -> bool {
+        let files: Vec<PathBuf> =
+            self.files.keys().filter(|it| !is_configuration(it, given)).cloned().collect();
+        let folders: Vec<PathBuf> =
+            self.folders.keys().filter(|it| !given.contains(it)).cloned().collect();
+        let (done, heard) = channel();
+        let asking = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
+            for file in files {
+                let _ = System.read(&file);
+            }
+            for folder in folders {
+                let _ = System.folder(&folder);
+            }
+            let _ = done.send(());
+        });
+        asking.is_ok() && heard.recv_timeout(patience).is_ok()
     }
 
     /// A file has another content now, by whichever path it is read.
