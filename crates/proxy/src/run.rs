@@ -148,10 +148,11 @@ impl Proxy {
         let _ = world.process.orders.0.set(Arc::new(Handle(Arc::clone(&shared))));
         // A task must not put another configuration in force before this one is.
         let alone = lock(&shared.changing);
-        script::task::begin(&world);
+        let hold = script::task::begin(&world);
         shared.serve(&world, bound_sockets);
         drop(alone);
         shared.talk(&world);
+        drop(hold);
         Ok(Self(shared))
     }
 
@@ -419,9 +420,7 @@ impl Shared {
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
         *lock(&self.listeners) = listeners;
         // Orders go by the new configuration already, requests do not yet.
-        if has_scripts {
-            script::task::begin(&world);
-        }
+        let hold = has_scripts.then(|| script::task::begin(&world));
         if cause == Cause::Reload {
             afresh::pools::admit_new(&world);
         }
@@ -433,6 +432,7 @@ impl Shared {
         if cause != Cause::Order {
             self.talk(&world);
         }
+        drop(hold);
         Ok(())
     }
 

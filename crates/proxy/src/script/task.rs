@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use lua::{Datum, Driven, Scripts, Step};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -20,6 +21,9 @@ const GRACE: Duration = Duration::from_secs(10);
 /// How long a configuration waits for its tasks to begin. One may run a command, or give an order that waits for its turn
 /// to change the configuration.
 pub(crate) const HEAD_START: Duration = Duration::from_millis(250);
+
+/// Is closed when requests go by the configuration of the tasks.
+type Held = watch::Receiver<()>;
 
 /// Former scripts whose thread takes no more tasks.
 #[derive(Debug, Default)]
@@ -42,10 +46,15 @@ impl Ended {
 
 /// Begins the tasks of a configuration, and returns when each has come to its first wait. Requests count on what they
 /// set until then, and on the orders of `core.register_init`, which are tasks too.
-pub(crate) fn begin(world: &Arc<World>) {
+///
+/// They connect nowhere until the result is dropped: one that calls a frontend of ours must not meet the former
+/// configuration.
+pub(crate) fn begin(world: &Arc<World>) -> watch::Sender<()> {
+    let (hold, held) = watch::channel(());
     let (waiter, begun) = channel();
-    start(world, Some(waiter));
+    start(world, Some(waiter), held);
     let _ = begun.recv_timeout(HEAD_START);
+    hold
 }
 
 /// A request has registered a task. If it is from before a reload, nobody may be there to run that.
@@ -53,12 +62,14 @@ pub(super) fn resume(world: &World) {
     let scripts = world.config.global.scripts.as_ref();
     if scripts.is_some_and(|scripts| world.process.ended_tasks.remove(scripts)) {
         // The request's own: a later one with these scripts, made by an order, may be gone.
-        start(&Arc::new(world.clone()), None);
+        let (hold, held) = watch::channel(());
+        drop(hold);
+        start(&Arc::new(world.clone()), None, held);
     }
 }
 
 /// With a `waiter` the tasks that wait are those of the files. It is dropped when they have begun.
-fn start(world: &Arc<World>, waiter: Option<Sender<()>>) {
+fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
     let Some(scripts) = world.config.global.scripts.clone() else { return };
     let world = Arc::clone(world);
     let thread = std::thread::Builder::new().name("lua".to_owned());
@@ -66,7 +77,7 @@ fn start(world: &Arc<World>, waiter: Option<Sender<()>>) {
         Ok(runtime) => {
             runtime.block_on(async {
                 tokio::select! {
-                    () = tasks(world, &scripts, waiter) => {}
+                    () = tasks(world, &scripts, waiter, held) => {}
                     () = socket::end_forgotten(&scripts) => {}
                 }
             });
@@ -82,17 +93,22 @@ fn start(world: &Arc<World>, waiter: Option<Sender<()>>) {
 }
 
 /// Runs tasks until other scripts are in force, and no request can be waiting for these.
-async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>, waiter: Option<Sender<()>>) {
+async fn tasks(
+    mut world: Arc<World>,
+    scripts: &Arc<Scripts>,
+    waiter: Option<Sender<()>>,
+    held: Held,
+) {
     let process = Arc::clone(&world.process);
     let (mut of_files, mut later) = (JoinSet::new(), JoinSet::new());
     if let Some(waiter) = waiter {
-        spawn(&world, scripts, &mut of_files);
+        spawn(&world, scripts, &held, &mut of_files);
         // They run in this order.
         of_files.spawn_local(async move { drop(waiter) });
     }
     loop {
         let registered = process.new_tasks.notified();
-        spawn(&world, scripts, &mut later);
+        spawn(&world, scripts, &held, &mut later);
         let _ = timeout(Duration::from_secs(1), registered).await;
         match process.newer(&world) {
             Some(now) if have_same_scripts(&world, &now) => world = now,
@@ -103,20 +119,20 @@ async fn tasks(mut world: Arc<World>, scripts: &Arc<Scripts>, waiter: Option<Sen
     drop(of_files);
     // In this order no task of a request is left without a thread.
     process.ended_tasks.add(scripts);
-    spawn(&world, scripts, &mut later);
+    spawn(&world, scripts, &held, &mut later);
     let _ = timeout(GRACE, later.join_all()).await;
 }
 
 /// Adds the tasks that wait to those that run.
-fn spawn(world: &Arc<World>, scripts: &Scripts, running: &mut JoinSet<()>) {
+fn spawn(world: &Arc<World>, scripts: &Scripts, held: &Held, running: &mut JoinSet<()>) {
     while running.try_join_next().is_some() {}
     for run in scripts.tasks() {
-        let world = Arc::clone(world);
-        running.spawn_local(run.drive(async |run| task(run, world).await));
+        let (world, held) = (Arc::clone(world), held.clone());
+        running.spawn_local(run.drive(async |run| task(run, world, held).await));
     }
 }
 
-async fn task(mut run: Driven<'_>, mut world: Arc<World>) {
+async fn task(mut run: Driven<'_>, mut world: Arc<World>, mut held: Held) {
     let (mut waits, mut own, mut answers) = (Waits::default(), None, Vec::new());
     loop {
         if let Some(now) = world.process.newer(&world).filter(|now| have_same_scripts(&world, now))
@@ -132,7 +148,12 @@ async fn task(mut run: Driven<'_>, mut world: Arc<World>) {
                 Vec::<Datum>::new()
             }
             Step::Wait(what, _) if what == "done" => return,
-            Step::Wait(what, values) => waits.answer(&what, &values).await,
+            Step::Wait(what, values) => {
+                if what != "sleep" {
+                    let _ = held.changed().await;
+                }
+                waits.answer(&what, &values).await
+            }
         };
     }
 }
