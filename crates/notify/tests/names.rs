@@ -110,3 +110,17 @@ fn a_greeting_and_a_sender_that_are_written_stay() {
         assert_eq!(commands(global), ["EHLO lb1", "MAIL FROM:<root@lb1>"]);
     });
 }
+
+#[test]
+fn a_silent_name_server_does_not_use_up_the_time_of_a_stop() {
+    with_resolver("nameserver 127.0.0.2\n", || {
+        let listener = TcpListener::bind("127.0.0.1:25").unwrap();
+        let mut global = Global::default();
+        global.mail.server = Some(("127.0.0.1".into(), 25));
+        global.mail.recipients.push("ops@example.net".into());
+        let mailer = Mailer::start(MailConfig::of(&global).unwrap(), Box::new(|| {})).unwrap();
+        mailer.send(Mail::new("subject", "body"));
+        mailer.stop(Duration::from_millis(950));
+        accept(listener);
+    });
+}

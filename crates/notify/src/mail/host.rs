@@ -6,7 +6,9 @@ use std::time::Duration;
 use super::settings::MailConfig;
 
 /// How long an alert waits for the name. A later answer serves the next one.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+/// The same at a stop or an upgrade: the mail server needs the little time that is left.
+pub(super) const HURRIED: Duration = Duration::from_millis(100);
 
 /// Which settings are defaults, made of a host name without domain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub(super) struct WholeName(Arc<OnceLock<String>>);
 
 impl WholeName {
     /// Puts the name into the settings that lack it.
-    pub(super) async fn complete(self, mut config: MailConfig) -> MailConfig {
+    pub(super) async fn complete(self, mut config: MailConfig, patience: Duration) -> MailConfig {
         let Unqualified { router_id, from, helo } = config.unqualified;
         if (router_id || from || helo) && self.0.get().is_none() {
             let known = Arc::clone(&self.0);
@@ -33,7 +35,7 @@ impl WholeName {
                 }
                 Ok(())
             });
-            let _ = tokio::time::timeout(PATIENCE, search).await;
+            let _ = tokio::time::timeout(patience, search).await;
         }
         let Some(name) = self.0.get() else { return config };
         if router_id {

@@ -308,7 +308,7 @@ impl MailThread {
 
     async fn run(mut self, mut inbox: UnboundedReceiver<Order>) {
         // So that the name is known by the first alert.
-        tokio::spawn(self.host.clone().complete(self.config.clone()));
+        tokio::spawn(self.host.clone().complete(self.config.clone(), host::PATIENCE));
         let mut delivery: Option<Delivery> = None;
         let mut attended = true;
         loop {
@@ -369,7 +369,9 @@ impl MailThread {
     }
 
     fn deliver(&self, parcel: MessageContent) -> Delivery {
-        let config = self.host.clone().complete(self.config.clone());
+        let is_hurried = self.stop.is_some() || self.flush.is_some();
+        let patience = if is_hurried { host::HURRIED } else { host::PATIENCE };
+        let config = self.host.clone().complete(self.config.clone(), patience);
         Box::pin(async move {
             let config = config.await;
             let message = message::compose(&config, &parcel, SystemTime::now());
