@@ -9,11 +9,16 @@ use balance::select::{Algorithm, Answer, Ticket, Why, Wish};
 use tokio::sync::oneshot;
 
 use crate::client_list::Served;
-use crate::clock::Millis;
+use crate::clock::{self, Millis};
 use crate::connect_spec::ConnectSpec;
 use crate::state::{Counted, ProxyState, Seat, ServerState, Servers, lock};
 use crate::timer::Timer;
 use crate::transaction::time;
+
+/// The deadline of who does not wait for a slot at all.
+pub(crate) const AT_ONCE: Millis = 0;
+/// A deadline moves by so much at a time while a reload holds the server.
+const RESPITE: Millis = 100;
 
 /// A permit to use a server.
 #[derive(Debug)]
@@ -143,9 +148,17 @@ impl Slot {
                 }
             }
         };
-        // With `minconn` there are more slots now that one more asks.
-        back.serve_queue();
-        let got = timer.within(deadline, &mut waiting.turn).await;
+        let got = loop {
+            // `timeout queue` is for servers that are full, and may be shorter than a reload.
+            let is_held_up = deadline != AT_ONCE && lock(&back.pool).is_held_up(waiting.ticket);
+            // With `minconn` there are more slots now that one more asks.
+            back.serve_queue();
+            let until = if is_held_up { deadline.max(clock::now() + RESPITE) } else { deadline };
+            let got = timer.within(until, &mut waiting.turn).await;
+            if got.is_ok() || !is_held_up || timer.cut().is_some() {
+                break got;
+            }
+        };
         match got {
             Ok(Ok(seat)) => Ok(Self::new(back, seat)),
             Ok(Err(_)) => Err(NoSlot::Nobody),

@@ -191,6 +191,14 @@ impl<T> Pool<T> {
         }
     }
 
+    /// Whether a server that could take this waiter is held.
+    pub fn is_held_up(&self, ticket: Ticket) -> bool {
+        match self.waits_for(ticket) {
+            Some(server) => self.servers.get(server).is_some_and(|it| it.is_held),
+            None => self.servers.iter().any(|it| it.is_held && it.used),
+        }
+    }
+
     /// Ends each [`Self::hold`]. Call [`Self::next`] afterwards.
     pub fn admit(&mut self) {
         for (place, it) in self.servers.iter_mut().enumerate() {

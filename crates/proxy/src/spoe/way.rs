@@ -17,7 +17,7 @@ use super::{Code, EngineState, next};
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol, To, header_without_client};
 use crate::link::{self, Held};
-use crate::slot::Slot;
+use crate::slot::{AT_ONCE, Slot};
 use crate::state::{ProxyState, World, lock};
 use crate::timer::Timer;
 use crate::transaction::Transaction;
@@ -126,7 +126,7 @@ impl Search<'_> {
 
     /// One more for an agent that takes several questions at a time. Nobody waits until it is made.
     async fn another(&self) -> Option<Way> {
-        let call = self.call(&Wish::default(), clock::now()).await?;
+        let call = self.call(&Wish::default(), AT_ONCE).await?;
         if let Some(link) = call.waiting() {
             return Some(Way::Own(link, call.slot));
         }
@@ -233,7 +233,7 @@ impl Search<'_> {
         };
         for place in places {
             let wish = Wish { server: Some(place), force, ..Wish::default() };
-            if let Some(call) = self.call(&wish, clock::now()).await
+            if let Some(call) = self.call(&wish, AT_ONCE).await
                 && let Some(link) = call.waiting()
             {
                 return Some(Way::Own(link, call.slot));
