@@ -66,14 +66,36 @@ impl Session {
             self.txn.overrides.log_level = Some(None);
         }
         self.txn.counted = (up.told(), down.told());
+        let is_unwanted = refused && self.is_unwanted();
         self.conclude(up.data, down.data);
-        if refused || up.is_cut() {
+        if is_unwanted {
+            self.turn_away().await;
+        } else if refused || up.is_cut() {
             self.part(true).await;
             if down.is_whole() {
                 self.see_off().await;
             }
         }
         None
+    }
+
+    /// A rule has rejected the connection, and no script can have told the client why.
+    fn is_unwanted(&self) -> bool {
+        self.txn.record.termination.starts_with(b"PR")
+            && self.txn.front.config.mode != Mode::Udp
+            && self.txn.world.config.global.scripts.is_none()
+    }
+
+    /// Closes without waiting for the client, which would keep its place of `maxconn` meanwhile.
+    async fn turn_away(&mut self) {
+        let Self { client, timer, txn, .. } = self;
+        if txn.front.config.options.no_linger {
+            return client.stream.reset_on_drop();
+        }
+        let _ = timer.within(clock::now(), client.stream.close()).await;
+        // What stays unread makes the system send a reset.
+        client.input.clear();
+        let _ = timer.within(clock::now(), client.input.fill(&mut client.stream)).await;
     }
 
     /// The client has sent nothing, not even what nobody has read yet.
