@@ -110,6 +110,11 @@ impl Role {
             self.timers.begin = Some(mono + delay);
             self.store.update(|kept| kept.begins = Some(mono + delay));
         }
+        // The reader is new, and the lines that the one before it had not read may be gone.
+        if self.frame.launch.goes_on() && self.model.global.fifo_write_states_on_reload {
+            self.repeat_states();
+            self.send_notifications();
+        }
         self.keep();
         if self.frame.logs_configuration() {
             self.log_data();

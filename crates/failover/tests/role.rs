@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 59] = [
+    let tests: [(&str, fn()); 60] = [
         ("it_becomes_master_and_stops", it_becomes_master_and_stops),
         ("a_killed_role_goes_on_as_master", a_killed_role_goes_on_as_master),
         ("what_fails_from_the_start_is_told_as_fault_alone", fault_alone),
@@ -60,6 +60,7 @@ fn main() -> ExitCode {
         ("a_script_follows_its_predecessor", reload::a_script_follows_its_predecessor),
         ("a_renamed_script_may_get_more_time", reload::a_renamed_script_may_get_more_time),
         ("an_address_that_is_set_anew_is_told", reload::an_address_that_is_set_anew_is_told),
+        ("states_are_repeated_after_a_crash", reload::states_are_repeated_after_a_crash),
         ("a_vmac_is_back_with_the_name_below", reload::a_vmac_is_back_with_the_name_below),
         ("what_is_no_configuration_is_refused", what_is_no_configuration_is_refused),
         ("an_address_that_is_removed_comes_back", an_address_that_is_removed_comes_back),
@@ -103,10 +104,7 @@ fn main() -> ExitCode {
         ("routes_of_scripts_come_back", kernel::routes_of_scripts_come_back),
         ("scripts_find_all_addresses", kernel::scripts_find_all_addresses),
         ("scripts_that_wait_outlive_the_role", kernel::scripts_that_wait_outlive_the_role),
-        (
-            "a_dead_session_counts_once_tracked",
-            kernel::a_session_that_is_down_counts_once_it_is_tracked,
-        ),
+        ("a_dead_session_counts_once_tracked", kernel::a_dead_session_counts_once_tracked),
     ];
     let trials = tests
         .into_iter()

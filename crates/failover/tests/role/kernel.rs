@@ -602,7 +602,7 @@ pub(crate) fn scripts_find_all_addresses() {
 }
 
 /// The session has been down since the start, and a reload makes the master track it.
-pub(crate) fn a_session_that_is_down_counts_once_it_is_tracked() {
+pub(crate) fn a_dead_session_counts_once_tracked() {
     let text = |vips| {
         "bfd_instance path {\n neighbor_ip 198.51.100.2\n}\n".to_owned() + &instance("A", 51, vips)
     };

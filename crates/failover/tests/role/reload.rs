@@ -133,6 +133,17 @@ pub(crate) fn a_renamed_script_may_get_more_time() {
     assert!(!told.lines().any(|line| line.contains("\"A\"") && line.ends_with("200")), "{told}");
 }
 
+/// The reader that the next process starts knows no state.
+pub(crate) fn states_are_repeated_after_a_crash() {
+    let fifo = Fifo::new();
+    let setting = fifo.setting.replace('}', " fifo_write_vrrp_states_on_reload\n}");
+    let text = setting + &instance("A", 51, "203.0.113.9/24");
+    let mut node = Node::start(&text);
+    fifo.told_until(&["MASTER"]);
+    node.crash(&text);
+    fifo.told_until(&["\"A\" MASTER 200"]);
+}
+
 /// The routes of `notify_master` have gone with the address.
 pub(crate) fn an_address_that_is_set_anew_is_told() {
     let fifo = Fifo::new();

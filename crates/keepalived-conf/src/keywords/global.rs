@@ -257,7 +257,7 @@ const DAEMON_MORE: &[Keyword] = &[
         Flag,
         "",
         Failover,
-        "Write every state to the FIFOs again after a reload.",
+        "Write every state to the FIFOs again after a reload, an upgrade or a crash.",
     )
     .global(|g| &mut g.fifo_write_states_on_reload),
     kw(
