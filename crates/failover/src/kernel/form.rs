@@ -144,6 +144,18 @@ pub(super) fn same_route(ours: &netlink::Route, told: &netlink::Route) -> bool {
         && gateways(ours) == gateways(told)
 }
 
+/// Whether a reported route is ours, and none that the kernel keeps beside it, as that of a DHCP client with the same
+/// gateway. Only IPv4 tells routes apart by protocol and source address.
+pub(super) fn is_that_route(ours: &netlink::Route, told: &netlink::Route) -> bool {
+    let is_ipv6 = ours.family() == Family::V6;
+    let default_metric = if is_ipv6 { 1024 } else { 0 };
+    let mut hops = ours.hops.iter().zip(&told.hops);
+    same_route(ours, told)
+        && ours.metric.unwrap_or(default_metric) == told.metric.unwrap_or(default_metric)
+        && hops.all(|(hop, other)| hop.ifindex.is_none() || hop.ifindex == other.ifindex)
+        && (is_ipv6 || (ours.protocol, ours.prefsrc) == (told.protocol, told.prefsrc))
+}
+
 /// Whether a reported rule is ours.
 pub(super) fn same_rule(ours: &netlink::Rule, told: &netlink::Rule) -> bool {
     (ours.family, ours.priority, ours.from, ours.to, &ours.iif, &ours.oif, ours.fwmark)

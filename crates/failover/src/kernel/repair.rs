@@ -9,7 +9,7 @@ use netlink::{Network, NextHop};
 use vrrp::Time;
 
 use super::addresses::Addresses;
-use super::form::{Form, Key, same_route, same_rule};
+use super::form::{Form, Key, is_that_route, same_route, same_rule};
 use super::goals::Goal;
 use super::hops::is_link_local;
 use super::ownership::has_our_protocol;
@@ -121,7 +121,7 @@ impl KernelState {
                 key,
                 by,
                 now,
-                |form| matches!(form, Form::Route(ours) if same_route(ours, route)),
+                |form| matches!(form, Form::Route(ours) if is_that_route(ours, route)),
             );
             // The kernel reports no removal when a route is replaced: the removed route may have
             // replaced ours.

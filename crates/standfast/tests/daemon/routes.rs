@@ -10,6 +10,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
     ("an_ipv6_route_gets_its_source_back_after_a_crash_and_a_reload", source_later),
     ("one_with_another_metric_stays", metrics),
+    ("one_stays_ours_when_a_similar_one_is_removed", similar),
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
     ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
@@ -427,4 +428,25 @@ fn beside_lingering(stage: &mut Stage) {
     let all = || Some(told(stage).split_off(before)).filter(|it| it.matches("BACKUP").count() >= 4);
     let lines = wait_until(LIMIT, all).expect("backups");
     assert!(lines.starts_with("INSTANCE \"C\" BACKUP"), "{lines}");
+}
+
+/// A route with the protocol `static` does not show whose it is.
+fn similar(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
+    };
+    stage.start(&with(
+        "virtual_routes {\n 203.0.113.1 dev eth0 protocol 4\n 203.0.113.2 dev eth0\n}",
+    ));
+    wait_routes(stage, |routes| routes.contains("203.0.113.2"));
+    for other in ["eth0 proto 4 metric 100", "eth0 proto 16", "lo proto 4"] {
+        let route = format!("203.0.113.1 dev {other}");
+        shell(stage, &format!("ip route prepend {route} && ip route del {route}"));
+    }
+    // When this one is back, the daemon has heard of the others.
+    shell(stage, "ip route del 203.0.113.2");
+    wait_routes(stage, |routes| routes.contains("203.0.113.2"));
+    stage.reload(CONFIG);
+    let left = || shell(stage, "ip route show 203.0.113.1");
+    assert!(wait_until(LIMIT, || left().is_empty().then_some(())).is_some(), "{}", left());
 }
