@@ -178,6 +178,10 @@ impl Role {
         if ready.is_empty() {
             return;
         }
+        // What has `no_track` may have gone with the address. Keepalived's new election sets it again.
+        for &router in &ready {
+            self.kernel.restore_untracked(Owner::Router(router), now.mono);
+        }
         let mut masters = self.engine.snapshot(now).routers;
         masters.retain(|it| ready.contains(&it.id));
         let groups: BTreeSet<_> = masters.iter().filter_map(|it| it.group.clone()).collect();

@@ -360,6 +360,18 @@ impl KernelState {
         self.request_again(removed, now);
     }
 
+    /// Requests all of an owner's objects with `no_track` again that others have removed.
+    pub(crate) fn restore_untracked(&mut self, owner: Owner, now: Time) {
+        let Some(slot) = self.slots.get_mut(&owner).filter(|slot| slot.held) else { return };
+        let mut removed = Vec::new();
+        for (index, piece) in slot.pieces.iter_mut().enumerate() {
+            if std::mem::take(&mut piece.given_up) {
+                removed.push((owner, index));
+            }
+        }
+        self.request_again(removed, now);
+    }
+
     /// Requests the objects again that have this key and are believed to exist.
     pub(super) fn request_others_again(&mut self, key: Key, now: Time) {
         let mut places = self.held.get(&key).cloned().unwrap_or_default();

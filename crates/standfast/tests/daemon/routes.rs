@@ -11,6 +11,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back_after_a_crash_and_a_reload", source_later),
     ("one_with_another_metric_stays", metrics),
     ("one_stays_ours_when_a_similar_one_is_removed", similar),
+    ("what_is_not_tracked_comes_back_with_a_tracked_address", untracked),
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
     ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
@@ -449,4 +450,17 @@ fn similar(stage: &mut Stage) {
     stage.reload(CONFIG);
     let left = || shell(stage, "ip route show 203.0.113.1");
     assert!(wait_until(LIMIT, || left().is_empty().then_some(())).is_some(), "{}", left());
+}
+
+/// The second route needs the address that is not tracked.
+fn untracked(stage: &mut Stage) {
+    stage.start(&with(
+        "virtual_ipaddress_excluded {\n 198.51.100.101/24 no_track\n}\n\
+         virtual_routes {\n 203.0.113.1 dev eth0 src 198.51.100.100 no_track\n\
+         203.0.113.2 dev eth0 src 198.51.100.101 no_track\n}",
+    ));
+    wait_routes(stage, |routes| routes.lines().count() == 2);
+    stage.lab.node(1).command("ip address del 198.51.100.101/24 dev eth0").expect("ip");
+    stage.lab.node(1).command("ip address del 198.51.100.100/24 dev eth0").expect("ip");
+    wait_routes(stage, |routes| routes.lines().count() == 2);
 }
