@@ -189,6 +189,12 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 }
                 words => command::run(words, payload, &mut session, proxy),
             };
+            // Each thread accepts with the old certificates until it has taken the new ones from its orders.
+            if matches!(verb, "add" | "commit" | "del" | "set")
+                && words.get(1).is_some_and(|word| word == "ssl")
+            {
+                catch_up(proxy).await;
+            }
             if let Some(wait) = session.wait.take() {
                 answer = wait.end(&mut session, proxy).await;
             }

@@ -15,6 +15,8 @@ struct Still {
     world: Arc<World>,
     /// What a reload has brought since then.
     in_force: Mutex<Config>,
+    /// How often the threads were waited for.
+    waits: Mutex<u32>,
 }
 
 impl Running for Still {
@@ -39,7 +41,9 @@ impl Running for Still {
         vec![2, 0]
     }
 
-    fn catch_up(&self, _: Token) {}
+    fn catch_up(&self, _: Token) {
+        *lock(&self.waits) += 1;
+    }
 }
 
 fn proxy(text: &str) -> Still {
@@ -51,7 +55,22 @@ fn proxy(text: &str) -> Still {
     let process = Arc::new(Process::new());
     let world = Arc::new(World::new(Arc::new(config), process, None, 1));
     let in_force = Mutex::new((*world.config).clone());
-    Still { world, in_force }
+    Still { world, in_force, waits: Mutex::default() }
+}
+
+#[test]
+fn orders_for_certificates_wait_for_the_threads() {
+    use std::io::Write as _;
+    for (line, waits) in
+        [("commit ssl cert a", 1), ("add ssl crt-list l a", 1), ("set weight b/s 2", 0)]
+    {
+        let proxy = proxy("backend b\n server s 192.0.2.1:80\n");
+        let (mut client, ours) = StdUnixStream::pair().unwrap();
+        writeln!(client, "{line}").unwrap();
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+        crate::worker::runtime().unwrap().block_on(answer(ours, &proxy)).unwrap();
+        assert_eq!(*lock(&proxy.waits), waits, "{line}");
+    }
 }
 
 #[test]
