@@ -32,8 +32,8 @@ pub(super) const CLIENT: &[u8] = b"a";
 const CLIENTS: usize = 16;
 /// Timeout for clients and the worker.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The longest line, and the longest payload.
-const LINE: u64 = 64 << 10;
+/// The longest line, which may have thousands of commands, and the longest payload.
+const LINE: u64 = 4 << 20;
 const LONGEST_PAYLOAD: usize = 64 << 20;
 
 const HELP: &str = "\
@@ -596,6 +596,12 @@ mod tests {
     #[test]
     fn the_level_is_lowered_also_while_the_worker_is_chosen() {
         assert_eq!(said(Level::Admin, "@1; user; @master show cli level\n"), "user\n\n");
+    }
+
+    #[test]
+    fn a_line_may_have_thousands_of_commands() {
+        let text = format!("{}show cli level\n", "operator;".repeat(8000));
+        assert_eq!(said(Level::Admin, &text), "operator\n\n");
     }
 
     #[test]
