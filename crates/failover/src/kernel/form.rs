@@ -163,3 +163,12 @@ pub(super) fn same_rule(ours: &netlink::Rule, told: &netlink::Rule) -> bool {
         && (ours.action == told.action
             || ours.l3mdev && matches!(told.action, RuleAction::Lookup(_)))
 }
+
+/// Whether a reported rule is ours, and none that the kernel keeps beside it with the same priority.
+pub(super) fn is_that_rule(ours: &netlink::Rule, told: &netlink::Rule) -> bool {
+    same_rule(ours, told)
+        && (ours.tos, ours.ip_proto, &ours.sport, &ours.dport, &ours.uid_range)
+            == (told.tos, told.ip_proto, &told.sport, &told.dport, &told.uid_range)
+        && ours.suppress_prefixlength == told.suppress_prefixlength
+        && ours.protocol == told.protocol
+}

@@ -9,7 +9,7 @@ use netlink::{Network, NextHop};
 use vrrp::Time;
 
 use super::addresses::Addresses;
-use super::form::{Form, Key, is_that_route, same_route, same_rule};
+use super::form::{Form, Key, is_that_route, is_that_rule, same_route};
 use super::goals::Goal;
 use super::hops::is_link_local;
 use super::ownership::has_our_protocol;
@@ -137,7 +137,7 @@ impl KernelState {
                 key,
                 by,
                 now,
-                |form| matches!(form, Form::Rule(ours) if same_rule(ours, rule)),
+                |form| matches!(form, Form::Rule(ours) if is_that_rule(ours, rule)),
             );
             // The notification of another one may have been taken for that of our own removal.
             self.request_others_again(key, now);

@@ -12,6 +12,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("one_with_another_metric_stays", metrics),
     ("one_stays_ours_when_a_similar_one_is_removed", similar),
     ("what_is_not_tracked_comes_back_with_a_tracked_address", untracked),
+    ("a_rule_stays_ours_when_a_similar_one_is_removed", similar_rule),
     ("one_whose_gateway_has_moved_leaves_no_copy", moved_gateway),
     ("one_without_a_device_keeps_its_way_while_that_works", chosen_way),
     ("an_ipv6_route_follows_its_subnet_to_another_interface", moved_subnet),
@@ -463,4 +464,28 @@ fn untracked(stage: &mut Stage) {
     stage.lab.node(1).command("ip address del 198.51.100.101/24 dev eth0").expect("ip");
     stage.lab.node(1).command("ip address del 198.51.100.100/24 dev eth0").expect("ip");
     wait_routes(stage, |routes| routes.lines().count() == 2);
+}
+
+/// A rule with the protocol `static` does not show whose it is.
+fn similar_rule(stage: &mut Stage) {
+    let shell = |stage: &Stage, line: &str| {
+        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
+    };
+    let wait_rule = |stage: &Stage, table: &str, is_there: bool| {
+        let is_so = || (shell(stage, "ip rule").contains(table) == is_there).then_some(());
+        assert!(wait_until(LIMIT, is_so).is_some(), "{}", shell(stage, "ip rule"));
+    };
+    stage.start(&with(
+        "virtual_rules {\n fwmark 1 table 77 priority 9 protocol 4\n fwmark 2 table 78 priority 10\n}",
+    ));
+    wait_rule(stage, "lookup 78", true);
+    for other in ["protocol 16", "protocol 4 ipproto 6 dport 443"] {
+        let rule = format!("fwmark 1 table 77 priority 9 {other}");
+        shell(stage, &format!("ip rule add {rule} && ip rule del {rule}"));
+    }
+    // When this one is back, the daemon has heard of the others.
+    shell(stage, "ip rule del priority 10");
+    wait_rule(stage, "lookup 78", true);
+    stage.reload(CONFIG);
+    wait_rule(stage, "lookup 77", false);
 }
