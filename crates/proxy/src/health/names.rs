@@ -13,6 +13,7 @@ mod ports;
 mod secured;
 mod share;
 mod silent;
+mod system;
 mod turns;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -603,7 +604,7 @@ pub(crate) async fn look_up_anywhere(
 ) -> Vec<SocketAddr> {
     let is_chosen =
         section.is_some_and(|it| it.name != "default") && host.parse::<IpAddr>().is_err();
-    let of_system = async { sys::blocking::look_up(host, port).await.unwrap_or_default() };
+    let of_system = system::look_up(host, port);
     let of_section = async {
         let Some(section) = section else { return Vec::new() };
         let found = look_up_host(section, ipv4_first.unwrap_or(true), host).await;
