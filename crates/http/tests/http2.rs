@@ -605,3 +605,23 @@ fn nobody_waits_for_the_window_of_a_client_that_has_closed() {
     server.0.send(1, b"12345", false);
     assert!(server.0.is_starved(1));
 }
+
+#[test]
+fn ignored_data_is_not_kept_and_the_client_hears_no_difference() {
+    let piece = frame(DATA, 0, 1, &[b'x'; 10_000]);
+    let [kept, ignored] = [false, true].map(|is_ignored| {
+        let mut server = Server::new();
+        server.asks(1, END_HEADERS, &POST);
+        assert_eq!(server.0.accept(), Some(1));
+        let before = server.says(&piece);
+        if is_ignored {
+            server.0.ignore_data(1);
+        }
+        let after = server.says(&piece);
+        assert_eq!(server.0.unread(1), if is_ignored { 0 } else { 20_000 });
+        server.0.leave(1);
+        [before, after, server.hears()]
+    });
+    assert_eq!(kept, ignored);
+    assert!(ignored[2].iter().any(|it| it.0 == WINDOW_UPDATE), "other streams get its room");
+}

@@ -615,6 +615,9 @@ impl Session {
         self.denied(proxy);
         self.txn.count(Data::ErrorCount, 1);
         self.letters(b"PT");
+        if let Stream::Http2(stream) = &self.client.stream {
+            stream.ignore_body();
+        }
         let time = self.txn.tarpit_timeout(&proxy.config);
         let over = self.timer.until(began.saturating_add(time));
         let client =

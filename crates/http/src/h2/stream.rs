@@ -23,6 +23,8 @@ pub(super) struct Stream<W> {
     /// Data that came, and how much of it was taken.
     pub(super) data: Vec<u8>,
     pub(super) taken: usize,
+    /// If nobody will read its data: how much was thrown away. That counts for the windows as if it waited.
+    pub(super) ignored: Option<usize>,
     /// What came after the data, as lines of HTTP/1.
     pub(super) trailers: Vec<u8>,
     /// Bytes of data that `Content-Length` lets one expect.
@@ -84,6 +86,7 @@ impl<W: Default> Stream<W> {
             begun: false,
             data: Vec::new(),
             taken: 0,
+            ignored: None,
             trailers: Vec::new(),
             expected: None,
             heard: false,
@@ -124,6 +127,10 @@ impl<W> Stream<W> {
 
     /// Keeps data that came until it is taken.
     pub(super) fn put_data(&mut self, data: &[u8]) {
+        if let Some(ignored) = &mut self.ignored {
+            *ignored += data.len();
+            return;
+        }
         // Who reads slowly may leave something all the time. What was taken makes room, if that is worth moving the rest.
         if self.taken >= self.unread().len() / 4 {
             self.data.drain(..std::mem::take(&mut self.taken));

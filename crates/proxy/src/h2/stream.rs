@@ -423,6 +423,13 @@ impl Stream {
         }
     }
 
+    /// Nobody will read the rest of the body: in HTTP/2 it takes no memory from now on.
+    pub(crate) fn ignore_body(&self) {
+        if let Codec::Http2(connection) = &mut lock(&self.shared).connection {
+            connection.ignore_data(self.id);
+        }
+    }
+
     /// Reads what came of a body.
     pub(crate) fn poll_read(
         &mut self,

@@ -147,6 +147,14 @@ impl<W: Default> Connection<W> {
         Read::Data(length)
     }
 
+    /// Nobody will read the data of this stream: it is not kept, and the other side may send no more for that.
+    pub fn ignore_data(&mut self, id: u32) {
+        let Some(stream) = self.find(id) else { return };
+        stream.ignored = Some(stream.ignored.unwrap_or(0) + stream.unread().len());
+        spare::empty(&mut stream.data);
+        stream.taken = 0;
+    }
+
     /// The last bytes of an upload that was answered early are out of the way. curl 7.88 notices that it is done only when
     /// some frame follows them.
     fn confirm_upload(&mut self) {
@@ -300,8 +308,9 @@ impl<W: Default> Connection<W> {
     /// Nobody uses the stream any more.
     pub fn leave(&mut self, id: u32) {
         let Ok(place) = self.place(id) else { return };
-        let Stream { heard, said, reset, left, ref data, taken, .. } = *self.streams[place];
-        let unread = data.len() - taken;
+        let Stream { heard, said, reset, left, ref data, taken, ignored, .. } =
+            *self.streams[place];
+        let unread = data.len() - taken + ignored.unwrap_or(0);
         if !(heard || left || self.silent) {
             self.abandoned.add(id);
         }
