@@ -4,7 +4,7 @@
 //! The resolver is created for each lookup from the system's configuration, so that changes to
 //! `/etc/resolv.conf` or `/etc/hosts` apply at once. Nothing is cached.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::pending;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -208,6 +208,8 @@ enum LookupError {
     None(&'static str),
     #[error("the name does not exist")]
     NoName,
+    #[error("one name server fails, and the next has no address")]
+    OnlyDenied,
     #[error("the domain says that the service is not offered")]
     NotOffered,
     #[error("{0} answers, more than {MOST_ANSWERS}: too many")]
@@ -228,7 +230,6 @@ impl From<NetError> for LookupError {
     }
 }
 
-/// Asks the name servers in their order: later ones are often public, with other addresses for a name or none.
 async fn ask(
     lookup: &Lookup,
     known: &Servers,
@@ -243,15 +244,28 @@ async fn ask(
         let servers = listed.into_iter().map(|answer| (answer, None)).collect();
         return Ok(Found { servers, until: Instant::now() + LATEST, failure: None });
     }
-    let mut waiting = VecDeque::from(source()?);
+    let resolvers = source()?;
+    let question = |n: usize| {
+        let mut resolvers = resolvers.clone();
+        resolvers.rotate_left(n);
+        let (name, lookup, known) = (name.clone(), lookup.clone(), known.clone());
+        async move { ask_first(&resolvers, &name, &lookup, &known, deadline).await }
+    };
+    in_order(resolvers.len(), question).await
+}
+
+/// Asks the name servers in their order: later ones are often public, with other addresses for a name or none.
+async fn in_order<T, F>(servers: usize, question: impl Fn(usize) -> F) -> Result<T, LookupError>
+where
+    T: 'static,
+    F: Future<Output = Result<T, LookupError>> + 'static,
+{
+    let mut waiting = 0..servers;
     let mut running = JoinSet::new();
     let mut failure = LookupError::TooSlow;
     loop {
-        if let Some(resolver) = waiting.pop_front() {
-            let (name, lookup, known) = (name.clone(), lookup.clone(), known.clone());
-            running.spawn_local(async move {
-                ask_one(&resolver, &name, &lookup, &known, deadline).await
-            });
+        if let Some(n) = waiting.next() {
+            running.spawn_local(question(n));
         }
         let Ok(ended) = tokio::time::timeout(HEAD_START, running.join_next()).await else {
             continue;
@@ -263,14 +277,14 @@ async fn ask(
         }
         // A denial is an answer, so nobody else is asked. One who has been asked may still know the name.
         if !matches!(failure, LookupError::Resolver(_)) {
-            waiting.clear();
+            waiting.start = waiting.end;
         }
     }
 }
 
-/// Asks one name server. `deadline`: for the targets of SRV records.
-async fn ask_one(
-    resolver: &TokioResolver,
+/// Asks the first name server. The others, and `deadline`, are for the targets of SRV records.
+async fn ask_first(
+    resolvers: &[TokioResolver],
     name: &Name,
     lookup: &Lookup,
     known: &Servers,
@@ -279,8 +293,8 @@ async fn ask_one(
     let mut all = Collected::default();
     let mut failure = None;
     if lookup.is_srv() {
-        let services = services(resolver, lookup, &mut all).await?;
-        let mut failed = targets(resolver, services, lookup, deadline, &mut all).await;
+        let services = services(&resolvers[0], lookup, &mut all).await?;
+        let mut failed = targets(resolvers, services, lookup, deadline, &mut all).await;
         if all.answers.is_empty()
             && let Some((_, error)) = failed.pop_first()
         {
@@ -289,7 +303,7 @@ async fn ask_one(
         all.keep(known, &failed);
         failure = failed.pop_first();
     } else {
-        for ip in addresses(resolver, name, lookup, &mut all).await? {
+        for ip in addresses(&resolvers[0], name, lookup, &mut all).await? {
             all.answers.insert((Answer::address(ip), None));
         }
     }
@@ -405,7 +419,7 @@ fn limited(mut services: Vec<SRV>) -> Vec<SRV> {
 
 /// Adds the servers of these records, and returns the targets that failed.
 async fn targets(
-    resolver: &TokioResolver,
+    resolvers: &[TokioResolver],
     services: Vec<SRV>,
     lookup: &Lookup,
     deadline: Instant,
@@ -417,7 +431,7 @@ async fn targets(
     loop {
         for service in waiting.by_ref().take(TARGETS_AT_ONCE - running.len()) {
             let name = service.target.clone();
-            let asked = target(resolver.clone(), service, lookup.clone());
+            let asked = target_in_order(resolvers.to_vec(), service, lookup.clone());
             let asked = tokio::time::timeout_at(deadline.into(), asked);
             running.spawn_local(async move { (name, asked.await) });
         }
@@ -429,6 +443,25 @@ async fn targets(
             }
         }
     }
+}
+
+/// The name server that has an SRV record may refuse its host, as Consul does outside its domain.
+async fn target_in_order(
+    resolvers: Vec<TokioResolver>,
+    service: SRV,
+    lookup: Lookup,
+) -> Result<Collected, LookupError> {
+    let question = |n: usize| {
+        let asked = target(resolvers[n].clone(), service.clone(), lookup.clone());
+        async move {
+            match asked.await {
+                // It stays a failure, which removes no server: a public name server denies all inner names.
+                Ok(found) if n > 0 && found.answers.is_empty() => Err(LookupError::OnlyDenied),
+                result => result,
+            }
+        }
+    };
+    in_order(resolvers.len(), question).await
 }
 
 /// The servers of one SRV record.

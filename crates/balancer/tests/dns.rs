@@ -189,6 +189,29 @@ fn a_later_name_server_counts_only_while_the_earlier_ones_fail() {
 }
 
 #[test]
+fn an_srv_target_that_fails_is_asked_of_the_next_name_server() {
+    let (first, next) = (Zone::default(), Zone::default());
+    let record = |host: &str| RData::SRV(SRV::new(1, 1, 80, Name::from_ascii(host).unwrap()));
+    let records = vec![record("a.example.com."), record("b.example.net.")];
+    first.set("_web._tcp.example.com.", RecordType::SRV, records);
+    first.addresses("a.example.com.", &["203.0.113.1"]);
+    first.0.lock().unwrap().broken.push("b.example.net.");
+    next.addresses("b.example.net.", &["203.0.113.2"]);
+    let text = "virtual_server 198.51.100.1 80 {\n protocol TCP\n real_server _web._tcp.example.com {\n }\n}\n";
+    let mut scene = Scene::new(text);
+    scene.names = Some(source_of(vec![first.serve(), next.serve()]));
+    let stage = scene.start();
+    let server = |n: u8| (at(&format!("203.0.113.{n}:80")), 1);
+    stage.await_table(VIP, &[1, 2].map(server));
+    // Its denial removes no server.
+    next.addresses("b.example.net.", &[]);
+    for n in [3, 4] {
+        first.addresses("a.example.com.", &[&format!("203.0.113.{n}")]);
+        stage.await_table(VIP, &[2, n].map(server));
+    }
+}
+
+#[test]
 fn a_reload_asks_again() {
     let zone = Zone::default();
     zone.0.lock().unwrap().lasting = true;
