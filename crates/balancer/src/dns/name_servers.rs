@@ -30,15 +30,10 @@ impl NameServers {
         })?;
         options.cache_size = 0;
         options.use_hosts_file = ResolveHosts::Never;
-        let (domain, mut search, servers) = config.into_parts();
-        // A `search` line replaces the domain of this machine's name.
-        if search.is_empty() {
-            search.extend(domain);
-        }
+        let (configs, search) = split(config);
         let hosts = Arc::new(system_hosts());
         let mut resolvers = Vec::new();
-        for server in servers {
-            let config = ResolverConfig::from_name_servers(vec![server]);
+        for config in configs {
             let mut builder =
                 TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
             builder.options_mut().clone_from(&options);
@@ -110,9 +105,31 @@ impl NameServers {
     }
 }
 
+/// A configuration for each name server, and the domains to search.
+fn split(config: ResolverConfig) -> (Vec<ResolverConfig>, Vec<Name>) {
+    let (domain, mut search, servers) = config.into_parts();
+    // A `search` line replaces the domain of this machine's name.
+    if search.is_empty() {
+        search.extend(domain);
+    }
+    let alone = |server| ResolverConfig::from_name_servers(vec![server]);
+    (servers.into_iter().map(alone).collect(), search)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn name_servers_keep_their_order() {
+        let text = "nameserver 203.0.113.2\nnameserver 203.0.113.1\n";
+        let (configs, _) = split(system_conf::parse_resolv_conf(text).unwrap().0);
+        assert_eq!(configs.len(), 2);
+        for (config, ip) in configs.iter().zip(["203.0.113.2", "203.0.113.1"]) {
+            let asked: Vec<_> = config.name_servers().iter().map(|it| it.ip.to_string()).collect();
+            assert_eq!(asked, [ip]);
+        }
+    }
 
     #[tokio::test]
     async fn each_name_server_is_asked_alone_and_one_is_assumed_where_none_is_named() {
