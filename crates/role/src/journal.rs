@@ -435,7 +435,7 @@ impl Writer {
         }
     }
 
-    /// Waits for other proxies with this file, and learns how far they have counted and what they have told.
+    /// Waits for other proxies with this file, and learns how far they have counted.
     fn take_turn(&mut self) {
         if self.origin.role != PROXY || self.turn.is_some() {
             return;
@@ -445,7 +445,7 @@ impl Writer {
             && let Some(last) = file::last_event(&self.origin.path)
         {
             self.number = self.number.max(last.number);
-            self.outages.read(&self.origin.path);
+            self.outages.written_up_to(last.number);
         }
     }
 
@@ -463,7 +463,7 @@ impl Writer {
             Item::Event(it) => {
                 let (record, up, routers) = *it;
                 self.take_turn();
-                if !self.outages.note(&record) {
+                if !self.outages.admit(&record, &self.origin.path) {
                     return;
                 }
                 let lost = self.lost.swap(0, Ordering::Relaxed);

@@ -9,25 +9,44 @@ use std::path::Path;
 use status::Record;
 use status::journal::{BACKEND_DOWN, BACKEND_UP, Entry, FILE_SIZE, older};
 
-/// Their names.
+/// Their names, and how far the journal is known.
 #[derive(Debug, Default)]
-pub(super) struct Outages(HashSet<String>);
+pub(super) struct Outages {
+    down: HashSet<String>,
+    /// The number of the last event that another process may have written.
+    written: u64,
+    /// What that number was when the journal was last read.
+    known: u64,
+}
 
 impl Outages {
-    /// Follows an event. Returns whether it is worth telling.
-    pub(super) fn note(&mut self, record: &Record) -> bool {
+    /// Other processes have written events up to this number. They are read when a backend has news.
+    pub(super) fn written_up_to(&mut self, number: u64) {
+        self.written = number;
+    }
+
+    /// Follows an event of this process. Returns whether it is worth telling.
+    pub(super) fn admit(&mut self, record: &Record, journal: &Path) -> bool {
+        if self.known != self.written && matches!(record.kind.as_str(), BACKEND_DOWN | BACKEND_UP) {
+            self.known = self.written;
+            self.read(journal);
+        }
+        self.note(record)
+    }
+
+    fn note(&mut self, record: &Record) -> bool {
         match (record.kind.as_str(), &record.subject) {
             (BACKEND_DOWN, Some(name)) => {
-                self.0.insert(name.clone());
+                self.down.insert(name.clone());
                 true
             }
-            (BACKEND_UP, Some(name)) => self.0.remove(name),
+            (BACKEND_UP, Some(name)) => self.down.remove(name),
             _ => true,
         }
     }
 
     /// Follows what other processes have written.
-    pub(super) fn read(&mut self, journal: &Path) {
+    fn read(&mut self, journal: &Path) {
         for path in [older(journal), journal.to_owned()] {
             let Ok(file) = File::open(path) else { continue };
             let lines = BufReader::new(file.take(2 * FILE_SIZE)).split(b'\n');

@@ -200,3 +200,21 @@ fn a_backend_is_up_only_after_it_was_down_in_whichever_process() {
     }
     assert_eq!(events(&path), [(1, down.to_owned()), (2, up.to_owned())]);
 }
+
+#[test]
+fn outages_are_read_only_for_a_backend_and_only_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("proxy.journal");
+    let of_app = |kind: &str| Record { subject: Some("app".into()), ..record(kind, kind) };
+    let mut outages = Outages::default();
+    outages.written_up_to(1);
+    // Reading now would find nothing.
+    assert!(outages.admit(&of_app("server-up"), &path));
+    let mut other = Writer::new(origin(&path, "b", false), Arc::default(), Arc::default());
+    other.write(of_app("backend-down"), Timestamp::default(), Routers::default(), 0);
+    other.flush();
+    assert!(outages.admit(&of_app("backend-up"), &path));
+    // Reading now would find the outage again.
+    outages.written_up_to(1);
+    assert!(!outages.admit(&of_app("backend-up"), &path));
+}
