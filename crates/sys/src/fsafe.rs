@@ -191,8 +191,10 @@ pub fn make_public_directory(path: &Path) -> io::Result<()> {
     if path.exists() {
         return Ok(());
     }
-    std::fs::create_dir_all(path)?;
-    std::fs::set_permissions(path, Permissions::from_mode(0o755))
+    if let Some(parent) = path.parent() {
+        std::fs::create_dir_all(parent)?;
+    }
+    make_directory(path, 0o755)
 }
 
 /// Sets the umask of this process: permission bits that new files do not get.
@@ -310,6 +312,14 @@ mod tests {
             make_directory(&path, mode).unwrap();
             assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o777);
         }
+    }
+
+    #[test]
+    fn a_public_directory_is_made_with_those_above_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a/b");
+        make_public_directory(&path).unwrap();
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o755);
     }
 
     #[test]
