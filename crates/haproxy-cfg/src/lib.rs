@@ -273,6 +273,13 @@ impl Loaded {
     }
 }
 
+/// Whether a file of this name is read when its folder is given as the configuration.
+#[must_use]
+pub fn is_read_from_folder(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    name.ends_with(".cfg") && !name.starts_with('.')
+}
+
 /// Whether this word begins a section.
 #[must_use]
 pub fn begins_section(word: &str) -> bool {

@@ -76,9 +76,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
             None => reader.file(path),
             Some(entries) => {
                 for entry in entries {
-                    let name = entry.file_name().unwrap_or_default().to_string_lossy();
-                    let is_wanted = name.ends_with(".cfg") && !name.starts_with('.');
-                    if is_wanted && environment.folder(&entry).is_none() {
+                    if crate::is_read_from_folder(&entry) && environment.folder(&entry).is_none() {
                         reader.file(&entry);
                     }
                 }

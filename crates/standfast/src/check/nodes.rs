@@ -127,10 +127,9 @@ fn folder(path: &Path) -> Option<Node> {
     let find =
         |names: [&str; 2]| names.map(|name| path.join(name)).into_iter().find(|it| it.is_file());
     let failover = find(["keepalived.conf", "keepalived/keepalived.conf"]);
-    let is_part = |file: &Path| file.extension().is_some_and(|it| it == "cfg");
     let parts = || {
         let files = fs::read_dir(path).into_iter().flatten().flatten();
-        files.map(|it| it.path()).any(|file| is_part(&file))
+        files.map(|it| it.path()).any(|file| haproxy_cfg::is_read_from_folder(&file))
     };
     let proxy = match failover {
         // Its parts are read as one configuration.

@@ -207,9 +207,7 @@ pub(super) fn message(event: &Event, lost: u64) -> String {
 
 /// Whether a file that was read is part of the configuration itself, and no key, map or page.
 pub(super) fn is_configuration(file: &Path, given: &[PathBuf]) -> bool {
-    let name = file.file_name().unwrap_or_default().to_string_lossy();
-    // Of a folder only these are read as such.
-    let is_part = name.ends_with(".cfg") && !name.starts_with('.');
+    let is_part = haproxy_cfg::is_read_from_folder(file);
     given.iter().any(|it| file == it || (is_part && file.parent() == Some(it)))
 }
 
