@@ -31,9 +31,15 @@ impl File {
         let copy = machine.outside(&self.path);
         // Without root there is nobody to give it to.
         let _ = chown(&copy, Some(guard.uid()), Some(guard.gid()));
-        fs::set_permissions(&copy, Permissions::from_mode(guard.mode() & 0o660))
+        fs::set_permissions(&copy, Permissions::from_mode(mode_behind(guard)))
             .map_err(|source| LabError::Io { what: format!("protect {}", self.path), source })
     }
+}
+
+/// The mode of a copy with this [`File::guard`]. In a folder those may read who may enter it.
+fn mode_behind(guard: &Metadata) -> u32 {
+    let mode = guard.mode();
+    if guard.is_dir() { ((mode & 0o110) << 2) | (mode & 0o220) } else { mode & 0o660 }
 }
 
 /// What one node has.
@@ -143,4 +149,18 @@ impl Own {
 
 const fn bits(ip: IpAddr) -> u8 {
     if ip.is_ipv4() { 32 } else { 128 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_may_enter_a_folder_may_read_the_copies() {
+        let folder = tempfile::tempdir().unwrap();
+        for (mode, copy) in [(0o710, 0o640), (0o750, 0o640), (0o740, 0o600), (0o700, 0o600)] {
+            fs::set_permissions(folder.path(), Permissions::from_mode(mode)).unwrap();
+            assert_eq!(mode_behind(&folder.path().metadata().unwrap()), copy, "{mode:o}");
+        }
+    }
 }

@@ -245,7 +245,9 @@ fn gather(folder: &Path, target: &str, above: Option<&Metadata>, found: &mut Vec
     let lacking = |path: &Path, right: u32| {
         fs::metadata(path).ok().filter(|it| it.permissions().mode() & right == 0)
     };
-    let closed = lacking(folder, 0o001).or_else(|| above.cloned());
+    // The nearer one, unless only the other keeps its group out.
+    let closed = lacking(folder, 0o001).into_iter().chain(above.cloned());
+    let closed = closed.min_by_key(|it| it.permissions().mode() & 0o010);
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let target = format!("{target}/{}", entry.file_name().to_string_lossy());
         let Ok(kind) = entry.file_type() else { continue };
