@@ -242,6 +242,9 @@ impl Session {
                     return Err(self.error(502));
                 }
                 Verdict::Wait => {
+                    if delay.is_some() && rules::starts_over(deadline, &self.txn) {
+                        at = 0;
+                    }
                     headers::merge_chunks(&mut coming.server.input, coming.framing);
                     // However long a rule waits for a body, the server must not be silent.
                     let back = self.txn.back.as_ref().filter(|_| least.is_some());
@@ -251,9 +254,6 @@ impl Session {
                     let client = (&mut self.client, may_leave);
                     let time = (&mut self.timer, deadline.min(silent));
                     match flow::more(client, coming.server, coming.up, time).await {
-                        Ok(Some(1..)) if delay.is_some() => {
-                            at = rules::first_answer_reader(rules, at);
-                        }
                         Ok(Some(length)) => over = length == 0,
                         Ok(None) => {
                             self.halted(Halt::Client, b'H');

@@ -1,5 +1,5 @@
 //! Rules at work: one list after the other, one rule after the other. A list can stop in its middle
-//! to wait for bytes, and goes on where it stopped, or with `first_reader`.
+//! to wait for bytes, and goes on where it stopped, or starts over (`starts_over`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use sample::{Condition, Expression, Format, Found, Holds, Needs, Series, Value};
 use crate::answer::{self, Body};
 use crate::brake::Brake;
 use crate::cache;
-use crate::clock::Millis;
+use crate::clock::{self, Millis};
 use crate::script;
 use crate::session::ClientProtocol;
 use crate::state::{ProxyState, World, count};
@@ -219,46 +219,11 @@ fn after_fetches(txn: &mut Transaction, of_response: bool) -> Option<Verdict<'st
     })
 }
 
-/// Where a list that has waited at `at` goes on when more of the stream has come: at the first rule that may have made do
-/// with a part of it. HAProxy starts over with each packet, and scripts that find too little count on that.
-pub(crate) fn first_reader(rules: &[Rule], at: usize) -> usize {
-    let reads = |rule: &Rule| match rule.action {
-        Action::Script { .. } => true,
-        Action::SetVariable(..) => rule.needs.intersects(Needs::PAYLOAD | Needs::SCRIPT),
-        _ => rule.needs.intersects(Needs::SCRIPT),
-    };
-    rules[..at].iter().position(reads).unwrap_or(at)
-}
-
-/// As [`first_reader`], for an answer: unlike those of a request, its rules do not wait for all of the body.
-pub(crate) fn first_answer_reader(rules: &[Rule], at: usize) -> usize {
-    let at = first_reader(rules, at);
-    rules[..at].iter().position(|rule| rule.needs.intersects(Needs::BODY)).unwrap_or(at)
-}
-
-/// Where a list that has waited at `at` goes on at the end of `inspect-delay`: at an earlier rule that accepts or rejects
-/// by now. A server may have come up meanwhile, or the client may have been banned.
-pub(crate) fn after_delay(rules: &[Rule], at: usize, txn: &Transaction, data: &[u8]) -> usize {
-    let payload = Bytes { data, complete: true };
-    let received = Received { payload: Some(payload), ..Received::default() };
-    let decides = |rule: &Rule| {
-        matches!(rule.action, Action::Allow | Action::Reject | Action::SilentDrop { .. })
-            && !condition_has_effect(rule)
-            && holds(rule.condition.as_ref(), txn, received)
-    };
-    (0..at).find(|&it| decides(&rules[it]) && !undoes(&rules[it..at], &rules[..it])).unwrap_or(at)
-}
-
-/// Whether `later` rules unset a variable, or set one that `earlier` ones set. HAProxy runs those again, so a rule between
-/// them sees their value.
-fn undoes(later: &[Rule], earlier: &[Rule]) -> bool {
-    later.iter().any(|rule| match &rule.action {
-        Action::UnsetVariable(_) => true,
-        Action::SetVariable(name, ..) => earlier
-            .iter()
-            .any(|it| matches!(&it.action, Action::SetVariable(other, ..) if other == name)),
-        _ => false,
-    })
+/// Whether a list that begins to wait now starts over afterwards: with more bytes, at their end, or at the `deadline` of
+/// `inspect-delay`. So it is in HAProxy. Scripts that find too little count on it, and a server may come up meanwhile.
+pub(crate) fn starts_over(deadline: Millis, txn: &Transaction) -> bool {
+    // Who only tries a configuration has all bytes at once, and is shown each rule once.
+    clock::now() < deadline && txn.trace.is_none()
 }
 
 /// Runs a list on a connection of which nothing is read yet, and nothing will be before the next list.
@@ -356,7 +321,7 @@ pub(crate) fn sets_early(front: &Proxy) -> bool {
     })
 }
 
-/// The action takes a part of the stream that has not come yet. It may be run only once, so it waits for that.
+/// The action takes a part of the stream that has not come yet. No later rule need wait for that, so it does itself.
 fn is_early(rule: &Rule, later: &[Rule], txn: &Transaction, received: Received<'_>) -> bool {
     if received.payload.is_none_or(|payload| payload.complete) {
         return false;

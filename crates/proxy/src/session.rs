@@ -296,6 +296,20 @@ impl Session {
         }
     }
 
+    /// Reads what came with the connection, and does not wait. `true`: it has read something.
+    async fn read_first_bytes(&mut self) -> Result<bool, End> {
+        let Self { client, timer, .. } = self;
+        if !client.input.is_empty() || (client.stream.is_fresh() && !client.stream.has_unread()) {
+            return Ok(false);
+        }
+        let read = timer.within(clock::now(), client.input.fill(&mut client.stream)).await;
+        if matches!(read, Ok(Err(_))) {
+            self.letters(b"CR");
+            return Err(End::Close);
+        }
+        Ok(matches!(read, Ok(Ok(1..))))
+    }
+
     /// `tcp-request content`: looks at the first bytes, and waits for more of them up to
     /// `inspect-delay`. `true`: the session goes on as HTTP.
     ///
@@ -313,23 +327,17 @@ impl Session {
         let (mut at, room) = (0, self.limits().head);
         let framing = rest.as_ref().map_or(Framing::None, |rest| rest.body);
         self.txn.opening = if complete { Opening::Headed } else { Opening::Unread };
-        // Rules that are run again for more bytes are not to be run twice for those that are there already.
-        let may_repeat = !complete && rules::first_reader(rules, rules.len()) < rules.len();
-        // On a new connection `has_said_more` only peeks; `is_silent` reads.
-        if may_repeat
-            && self.client.input.is_empty()
-            && self.client.has_said_more().await
-            && !self.is_silent().await
-        {
+        // Rules are not to judge an empty stream, nor to be run twice, where bytes are there already.
+        let reads = |rule: &Rule| {
+            delay.is_some() || has_script(rule) || rule.needs.intersects(Needs::PAYLOAD)
+        };
+        if !complete && rules.iter().any(reads) && self.read_first_bytes().await? {
             complete = proxy.config.mode == Mode::Udp;
         }
         let mut is_silent = false;
         while at < rules.len() {
             complete |= self.client.input.has_enough(room);
-            if may_repeat
-                && self.txn.opening == Opening::Unread
-                && rules[at..].iter().any(has_script)
-            {
+            if self.txn.opening == Opening::Unread && rules[at..].iter().any(has_script) {
                 self.show_opening();
             }
             let payload = Bytes { data: self.client.input.bytes(), complete };
@@ -383,35 +391,29 @@ impl Session {
                 }
                 Verdict::Wait if self.txn.opening == Opening::Whole => {
                     self.txn.opening = Opening::Settled;
+                    if rules::starts_over(deadline, &self.txn) {
+                        at = 0;
+                    }
                     self.delay(deadline, b'R').await?;
                     self.txn.record.request = self.since_request();
-                    if delay.is_some() {
-                        at = rules::after_delay(rules, at, &self.txn, self.client.input.bytes());
-                    }
                 }
                 // What does not come cannot hold.
                 Verdict::Wait if complete => at += 1,
                 Verdict::Wait => {
+                    if rules::starts_over(deadline, &self.txn) {
+                        at = 0;
+                    }
                     let limit = clock::now().saturating_add(self.txn.client_timeout());
                     let more = self.client.input.fill(&mut self.client.stream);
                     complete = match self.timer.within(deadline.min(limit), more).await {
                         Ok(Ok(0)) => true,
                         Err(Elapsed) => {
-                            // The remaining rules have their say first.
+                            // The rules have their say first.
                             is_silent = limit < deadline && self.timer.cut().is_none();
-                            if delay.is_some() {
-                                let data = self.client.input.bytes();
-                                at = rules::after_delay(rules, at, &self.txn, data);
-                            }
                             true
                         }
-                        Ok(Ok(_)) => {
-                            if delay.is_some() {
-                                at = rules::first_reader(rules, at);
-                            }
-                            // A datagram is whole, and the next one another matter.
-                            proxy.config.mode == Mode::Udp
-                        }
+                        // A datagram is whole, and the next one another matter.
+                        Ok(Ok(_)) => proxy.config.mode == Mode::Udp,
                         Ok(Err(_)) => {
                             self.letters(b"CR");
                             return Err(End::Close);
