@@ -319,7 +319,10 @@ impl Session {
                     || interim > 0
                     || matches!(&link.side.stream, Stream::Http2(it) if it.has_failed());
                 drop((link, slot));
-                let silent = closed && !self.txn.first && (idempotent || !is_taken);
+                // A server that is ending may still accept a connection: our own try must not cost the client its one.
+                let closed_again = was_repeated && idempotent && failed == Halt::Server && nothing;
+                let silent =
+                    (closed || closed_again) && !self.txn.first && (idempotent || !is_taken);
                 // In HTTP/3 HAProxy does not claim that nothing was done with it.
                 let is_http3 = self.txn.request.version() == http::Version::Http3;
                 rest.is_delivered = !silent || is_http3 && !idempotent;
