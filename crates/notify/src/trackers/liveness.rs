@@ -79,25 +79,25 @@ impl Answers {
         std::mem::take(&mut self.lost)
     }
 
-    /// Whether [`Self::run`] can stand for the command. Each make of `pidof` finds more than we do: threads of the
-    /// kernel such as `nfsd`, or processes by the file that they run.
-    pub(crate) fn is_certain(&self) -> bool {
-        self.check.program != Program::Pidof || !self.matching.is_empty()
+    /// Whether the command is sure to succeed. `may_signal`: whether a user (`None`: ours) may signal a process.
+    pub(crate) fn succeeds(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> bool {
+        self.pids().any(|pid| !self.check.program.signals() || may_signal(self.user, pid))
     }
 
-    /// What the command would answer. `may_signal`: whether a user (`None`: ours) may signal a process.
-    pub(crate) fn run(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Run {
+    /// What the command would answer; `None`: only a run can tell.
+    ///
+    /// Each make of `pidof` finds more than we do: threads of the kernel such as `nfsd`, or processes by the file that
+    /// they run. And a command may signal more than its user: by our ambient `CAP_KILL`, or by the rights of its file.
+    pub(crate) fn run(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Option<Run> {
         let process = &self.check.process;
-        let counts = |pid: &u32| !self.check.program.signals() || may_signal(self.user, *pid);
-        let runs = self.matching.iter().any(counts);
-        let last_line = if runs {
-            format!("{process} runs")
-        } else if self.matching.is_empty() {
-            format!("no process {process} runs")
+        let (status, last_line) = if self.succeeds(may_signal) {
+            (0, format!("{process} runs"))
+        } else if self.matching.is_empty() && self.check.program != Program::Pidof {
+            (1, format!("no process {process} runs"))
         } else {
-            format!("{process} runs as another user, whom the script's user may not signal")
+            return None;
         };
-        Run { outcome: Outcome::Exited(i32::from(!runs)), took: None, last_line }
+        Some(Run { outcome: Outcome::Exited(status), took: None, last_line })
     }
 }
 
@@ -124,6 +124,17 @@ fn matches(check: &LivenessCheck, seen: &ProcessNames) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_run_tells_whether_the_process_of_another_user_may_be_signalled() {
+        let check = LivenessCheck { process: "worker".to_owned(), program: Program::Killall };
+        let (script, matching) = ("s".to_owned(), BTreeSet::from([7]));
+        let mut answers = Answers { script, check, user: Some(1000), matching, lost: false };
+        assert_eq!(answers.run(|_, _| true).unwrap().outcome, Outcome::Exited(0));
+        assert!(answers.run(|_, _| false).is_none());
+        answers.update(7, None);
+        assert_eq!(answers.run(|_, _| false).unwrap().outcome, Outcome::Exited(1));
+    }
 
     #[test]
     fn pidof_finds_a_process_again_whose_command_cannot_be_read() {

@@ -123,14 +123,13 @@ impl Processes {
         if self.events.is_none() && self.scanned != Some(now) {
             self.scan(now, outbox);
         }
-        let answers = &self.answers[place];
-        (answers.is_certain() && !self.is_blind).then(|| answers.run(scan::may_signal))
+        self.answers[place].run(scan::may_signal).filter(|_| !self.is_blind)
     }
 
     /// The scripts that ask for a process that has ended since the last call.
     pub(super) fn lost(&mut self) -> Vec<String> {
         let lost = self.answers.iter_mut().filter_map(|it| it.take_lost().then_some(&*it));
-        let lost = lost.filter(|it| !it.run(scan::may_signal).outcome.is_success());
+        let lost = lost.filter(|it| !it.succeeds(scan::may_signal));
         lost.map(|it| it.script().to_owned()).collect()
     }
 
