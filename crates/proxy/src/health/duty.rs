@@ -24,6 +24,8 @@ use crate::transaction::time;
 
 /// Servers that are down are checked within this time after a reload, which may have corrected their check.
 const SOON: Duration = Duration::from_millis(250);
+/// A shorter `fastinter` or `downinter` brings the first checks no closer together: there may be thousands.
+const LEAST_SPREAD: Duration = Duration::from_secs(1);
 
 /// What a task does.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -160,7 +162,11 @@ impl Duties {
     fn begin(&mut self, world: &World, begun: Vec<(About, Subject)>) {
         let interval = |(about, subject): &(About, Subject)| match about {
             About::Agent(..) => subject.server.config.check.agent.as_ref().map(|it| it.interval),
-            _ => Some(subject.server.config.check.interval),
+            _ => {
+                // `fastinter` for a server that gets clients unchecked, `downinter` for one that a state file has down.
+                let present = lock(&subject.server.health).interval();
+                Some(present.max(LEAST_SPREAD).min(subject.server.config.check.interval))
+            }
         };
         let intervals: Vec<_> = begun.iter().map(|it| interval(it).unwrap_or_default()).collect();
         let waits = schedule::first(&intervals, world.config.global.max_spread_checks);
