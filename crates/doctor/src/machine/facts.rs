@@ -176,6 +176,8 @@ pub struct Routing {
     pub router_id: Option<IpAddr>,
     /// The addresses that are announced now, and how many neighbours are told of each.
     pub told: Vec<(IpAddr, usize)>,
+    /// Neighbours with which BGP is up, and the BFD that is asked for is not.
+    pub without_bfd: Vec<String>,
 }
 
 /// Kernel modules.

@@ -46,6 +46,18 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .mend("in `router bgp`: bgp router-id OWN-ADDRESS"),
         );
     }
+    for neighbour in &routing.without_bfd {
+        found.push(
+            Complaint::warning(
+                "router-without-bfd",
+                format!("BGP with {neighbour} is up, and BFD is not"),
+                "If this node dies, the router sends it clients until BGP's hold time is over, often for three \
+                 minutes. BFD needs UDP port 3784 in the firewall (4784 over several hops), `bfdd=yes` in \
+                 /etc/frr/daemons, and a router that is set up for it.",
+            )
+            .mend("vtysh -c 'show bfd peers'"),
+        );
+    }
     let unheard = routing.told.iter().filter(|(_, neighbours)| *neighbours == 0);
     if let Some((address, _)) = unheard.min() {
         found.push(

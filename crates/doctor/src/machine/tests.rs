@@ -411,8 +411,11 @@ fn what_no_router_hears_is_told() {
     let unseen = vec![("announcements", "needs root".to_owned())];
     assert!(names(&Facts { unseen, ..healthy() }, text, None).is_empty());
     let own = "192.0.2.1".parse().ok();
-    assert!(said(Some(Routing { router_id: own, told: vec![(vip, 1)] })).is_empty());
-    let shared = Routing { router_id: Some(vip), told: vec![(vip, 0)] };
+    let heard = Routing { router_id: own, told: vec![(vip, 1)], without_bfd: Vec::new() };
+    assert!(said(Some(heard.clone())).is_empty());
+    let unwatched = Routing { without_bfd: vec!["192.0.2.254".to_owned()], ..heard };
+    assert_eq!(said(Some(unwatched)), ["router-without-bfd"]);
+    let shared = Routing { router_id: Some(vip), told: vec![(vip, 0)], without_bfd: Vec::new() };
     assert_eq!(said(Some(shared)), ["shared-router-id", "not-announced"]);
 
     let mut facts = Facts { routing: Some(Routing::default()), ..healthy() };

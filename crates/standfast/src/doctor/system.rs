@@ -126,7 +126,17 @@ pub(super) fn routing(announced: impl Iterator<Item = IpAddr>) -> Option<Routing
     });
     let told = told.collect();
     let router_id = summary.get("routerId").and_then(|it| it.as_str()?.parse().ok());
-    Some(Routing { router_id, told })
+    Some(Routing { router_id, told, without_bfd: without_bfd().unwrap_or_default() })
+}
+
+/// A session of BFD that has never been up does not hinder BGP.
+fn without_bfd() -> Option<Vec<String>> {
+    let neighbours = ask_frr("show bgp neighbors json")?;
+    let lacking = neighbours.as_object()?.iter().filter(|&(_, it)| {
+        it["bgpState"] == "Established"
+            && it.get("peerBfdInfo").is_some_and(|bfd| bfd["status"] != "Up")
+    });
+    Some(lacking.map(|(name, _)| name.clone()).collect())
 }
 
 /// FRR's own client reads its sockets; nothing is changed.
