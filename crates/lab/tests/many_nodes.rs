@@ -301,6 +301,8 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     clients.wait_only(cluster.lab(), &[1, 2])?;
     let told = cluster.lab().node(3).command("/run/lab/standfast explain web")?;
     assert!(told.contains("bgpd does not run"), "{told}");
+    let told = cluster.lab().node(3).command("/run/lab/standfast explain 2001:db8:80::80")?;
+    assert!(told.contains("web is "), "{told}");
     clients.tell("bgpd is killed", since);
     cluster.restart(3, "bgpd")?;
     clients.wait_only(cluster.lab(), &NODES)?;

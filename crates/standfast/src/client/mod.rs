@@ -299,9 +299,12 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
     };
     // People know a virtual router by its address, also with the port of a service.
     let ip = name.parse::<SocketAddr>().map_or_else(|_| name.to_owned(), |it| it.ip().to_string());
-    let mut instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
-    let holder = instances.find(|it| it.addresses.iter().any(|item| item.address() == ip));
-    let name = holder.filter(|_| status.find(name).is_err()).map_or(name, |it| &it.name);
+    let mut holders = status.failover.iter().flat_map(|snapshot| {
+        let instances = snapshot.instances.iter().map(|it| (it.name.as_str(), &it.addresses));
+        instances.chain(snapshot.announcements.iter().map(|it| (it.name.as_str(), &it.addresses)))
+    });
+    let holder = holders.find(|(_, addresses)| addresses.iter().any(|item| item.address() == ip));
+    let name = holder.filter(|_| status.find(name).is_err()).map_or(name, |(name, _)| name);
     let text = match status.find(name) {
         Ok(Found::Instance(_) | Found::Announcement(_) | Found::Group(_)) => {
             status.failover.as_ref().and_then(|it| status::text::explain(it, name, &local_time))
