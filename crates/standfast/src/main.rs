@@ -165,10 +165,7 @@ fn modern() -> u8 {
                 None => told(client::explain(&daemon.api(), &name, json).or_else(|error| {
                     match logged::explain_letters(&name) {
                         Some(explained) => Ok(show(explained)),
-                        None if logged::is_line(&name) => {
-                            Err(client::Error::Refused(logged::OTHER_FORMAT.to_owned()))
-                        }
-                        None => Err(error),
+                        None => Err(logged::hint(&name).map_or(error, client::Error::Refused)),
                     }
                 })),
             }

@@ -74,13 +74,27 @@ pub(crate) fn explain_letters(text: &str) -> Option<Explained> {
     found.next().filter(|first| found.all(|other| other == *first))
 }
 
+/// What to ask instead, if this is from the log and has no termination state.
+pub(crate) fn hint(text: &str) -> Option<String> {
+    if matches!(text.parse::<u16>(), Ok(400..=599)) {
+        return Some(format!(
+            "the HTTP status {text} has several causes: `standfast tail --status {text}` shows such requests \
+             as they come, each with its reason.\nFor an earlier one give `standfast explain` its whole line of the log, in quotes"
+        ));
+    }
+    if text.contains(" is DOWN") || text.contains(" has no server available") {
+        return Some("give the name alone, as in `standfast explain BACKEND` or `standfast explain BACKEND/SERVER`".to_owned());
+    }
+    is_line(text).then(|| OTHER_FORMAT.to_owned())
+}
+
 /// Whether this has more parts than any name, of which `FWM 3 IPv6 #2` has the most.
-pub(crate) fn is_line(text: &str) -> bool {
+fn is_line(text: &str) -> bool {
     text.split([' ', '\t', ',', '|']).count() > 4 || text.starts_with('{')
 }
 
 /// What to do with a line that nothing here can read.
-pub(crate) const OTHER_FORMAT: &str = "this is no whole line of `option httplog` or `option tcplog`: give its \
+const OTHER_FORMAT: &str = "this is no whole line of `option httplog` or `option tcplog`: give its \
      termination state alone, as in `standfast explain sC--` (`%tsc` or `%ts` of a `log-format`)";
 
 /// Explains two or four letters.

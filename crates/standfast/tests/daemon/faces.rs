@@ -494,4 +494,11 @@ fn other_format(stage: &mut Stage) {
         assert_eq!(output.status.code(), Some(1), "{line}");
         assert!(text(&output.stderr).contains("give its termination state alone"), "{line}");
     }
+    for (asked, hint) in [
+        ("503", "standfast tail --status 503"),
+        ("Server app/web1 is DOWN, reason: Layer4 timeout", "give the name alone"),
+    ] {
+        let told = text(&stage.run("standfast", &["explain", asked]).stderr);
+        assert!(told.contains(hint), "{asked}: {told}");
+    }
 }
