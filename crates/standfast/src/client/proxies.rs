@@ -150,7 +150,7 @@ pub(super) fn follow(
             }
         }
         if known.is_empty() {
-            let none = "neither a daemon nor a proxy runs on this machine";
+            let none = "neither a daemon nor a proxy of Standfast runs on this machine";
             return Err(Error::Refused(refused.unwrap_or_else(|| none.to_owned())));
         }
         let until = Instant::now() + LOOK;
