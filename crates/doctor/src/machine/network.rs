@@ -27,7 +27,7 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             Complaint::warning(
                 "firewall-drops-clients",
                 format!("the firewall drops clients of {address}: {place}"),
-                "While this node is MASTER they do not reach the proxy, and that moves no address. Open the port \
+                "While this node is MASTER or announced they do not reach the proxy, and that moves no address. Open the port \
                  in the firewall's files, or with one of these commands, which open it to everybody at all addresses.",
             )
             .mend(format!("ufw allow {port}/tcp"))

@@ -149,7 +149,7 @@ fn settings(links: &[Link]) -> BTreeMap<String, String> {
 
 /// What becomes of adverts and clients.
 fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut Facts) {
-    if model.vrrp.is_empty() {
+    if model.vrrp.is_empty() && model.announcements.is_empty() {
         return;
     }
     let rules = match Ruleset::read() {
@@ -180,7 +180,7 @@ fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut F
     facts.barriers = Adverts::of(model, index, source).barriers(&rules);
     for endpoint in proxy.into_iter().flat_map(binds).flat_map(|it| &it.endpoints) {
         if let Endpoint::Ip(bound) = endpoint {
-            facts.closed.extend(closed(*bound, model, &rules, index));
+            facts.closed.extend(closed(*bound, model, &rules, links, index));
         }
     }
 }
@@ -191,6 +191,7 @@ fn closed(
     bound: SocketAddr,
     model: &Model,
     rules: &Ruleset,
+    links: &[Link],
     index: impl Fn(&str) -> u32,
 ) -> Option<(SocketAddr, Place)> {
     let is_web = bound.ip().is_unspecified() && [80, 443].contains(&bound.port());
@@ -201,7 +202,16 @@ fn closed(
         Some((to, drops_clients(rules, (device, index(device)), to)?))
     };
     let addresses = model.vrrp.iter().flat_map(Instance::all_addresses).filter(serves);
-    addresses.map(dropped).collect::<Option<Vec<_>>>()?.into_iter().next()
+    // The router may be behind any interface.
+    let dropped_everywhere = |it: &Address| {
+        let to = SocketAddr::new(it.ip(), bound.port());
+        let ways = links.iter().filter(|link| !link.flags.contains(LinkFlags::LOOPBACK));
+        let places = ways.map(|link| drops_clients(rules, (link.name.as_str(), link.index), to));
+        Some((to, places.collect::<Option<Vec<_>>>()?.into_iter().next()?))
+    };
+    let announced = model.announcements.iter().flat_map(|it| &it.addresses).filter(serves);
+    let all = addresses.map(dropped).chain(announced.map(dropped_everywhere));
+    all.collect::<Option<Vec<_>>>()?.into_iter().next()
 }
 
 fn needs_root(error: &str) -> String {

@@ -70,6 +70,13 @@ fn firewall(stage: &mut Stage) {
     let is_closed = |port| said.contains(&format!("drops clients of {VIP}:{port}:"));
     assert_eq!([80, 443, 8404, 3306].map(is_closed), [false, true, false, true], "{said}");
     assert!(said.contains("--add-port=443/tcp") && !said.contains("--reload"), "{said}");
+
+    stage.write(PATH, "announce_instance web {\n virtual_ipaddress {\n 203.0.113.80\n }\n}\n");
+    stage.write("/run/announced.cfg", "listen web\n bind :80,:443\n");
+    let output = stage.run("standfast", &["doctor", "--json", PATH, "/run/announced.cfg"]);
+    let said = String::from_utf8_lossy(&output.stdout);
+    let is_closed = |port| said.contains(&format!("drops clients of 203.0.113.80:{port}:"));
+    assert_eq!([80, 443].map(is_closed), [false, true], "{said}");
 }
 
 fn enclosed(stage: &mut Stage) {
