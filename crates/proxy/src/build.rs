@@ -142,6 +142,7 @@ impl World {
         Self {
             generation,
             loaded: generation,
+            tunnel_ends: OnceLock::new(),
             replaced: Arc::default(),
             variables: Arc::default(),
             followers: followers(&proxies, before),

@@ -5,6 +5,7 @@
 
 mod counters;
 mod listening;
+mod tunnels;
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -54,6 +55,8 @@ pub struct World {
     pub caches: HashMap<Arc<str>, Arc<Cache>>,
     /// Servers that track others: the places of their proxies, and their own.
     pub(crate) followers: Vec<(usize, usize)>,
+    /// Where its backends in `mode tcp` lead, found when somebody asks first.
+    pub(crate) tunnel_ends: OnceLock<HashSet<tunnels::TunnelEnd>>,
     /// The first generation of the next files, once they are loaded.
     pub(crate) replaced: Arc<OnceLock<u64>>,
     /// Variables of scope `proc`. Orders keep them; after a reload only requests from before have the old ones.

@@ -438,6 +438,7 @@ impl Transaction {
             front.config.mode == self.front.config.mode
                 && self.leads_to(front)
                 && sets_up_alike(&self.world.config, &world.config)
+                && (world.loaded == self.world.loaded || !self.is_behind_own_tunnel())
                 && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
                 && counted_in(front, world).eq(counted_in(&self.front, &self.world))
                 && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
