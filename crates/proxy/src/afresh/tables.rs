@@ -30,14 +30,32 @@ enum Writes<'a> {
 impl<'a> EndedRules<'a> {
     pub(crate) fn between(before: &'a Config, now: &Config) -> Self {
         let stay: HashSet<_> = writers(now).map(|(_, digest)| digest).collect();
-        Self(writers(before).filter(|(_, digest)| !stay.contains(digest)).map(|it| it.0).collect())
+        let ended = writers(before).filter(|(_, digest)| !stay.contains(digest)).map(|it| it.0);
+        let retimed = before.proxies.iter().filter(|proxy| marks_by_other_period(proxy, now));
+        Self(ended.chain(retimed.map(|proxy| Writes::Table(&proxy.name))).collect())
     }
 
     /// Whether one of them may have written to this table.
     pub(crate) fn wrote_to(&self, name: &str, table: &Settings) -> bool {
-        let has_marks = || table.store.iter().any(|store| Data::MARKS.contains(&store.data));
-        self.0.contains(&Writes::Table(name)) || self.0.contains(&Writes::Marks) && has_marks()
+        self.0.contains(&Writes::Table(name))
+            || self.0.contains(&Writes::Marks) && stores(table, &Data::MARKS)
     }
+}
+
+fn stores(table: &Settings, any_of: &[Data]) -> bool {
+    table.store.iter().any(|store| any_of.contains(&store.data))
+}
+
+/// Whether its table has marks, and a rate whose period changes. That is as much a part of a limit as the number in a rule.
+fn marks_by_other_period(proxy: &Proxy, now: &Config) -> bool {
+    let old = proxy.stick_table.as_ref().map(|table| &table.settings);
+    let Some(old) = old.filter(|old| stores(old, &Data::MARKS)) else { return false };
+    now.proxies
+        .iter()
+        .filter(|it| it.name == proxy.name)
+        .filter_map(|it| it.stick_table.as_ref())
+        .flat_map(|table| &table.settings.store)
+        .any(|new| old.store.iter().any(|it| it.data == new.data && it.period != new.period))
 }
 
 /// The rules that write to stick tables, each with a digest.
