@@ -25,6 +25,9 @@ enum Writes<'a> {
     Table(&'a str),
     /// General purpose counters or tags, of any table.
     Marks,
+    /// Counts of errors, of any table. Where rules go by them they end with each reload: any line may have caused the
+    /// errors, and a refusal counts as another one, so that a busy client would never be let in again.
+    Errors,
 }
 
 impl<'a> EndedRules<'a> {
@@ -32,13 +35,17 @@ impl<'a> EndedRules<'a> {
         let stay: HashSet<_> = writers(now).map(|(_, digest)| digest).collect();
         let ended = writers(before).filter(|(_, digest)| !stay.contains(digest)).map(|it| it.0);
         let retimed = before.proxies.iter().filter(|proxy| marks_by_other_period(proxy, now));
-        Self(ended.chain(retimed.map(|proxy| Writes::Table(&proxy.name))).collect())
+        let retimed = retimed.map(|proxy| Writes::Table(&proxy.name));
+        let errors = goes_by_errors(before).then_some(Writes::Errors);
+        Self(ended.chain(retimed).chain(errors).collect())
     }
 
     /// Whether one of them may have written to this table.
     pub(crate) fn wrote_to(&self, name: &str, table: &Settings) -> bool {
         self.0.contains(&Writes::Table(name))
             || self.0.contains(&Writes::Marks) && stores(table, &Data::MARKS)
+            || self.0.contains(&Writes::Errors)
+                && stores(table, &[Data::ErrorCount, Data::ErrorRate])
     }
 }
 
@@ -60,32 +67,46 @@ fn marks_by_other_period(proxy: &Proxy, now: &Config) -> bool {
 
 /// The rules that write to stick tables, each with a digest.
 fn writers(config: &Config) -> impl Iterator<Item = (Writes<'_>, u64)> {
-    config.proxies.iter().flat_map(move |proxy| {
-        let early = [&proxy.connection_rules, &proxy.session_rules, &proxy.content_rules.0];
-        let late = [&proxy.request_rules, &proxy.answer_rules.0, &proxy.response_rules];
-        let rules = early.into_iter().chain(late).chain([&proxy.after_rules]).flatten();
-        rules.filter_map(move |rule| writer(config, proxy, rule))
-    })
+    config
+        .proxies
+        .iter()
+        .flat_map(move |proxy| rules(proxy).filter_map(move |rule| writer(config, proxy, rule)))
+}
+
+/// Whether a rule looks at the errors of clients.
+fn goes_by_errors(config: &Config) -> bool {
+    let all = config.proxies.iter().flat_map(|proxy| rules(proxy).flat_map(expressions));
+    all.map(sample::Expression::text).any(|text| text.contains("_http_err_"))
+}
+
+fn rules(proxy: &Proxy) -> impl Iterator<Item = &Rule> {
+    let early = [&proxy.connection_rules, &proxy.session_rules, &proxy.content_rules.0];
+    let late = [&proxy.request_rules, &proxy.answer_rules.0, &proxy.response_rules];
+    early.into_iter().chain(late).chain([&proxy.after_rules]).flatten()
+}
+
+/// Those of its condition and of its action.
+fn expressions(rule: &Rule) -> impl Iterator<Item = &sample::Expression> {
+    let tests = rule.condition.iter().flat_map(sample::Condition::tests);
+    tests.map(|(expression, _)| expression).chain(&rule.takes)
 }
 
 /// The digest of a rule with its ACLs, if it tracks clients or marks them: by its action, or by a fetch such as
 /// `sc0_inc_gpc0`.
 fn writer<'a>(config: &Config, proxy: &'a Proxy, rule: &'a Rule) -> Option<(Writes<'a>, u64)> {
     let action = config.sources.text(rule.place).split_whitespace().next_back()?;
-    let tests = || rule.condition.iter().flat_map(sample::Condition::tests);
-    let expressions = || tests().map(|(expression, _)| expression).chain(&rule.takes);
     let writes = match &rule.action {
         Action::Track { table, .. } => Writes::Table(table.as_deref().unwrap_or(&proxy.name)),
         _ if action.starts_with("sc-") => Writes::Marks,
-        _ if expressions().any(|it| it.text().contains("_inc_gpc")) => Writes::Marks,
+        _ if expressions(rule).any(|it| it.text().contains("_inc_gpc")) => Writes::Marks,
         _ => return None,
     };
     let mut digest = DefaultHasher::new();
     // Several proxies may have the same line.
     (&proxy.name, writes).hash(&mut digest);
     (action, rule.condition.as_ref().map(sample::Condition::text)).hash(&mut digest);
-    expressions().for_each(|expression| expression.text().hash(&mut digest));
-    for (_, patterns) in tests() {
+    expressions(rule).for_each(|expression| expression.text().hash(&mut digest));
+    for (_, patterns) in rule.condition.iter().flat_map(sample::Condition::tests) {
         patterns.method().hash(&mut digest);
         patterns.lists().for_each(|list| list.digest.hash(&mut digest));
     }
