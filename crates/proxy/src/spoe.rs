@@ -40,6 +40,8 @@ use way::{SPARES, Search, Way};
 
 /// Bytes of a frame that head and body leave to other arguments, however small `tune.maxrewrite` is.
 const LEAST_RESERVE: usize = 1024;
+/// Bytes of HAProxy's buffer that describe a message, and each of its fields. They too are left to other arguments.
+const OVERHEAD: (usize, usize) = (72, 8);
 
 /// An engine of a proxy at work.
 #[derive(Debug)]
@@ -318,7 +320,8 @@ impl Session {
         let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
         let tune = &self.txn.world.config.global.tune;
         let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
-        let room = tune.buffer.saturating_sub(reserve + head.size());
+        let overhead = OVERHEAD.0 + OVERHEAD.1 * head.fields().len();
+        let room = tune.buffer.saturating_sub(reserve + overhead + head.size());
         let complete = data.len() <= room && headers::is_complete(input, framing);
         let received = Received {
             // Nobody waits for more of it: a condition must hold or not.
