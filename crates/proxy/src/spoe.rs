@@ -315,13 +315,8 @@ impl Session {
         let Arrived(side, framing) = body;
         let input = side.unwrap_or(&self.client).input.bytes();
         let data = headers::payload(input, framing);
-        // No more than HAProxy's buffer holds beside the head and its reserve: with more, a message that has head and
-        // body would not fit into a frame.
         let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
-        let tune = &self.txn.world.config.global.tune;
-        let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
-        let overhead = OVERHEAD.0 + OVERHEAD.1 * head.fields().len();
-        let room = tune.buffer.saturating_sub(reserve + overhead + head.size());
+        let room = body_room(&self.txn.world, head);
         let complete = data.len() <= room && headers::is_complete(input, framing);
         let received = Received {
             // Nobody waits for more of it: a condition must hold or not.
@@ -418,6 +413,15 @@ impl Session {
         let level = if status == Code(0) { level::NOTICE } else { level::WARNING };
         self.txn.world.logger().event(&config.logs, level, &line);
     }
+}
+
+/// How much of a body agents get: what HAProxy's buffer holds beside the head and its reserve. With more, a message that
+/// has head and body would not fit into a frame.
+pub(crate) fn body_room(world: &World, head: &http::Head) -> usize {
+    let tune = &world.config.global.tune;
+    let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
+    let overhead = OVERHEAD.0 + OVERHEAD.1 * head.fields().len();
+    tune.buffer.saturating_sub(reserve + overhead + head.size())
 }
 
 /// After so many used connections have closed, a question gets a last, new one: it may be what crashes the agents.

@@ -197,6 +197,12 @@ impl inputs::World for World {
         &self.variables
     }
 
+    fn body_length(&self, head: &http::Head, came: usize) -> usize {
+        let room = crate::spoe::body_room(self, head);
+        let is_cut = came > room && self.proxies.iter().any(|proxy| !proxy.engines.is_empty());
+        if is_cut { room } else { came }
+    }
+
     fn room(&self) -> Room {
         self.config.global.tune.variables
     }

@@ -390,6 +390,11 @@ pub trait World {
     fn table_time(&self) -> Time;
     /// Variables of scope `proc`.
     fn process_variables(&self) -> &std::sync::Mutex<Variables>;
+    /// How many of the bytes that came of a body count for `req.body_len`: no more than agents of SPOE get. Rules tell by
+    /// it whether those have seen all.
+    fn body_length(&self, _head: &Head, came: usize) -> usize {
+        came
+    }
     /// How much variables may take.
     fn room(&self) -> Room {
         Room::default()

@@ -252,10 +252,14 @@ pub(super) static ROWS: &[Row] = &[
         .needs(Needs::BODY),
     Row::new(&["res.body"], Binary, |inputs, _| response_body(inputs).map(binary).into())
         .needs(Needs::BODY.union(Needs::MAY_CHANGE)),
-    Row::new(&["req.body_len"], Int, |inputs, _| request_body(inputs).map(length).into())
-        .needs(Needs::BODY),
-    Row::new(&["res.body_len"], Int, |inputs, _| response_body(inputs).map(length).into())
-        .needs(Needs::BODY),
+    Row::new(&["req.body_len"], Int, |inputs, _| {
+        request_body(inputs).map(|body| length(inputs, inputs.request, body)).into()
+    })
+    .needs(Needs::BODY),
+    Row::new(&["res.body_len"], Int, |inputs, _| {
+        response_body(inputs).map(|body| length(inputs, inputs.response, body)).into()
+    })
+    .needs(Needs::BODY),
     Row::new(&["req.body_size"], Int, |inputs, _| {
         request_body(inputs).map(|body| size(inputs.request, body)).into()
     })
@@ -345,8 +349,9 @@ fn binary(body: &[u8]) -> Value<'_> {
     Value::Binary(Cow::Borrowed(body))
 }
 
-fn length(body: &[u8]) -> Value<'static> {
-    number(body.len() as u64)
+fn length(inputs: &Inputs<'_>, head: Option<&Head>, body: &[u8]) -> Value<'static> {
+    let came = body.len();
+    number(head.map_or(came, |head| inputs.world.body_length(head, came)) as u64)
 }
 
 /// The length that a head announces, or that of what has come if this is more.
