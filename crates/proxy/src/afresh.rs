@@ -37,6 +37,7 @@ pub(crate) use warning::warn_of_orders;
 use crate::build::is_service;
 use crate::clock;
 use crate::health::{follow_tracked, tell, with_tracked};
+use crate::restore::sets_aside;
 use crate::state::{ProxyState, ServerState, World, lock};
 
 /// Who serves the clients of a backend.
@@ -98,8 +99,10 @@ impl<'a> Before<'a> {
         let needs = self.needs(world);
         for (proxy, needs) in &needs {
             let reloaded = Reloaded::of(self.world, world, proxy);
-            for server in unsaved(&states, proxy) {
+            for server in proxy.servers.iter().filter(|it| !is_saved(&states, proxy, it)) {
                 lock(&server.health).hear_agent_afresh();
+            }
+            for server in recallable(&states, proxy) {
                 if needs.every_server || reloaded.as_ref().is_some_and(|it| it.has_raised(server)) {
                     call_back(world, proxy, server);
                 }
@@ -111,7 +114,10 @@ impl<'a> Before<'a> {
         // Only now: those that track a server come back with it, wherever they stand.
         for (proxy, needs) in &needs {
             let since = if needs.full_weight { EVER } else { self.ended };
-            unsaved(&states, proxy).for_each(|server| skip_slow_start(proxy, server, since));
+            for server in recallable(&states, proxy) {
+                let since = if is_saved(&states, proxy, server) { self.ended } else { since };
+                skip_slow_start(proxy, server, since);
+            }
         }
     }
 
@@ -165,11 +171,16 @@ pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     let missed = lost.filter(|(_, proxy, had)| Service::of(world, proxy) < *had);
     let missed: HashSet<_> = missed.map(|(backend, ..)| backend).collect();
     for proxy in backends(world).filter(|it| missed.contains(&*it.config.name)) {
-        for server in unsaved(&states, proxy) {
-            call_back(world, proxy, server);
-            call_back_tracked(world, &states, server);
-            skip_slow_start(proxy, server, EVER);
-        }
+        call_back_all(world, &states, proxy);
+    }
+}
+
+/// Its servers come back with all of their weight, as far as the state file allows it.
+fn call_back_all(world: &World, states: &States<'_>, proxy: &ProxyState) {
+    for server in recallable(states, proxy) {
+        call_back(world, proxy, server);
+        call_back_tracked(world, states, server);
+        skip_slow_start(proxy, server, EVER);
     }
 }
 
@@ -178,12 +189,17 @@ fn backends(world: &World) -> impl Iterator<Item = &ProxyState> {
     world.proxies.iter().map(|it| &**it).filter(|it| !it.config.disabled && !it.servers.is_empty())
 }
 
-/// The servers for which something may end.
-fn unsaved<'a>(
+/// The servers whose orders may end.
+fn recallable<'a>(
     states: &'a States<'_>,
     proxy: &'a ProxyState,
 ) -> impl Iterator<Item = &'a ServerState> {
-    proxy.servers.iter().map(|it| &**it).filter(move |it| !is_saved(states, proxy, it))
+    proxy.servers.iter().map(|it| &**it).filter(move |it| !is_saved_aside(states, proxy, it))
+}
+
+/// Whether a state file sets it aside. One that was written before an order is no reason for that to last.
+fn is_saved_aside(states: &States<'_>, proxy: &ProxyState, server: &ServerState) -> bool {
+    states.line(&proxy.config.name, &server.config.name).is_some_and(sets_aside)
 }
 
 /// Whether a state file has a line for it. Who has one wants states to last.
@@ -232,7 +248,7 @@ fn call_back_tracked(world: &World, states: &States<'_>, server: &ServerState) {
     }
     let Some((proxy, tracked)) = world.tracked_by(server) else { return };
     // Orders in a backend that is `disabled` keep nobody out. A chain without an end is refused with its file.
-    if !proxy.config.disabled && !is_saved(states, proxy, tracked) {
+    if !proxy.config.disabled && !is_saved_aside(states, proxy, tracked) {
         end_orders(world, proxy, tracked);
         call_back_tracked(world, states, tracked);
     }

@@ -210,6 +210,14 @@ impl Orders {
     }
 }
 
+/// Whether a line keeps its server out of service, or unchecked, until somebody says otherwise.
+pub(crate) fn sets_aside(fields: &[&str]) -> bool {
+    // 2: it has checks; 4: they are on.
+    let checks = number(fields, 13).unwrap_or(0) & 6;
+    let is_stranded = checks == 0 && !matches!(number(fields, 5), Some(1 | 2));
+    Orders::of(fields).state != 0 || number(fields, 7) == Some(0) || checks == 2 || is_stranded
+}
+
 fn number(fields: &[&str], place: usize) -> Option<u32> {
     fields.get(place)?.parse().ok()
 }
