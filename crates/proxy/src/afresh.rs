@@ -175,6 +175,21 @@ pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     }
 }
 
+/// `news` brings orders of a state file. Where these take the last server that served, or the last active one, later
+/// orders for the others end: the file may be from the middle of a rolling deployment.
+pub(crate) fn make_up_for(
+    world: &World,
+    states: &States<'_>,
+    proxy: &ProxyState,
+    news: impl FnOnce(),
+) {
+    let before = Service::of(world, proxy);
+    news();
+    if Service::of(world, proxy) < before {
+        call_back_all(world, states, proxy);
+    }
+}
+
 /// Its servers come back with all of their weight, as far as the state file allows it.
 fn call_back_all(world: &World, states: &States<'_>, proxy: &ProxyState) {
     for server in recallable(states, proxy) {

@@ -158,6 +158,7 @@ pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
     let (states, last) = (States::of(&world.config), States::of(&before.config));
     let running = States::parse(running);
     for proxy in &world.proxies {
+        let (mut new_states, mut new_weights) = (Vec::new(), Vec::new());
         for it in &proxy.servers {
             let (backend, name) = (&*proxy.config.name, &*it.config.name);
             let Some(line) = states.line(backend, name) else { continue };
@@ -165,11 +166,21 @@ pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
             let (said, known) = (Orders::of(line), Orders::of(running));
             let last = last.line(backend, name).map(Orders::of).unwrap_or_default();
             if said.state != known.state && said.state != last.state {
-                let _ = set_state(it, line).and_then(|()| follow_health(proxy, it));
+                new_states.push((it, line));
             }
             if said.weight != known.weight && said.weight != last.weight {
-                let _ = set_weight(proxy, it, line);
+                new_weights.push((it, line));
             }
+        }
+        if !new_states.is_empty() || !new_weights.is_empty() {
+            crate::afresh::make_up_for(world, &states, proxy, || {
+                for (it, line) in new_states {
+                    let _ = set_state(it, line).and_then(|()| follow_health(proxy, it));
+                }
+                for (it, line) in new_weights {
+                    let _ = set_weight(proxy, it, line);
+                }
+            });
         }
         proxy.serve_queue();
     }
