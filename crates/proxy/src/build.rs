@@ -264,7 +264,8 @@ fn state(
     let known: Vec<_> = (proxy.servers.iter().zip(namesakes(before, &proxy.servers)))
         .map(|(server, place)| {
             place.map(|place| (place, &before[place])).filter(|(_, old)| {
-                lasts(server) || goes_on(old, server) && !(is_reload && is_elsewhere(old, server))
+                lasts(server) && !has_unsaved_orders(reload, proxy, old)
+                    || goes_on(old, server) && !(is_reload && is_elsewhere(old, server))
             })
         })
         .collect();
@@ -355,6 +356,12 @@ fn state(
         active_numbers: demoted::active_numbers(old.map(Arc::as_ref), proxy),
         config: Arc::clone(proxy),
     })
+}
+
+/// Whether its line in a state file is from before its orders: it does not ask for these to last.
+fn has_unsaved_orders(states: Option<&States<'_>>, proxy: &Proxy, old: &ServerState) -> bool {
+    let line = states.and_then(|states| states.line(&proxy.name, &old.config.name));
+    line.is_some_and(|line| crate::restore::predates_orders(line, old))
 }
 
 /// For each line, the place of the server that had its name.

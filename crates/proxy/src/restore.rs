@@ -229,6 +229,17 @@ pub(crate) fn sets_aside(fields: &[&str]) -> bool {
     Orders::of(fields).state != 0 || number(fields, 7) == Some(0) || checks == 2 || is_stranded
 }
 
+/// Whether a line has no order of its own, and is from before one that has set the server aside or given it another port.
+pub(crate) fn predates_orders(fields: &[&str], server: &ServerState) -> bool {
+    let config = &server.config;
+    // 5: in maintenance by `disabled`.
+    let is_spare = config.disabled && number(fields, 6) == Some(5);
+    let is_plain = Orders::of(fields).weight.is_none() && (is_spare || !sets_aside(fields));
+    let is_moved = matches!(config.address.port, Port::Fixed(_))
+        && number(fields, 18).is_some_and(|port| port != u32::from(server.port()));
+    is_plain && (is_moved || lock(&server.health).is_set_aside())
+}
+
 fn number(fields: &[&str], place: usize) -> Option<u32> {
     fields.get(place)?.parse().ok()
 }
