@@ -88,6 +88,17 @@ fn is_authority(text: &[u8]) -> bool {
     text.iter().all(|&byte| fits(byte))
 }
 
+/// A client of gRPC that was given several addresses names them all. Only the first one goes on: of a list, rules and
+/// servers might take different parts.
+fn first_of_addresses<'a>(authority: &'a [u8], fields: &Fields) -> &'a [u8] {
+    let Some(comma) = authority.iter().position(|&byte| byte == b',') else { return authority };
+    let is_grpc = fields
+        .iter()
+        .any(|(name, value)| name == b"content-type" && value.starts_with(b"application/grpc"));
+    let is_list = comma > 0 && authority.split(|&byte| byte == b',').all(is_authority);
+    if is_grpc && is_list { &authority[..comma] } else { authority }
+}
+
 fn is_scheme(text: &[u8]) -> bool {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
     text.first().is_some_and(u8::is_ascii_alphabetic) && text.iter().all(fits)
@@ -155,7 +166,7 @@ pub(crate) fn request(
 ) -> Result<Parsed, Flaw> {
     let start = Start::read(fields)?;
     let (Some(method), None) = (start.method, start.status) else { return Err(Broken) };
-    let authority = start.authority.unwrap_or_default();
+    let authority = first_of_addresses(start.authority.unwrap_or_default(), fields);
     let tunnel = method == b"CONNECT" && start.protocol.is_none();
     // As HAProxy, which has the whole URL with HTTP/2 only.
     let whole = !authority.is_empty() && version == Version::Http2 && !tunnel;
