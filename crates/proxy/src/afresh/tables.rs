@@ -25,7 +25,7 @@ enum Writes<'a> {
     Table(&'a str),
     /// General purpose counters or tags, of any table.
     Marks,
-    /// Counts of errors, of any table. Where rules go by them they end with each reload: any line may have caused the
+    /// Counts of errors, of any table. Where rules go by them they end with each edit: any line may have caused the
     /// errors, and a refusal counts as another one, so that a busy client would never be let in again.
     Errors,
 }
@@ -36,7 +36,7 @@ impl<'a> EndedRules<'a> {
         let ended = writers(before).filter(|(_, digest)| !stay.contains(digest)).map(|it| it.0);
         let retimed = before.proxies.iter().filter(|proxy| marks_by_other_period(proxy, now));
         let retimed = retimed.map(|proxy| Writes::Table(&proxy.name));
-        let errors = goes_by_errors(before).then_some(Writes::Errors);
+        let errors = (goes_by_errors(before) && is_edited(before, now)).then_some(Writes::Errors);
         Self(ended.chain(retimed).chain(errors).collect())
     }
 
@@ -71,6 +71,12 @@ fn writers(config: &Config) -> impl Iterator<Item = (Writes<'_>, u64)> {
         .proxies
         .iter()
         .flat_map(move |proxy| rules(proxy).filter_map(move |rule| writer(config, proxy, rule)))
+}
+
+/// Whether the text has changed, or that of a list or a map.
+fn is_edited(before: &Config, now: &Config) -> bool {
+    let [old, new] = [before, now].map(|config| config.lists.iter().map(|list| list.digest));
+    before.sources.texts() != now.sources.texts() || old.ne(new)
 }
 
 /// Whether a rule looks at the errors of clients.
