@@ -12,6 +12,9 @@ use crate::io::{NotifyKind, Output};
 use crate::router::Yielding;
 use crate::timers::Timer;
 
+/// How much longer a handover waits for a unicast peer, which may be at a distant site. At most an interval.
+const ROUND_TRIP: Duration = Duration::from_millis(250);
+
 impl Engine {
     /// [`Input::Stop`](crate::Input::Stop)
     pub(crate) fn stop(&mut self) {
@@ -111,7 +114,20 @@ impl Engine {
     /// How long a router waits for its successor, whose group takes over only when the slowest member is ready.
     fn yield_time(&self, id: RouterId) -> Duration {
         let times = self.unit(id).into_iter().map(|member| self.routers[member].yield_time());
-        times.max().unwrap_or_default()
+        times.max().unwrap_or_default() + self.time_for_distance(id)
+    }
+
+    /// A handover that is called off too early deposes its successor. Waiting costs nothing while all addresses are here.
+    fn time_for_distance(&self, id: RouterId) -> Duration {
+        let unit = self.unit(id);
+        let configs = || unit.iter().map(|&member| &self.routers[member].config);
+        let is_handover =
+            self.routers[id].yielding.is_some_and(|it| it.why == YieldReason::Handover);
+        if !is_handover || configs().any(|it| it.is_exclusive) {
+            return Duration::ZERO;
+        }
+        let unicast = configs().filter(|it| it.transport.is_unicast());
+        unicast.map(|it| it.advert_interval.min(ROUND_TRIP)).max().unwrap_or_default()
     }
 
     /// The resignations of a resumed engine are sent only now: successors count their time from here.

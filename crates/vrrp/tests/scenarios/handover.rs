@@ -240,6 +240,16 @@ fn peers(priorities: &[u8]) -> Lan {
 }
 
 #[test]
+fn a_handover_waits_for_a_distant_peer() {
+    let mut lan = settled(peers(&[150, 10]));
+    lan.faults[0].delay = (ms(100), ms(100));
+    lan.no_gap = vec![V.into()];
+    lan.input(0, Input::Handover { router: lan.id(0, V) });
+    lan.run(ms(10_000));
+    assert_eq!((lan.holders(V), &lan.broken), (vec![1], &None));
+}
+
+#[test]
 fn only_a_node_with_several_peers_waits_for_a_third() {
     for (prepare, longest) in [(settled as fn(Lan) -> Lan, 415.0), (watched, 15.0)] {
         for (priorities, holder) in [(&[150, 100][..], 0), (&[150, 100, 50], 2)] {
