@@ -77,10 +77,13 @@ impl KernelState {
         if !self.removals.is_empty() {
             return Vec::new();
         }
-        let slot = self.slots.get(&owner).filter(|it| !it.held && !it.holding.of_the_machine);
+        let slot = self.slots.get(&owner).filter(|it| !it.held);
         let Some(holding) = slot.map(|slot| &slot.holding) else { return Vec::new() };
         let is_stray = |there: &netlink::Address| {
+            // Priority 255 often means no more than "preferred": a killed Keepalived may have left such an address.
+            let is_additional = || there.ip.is_ipv4() && !self.is_first(there);
             !there.is_ours()
+                && (!holding.of_the_machine || is_additional())
                 && !self.held.contains_key(&Key::of_address(there))
                 && !self.is_by_mistake(there, holding)
         };

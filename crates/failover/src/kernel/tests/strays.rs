@@ -36,3 +36,18 @@ fn an_address_of_ours_is_no_stray() {
     bench.state.withdraw(A);
     assert!(bench.state.strays(A).is_empty());
 }
+
+#[test]
+fn only_an_additional_address_of_an_owner_is_a_stray() {
+    let mut bench = Bench::new();
+    for host in [1, 7] {
+        let address = Address::new(1, [198, 51, 100, host].into(), 24);
+        let address = Address { proto: 0, ..address };
+        bench.other_hand(Request::AddAddress { address, mode: AddMode::Exclusive });
+    }
+    let owned = Holding { of_the_machine: true, ..vips(&["198.51.100.1/24", "198.51.100.7/24"]) };
+    bench.state.define(A, owned);
+    bench.settle(at(1));
+    let told: Vec<_> = bench.state.strays(A).iter().map(|(ip, _)| ip.to_string()).collect();
+    assert_eq!(told, ["198.51.100.7"]);
+}
