@@ -205,6 +205,8 @@ impl Core {
                         self.stop_check(check.id);
                         check = self.start_check(v, address, plan.clone(), Some((&check).into()));
                     }
+                    // Only `alpha` keeps a check down that has no result, as under `ha_suspend`.
+                    check.up |= !check.has_run && !plan.checker.schedule.alpha;
                     check.plan = plan;
                     check
                 }

@@ -167,6 +167,16 @@ fn alpha_that_comes_and_goes_restarts_no_check() {
 }
 
 #[test]
+fn a_reload_that_removes_alpha_lets_servers_without_a_result_in_as_2_2_7() {
+    for more in ["", "delay_loop 3"] {
+        let mut world = World::new(&two("ha_suspend\nalpha"));
+        assert!(world.servers().is_empty());
+        world.reload(&two(&format!("ha_suspend\n{more}")));
+        assert_eq!(world.servers(), [format!("{A} 1"), format!("{B} 1")], "{more}");
+    }
+}
+
+#[test]
 fn a_moved_check_keeps_its_state() {
     let text = |checks: &str| vs(&rs_with(11, "", checks));
     let mut world = World::new(&text("TCP_CHECK {\n }\n PING_CHECK {\n }"));
