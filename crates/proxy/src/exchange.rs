@@ -34,6 +34,13 @@ fn refuses_chunks(txn: &Transaction) -> bool {
         && txn.world.config.global.written_for.is_at_least("3.0")
 }
 
+/// Whether `timeout tunnel` counts for an answer that ends only with its connection, as streams of events may.
+fn is_timed_as_tunnel(txn: &Transaction, back: &ProxyState) -> bool {
+    !txn.world.config.global.written_for.is_at_least("3.0")
+        || txn.front.config.compresses_or_caches()
+        || back.config.compresses_or_caches()
+}
+
 impl Session {
     /// Writes a head as the other side wants to see it (`h1-case-adjust`).
     pub(crate) fn write(&self, adjust: bool, head: &Head, out: &mut Vec<u8>) {
@@ -219,7 +226,12 @@ impl Session {
             self.txn.record.bytes_read = 0;
         }
 
-        let mut limits = self.silence_limits(back, upgraded);
+        let is_open_ended = parsed.framing == Framing::UntilClose
+            && (up.is_done() || !back.config.timeouts.request_first)
+            && !mute
+            && !matches!(link.side.stream, Stream::Http2(_));
+        let is_tunnel = upgraded || (is_open_ended && is_timed_as_tunnel(&self.txn, back));
+        let mut limits = self.silence_limits(back, is_tunnel);
         // Who leaves with the head that it has asked for gives nothing up: the script goes on to its end.
         limits.may_leave &= !(mute && self.txn.request.method() == b"HEAD");
         up.meter = Meter::new(&self.txn, false);

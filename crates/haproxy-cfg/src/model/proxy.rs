@@ -6,7 +6,7 @@ use std::time::Duration;
 use findings::source::Span;
 use sample::{Condition, Expression, Format, Needs};
 
-use super::action::{Admission, Redirect, Reply, Rule};
+use super::action::{Action, Admission, Redirect, Reply, Rule};
 use super::bind::Bind;
 use super::check::Checks;
 use super::fcgi::Application;
@@ -219,6 +219,13 @@ impl Proxy {
         let rules = self.stick_rules.iter().filter(|rule| rule.kind != StickKind::StoreResponse);
         let stuck = rules.map(|rule| rule.when.needs() | rule.key.needs());
         named.chain(stuck).fold(self.balance.needs, |all, needs| all | needs)
+    }
+
+    /// It has `compression`, or a rule for a cache.
+    pub fn compresses_or_caches(&self) -> bool {
+        let caches =
+            |rule: &Rule| matches!(rule.action, Action::UseCache(_) | Action::StoreInCache(_));
+        self.compression.is_some() || self.rules_on_content().any(caches)
     }
 
     /// The rules on what filters may look at: messages, and the bytes of connections.
