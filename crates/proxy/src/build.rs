@@ -299,7 +299,10 @@ fn state(
             let is_awaited = is_reload || pool.queued_anywhere() > 0;
             let strands = is_awaited && pool.would_strand(members.iter().map(|it| &it.0));
             let kept = members.iter().filter_map(|it| it.2);
-            if is_another || strands || is_reload && pools::would_mislead(old, &pool, kept) {
+            let is_unfit = is_reload
+                && (pools::would_mislead(old, &pool, kept)
+                    || pools::may_be_clogged(&old.config, &pool, proxy, &known));
+            if is_another || strands || is_unfit {
                 // Those who wait keep the old pool, and its servers answer them.
                 own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
             } else {

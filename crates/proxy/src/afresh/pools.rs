@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::ServerChoice;
+use haproxy_cfg::model::server::Server;
 
 use crate::build::goes_on;
 use crate::health::follow_tracked;
@@ -41,6 +42,36 @@ pub(crate) fn would_mislead(
     let kept: HashSet<usize> = kept.collect();
     let mut lost = (0..old.servers.len()).filter(|place| !kept.contains(place));
     lost.any(|place| pool.queued_at(place) > 0 || is_named(place))
+}
+
+/// Whether sessions hold slots of `maxconn` that may be stuck by settings which the file has changed. Those that wait
+/// behind them have the old time-outs and `source` too, and would take each slot that comes free.
+/// `known`: for each line, the server that it goes on with.
+pub(crate) fn may_be_clogged(
+    old: &Proxy,
+    pool: &Servers,
+    proxy: &Proxy,
+    known: &[Option<(usize, &Arc<ServerState>)>],
+) -> bool {
+    proxy.servers.iter().zip(known).any(|(now, known)| {
+        let Some((place, before)) = *known else { return false };
+        now.maxconn.max(now.minconn) > 0
+            && manner(old, &before.config) != manner(proxy, now)
+            && pool.find(place, |it| it.is(before)).is_some_and(|at| pool.served(at) > 0)
+    })
+}
+
+/// What decides whether a server hears and understands a session, and how long a silent one lasts.
+fn manner<'a>(proxy: &'a Proxy, server: &'a Server) -> impl PartialEq + 'a {
+    let source = server.source.as_ref().or(proxy.source.as_ref());
+    let tls = server.tls.as_ref().filter(|tls| tls.traffic).map(|tls| &tls.alpn);
+    let header = server.send_proxy.as_ref().map(|it| it.version);
+    let times = &proxy.timeouts;
+    (
+        (source, server.socks4, &server.namespace),
+        (proxy.mode, tls, header, &server.protocol),
+        (times.connect, times.server, times.tunnel, times.server_fin),
+    )
 }
 
 /// Requests use this pool all through the reload. Its new `servers` get none of them before state files, `track` and
