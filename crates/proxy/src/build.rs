@@ -24,8 +24,8 @@ use crate::cache::Cache;
 use crate::edit::Edit;
 use crate::spoe::EngineState;
 use crate::state::{
-    Access, Counters, Label, Listening, Process, ProxyState, ServerState, Servers, Waiters, World,
-    lock,
+    Access, Counters, Entrances, Label, Listening, Process, ProxyState, ServerState, Servers,
+    Waiters, World, lock,
 };
 use crate::transaction::time;
 
@@ -83,6 +83,7 @@ impl World {
         let reloaded = before.filter(|_| is_reload);
         let demoted = reloaded.map(|before| demoted::find(before, &config)).unwrap_or_default();
         let ended = reloaded.map(|before| afresh::EndedRules::between(&before.config, &config));
+        let entrances = reloaded.map(Entrances::of);
         let forgotten = |name: &str, table: &StickTable| Forgotten {
             demoted: demoted.get(name),
             counts: ended.as_ref().is_some_and(|rules| rules.wrote_to(name, &table.settings)),
@@ -97,6 +98,7 @@ impl World {
             .map(|(proxy, fullconn)| {
                 let mut heritage = Heritage {
                     resolvers: &resolvers,
+                    entrances: entrances.as_ref(),
                     has_other_limit,
                     ..Heritage::of(proxy, before)
                 };
@@ -183,6 +185,8 @@ struct Heritage<'a> {
     forgotten: Forgotten<'a>,
     /// The `resolvers` sections that are as they were.
     resolvers: &'a [&'a String],
+    /// Those of the old file, at a reload.
+    entrances: Option<&'a Entrances>,
     /// The process has another `maxconn`, which is also that of frontends without their own.
     has_other_limit: bool,
 }
@@ -254,7 +258,7 @@ fn state(
     if let Some(same) = heritage.unchanged(proxy) {
         return Arc::clone(same);
     }
-    let Heritage { front, back: old, table, forgotten, resolvers, has_other_limit } = *heritage;
+    let Heritage { front, back: old, table, forgotten, resolvers, has_other_limit, .. } = *heritage;
     // Who has a state file wants states to last, whatever a line says. A file that nobody writes is none.
     let lasts = |server: &Server| match reload {
         Some(states) => states.line(&proxy.name, &server.name).is_some(),
@@ -273,7 +277,7 @@ fn state(
     let servers: Vec<_> = (proxy.servers.iter().zip(&known))
         .map(|(it, known)| {
             let old = known.map(|(_, old)| old);
-            server_state(it, old, lasts(it), is_reload, &dealt, resolvers)
+            server_state(it, old, lasts(it), is_reload, &dealt, resolvers, heritage.entrances)
         })
         .collect();
     crate::restore::restore_new_health(&proxy.name, &servers, before, reload);

@@ -25,6 +25,7 @@ use sample::{raw, xxh32, xxh64};
 pub use counters::{Counted, Counters, Rate, Times, count};
 pub(crate) use listening::Access;
 pub use listening::Listening;
+pub(crate) use tunnels::Entrances;
 
 use crate::cache::Cache;
 use crate::clock::Millis;

@@ -10,7 +10,7 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 
 use super::new_counters;
 use crate::afresh;
-use crate::state::{ServerState, lock};
+use crate::state::{Entrances, ServerState, lock};
 use crate::transaction::time;
 
 /// Whether a line means the server that had its name until now. Programs that write files use `s1` for one machine after
@@ -47,6 +47,7 @@ pub(super) fn server_state(
     is_reload: bool,
     dealt: &HashSet<&str>,
     same_resolvers: &[&String],
+    entrances: Option<&Entrances>,
 ) -> Arc<ServerState> {
     if let Some(same) = old.filter(|old| Arc::ptr_eq(&old.config, server)) {
         return Arc::clone(same);
@@ -96,7 +97,9 @@ pub(super) fn server_state(
             .filter(|old| !(is_reload && afresh::is_held_elsewhere(old, address)))
             .map_or_else(new_counters, |old| Arc::clone(&old.counters)),
         idle: old
-            .filter(|_| keeps_connections(server))
+            .filter(|old| {
+                keeps_connections(server) && entrances.is_none_or(|it| !it.may_include(old))
+            })
             .map_or_else(Arc::default, |old| Arc::clone(&old.idle)),
         tls: server.tls.as_ref().filter(|tls| tls.traffic).map(|tls| {
             // Certificates are read anew only where settings changed, and sessions can go on.

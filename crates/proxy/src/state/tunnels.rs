@@ -1,4 +1,5 @@
-//! Where backends in `mode tcp` lead: that may be a frontend of the same file, as behind a choice by SNI.
+//! Tunnels between two parts of one file. A backend in `mode tcp` may lead to a frontend of ours, as behind a choice by
+//! SNI, and a server may be a frontend of ours in `mode tcp`.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -49,6 +50,31 @@ impl TunnelEnd {
     fn at(address: SocketAddr) -> [Self; 3] {
         let (ip, port) = (Some(address.ip().to_canonical()), Some(address.port()));
         [Self::Ip(ip, port), Self::Ip(None, port), Self::Ip(ip, None)]
+    }
+}
+
+/// Where frontends in `mode tcp` listen. Of an address only the port counts: a socket may have all of this machine.
+pub(crate) struct Entrances(HashSet<TunnelEnd>);
+
+impl Entrances {
+    pub(crate) fn of(world: &World) -> Self {
+        let proxies = world.proxies.iter().filter(|proxy| proxy.config.mode == Mode::Tcp);
+        let ends = proxies.flat_map(|proxy| &proxy.listening).filter_map(|it| match &it.endpoint {
+            Endpoint::Ip(address) => Some(TunnelEnd::Ip(None, Some(address.port()))),
+            Endpoint::Abstract(name) => Some(TunnelEnd::Abstract(name.clone())),
+            // No connection to a path outlasts a reload anyway.
+            Endpoint::Unix(_) | Endpoint::Descriptor(_) | Endpoint::Datagram(_) => None,
+        });
+        Self(ends.collect())
+    }
+
+    /// Whether connections to this server may be tunnels of our own, which go by their old file as long as they are kept.
+    pub(crate) fn may_include(&self, server: &ServerState) -> bool {
+        match TunnelEnd::of(server) {
+            Some(TunnelEnd::Ip(_, port)) => self.0.contains(&TunnelEnd::Ip(None, port)),
+            Some(end) => self.0.contains(&end),
+            None => false,
+        }
     }
 }
 
