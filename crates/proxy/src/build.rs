@@ -281,47 +281,7 @@ fn state(
         })
         .collect();
     crate::restore::restore_new_health(&proxy.name, &servers, before, reload);
-    // Rules may lead to a backend that is `disabled`: there is no server to choose then.
-    let offered = if proxy.disabled { &[][..] } else { &servers };
-    let is_another = is_reload && pools::is_another_application(proxy, &known);
-    let (pool, waiters) = match old {
-        Some(old) => {
-            let mut pool = lock(&old.pool);
-            let members: Vec<_> = offered
-                .iter()
-                .zip(&known)
-                .map(|(server, known)| {
-                    let place = known.and_then(|(place, old)| {
-                        pool.find(place, |it| it.is(old)).map(|place| (place, old))
-                    });
-                    let now = place.and_then(|(place, old)| Some((old, *pool.member(place)?)));
-                    let place = place.filter(|(_, old)| server.is(old));
-                    (member(server, now), Arc::clone(server), place.map(|(place, _)| place))
-                })
-                .collect();
-            // The old rules may still send requests here, as when their bodies have come.
-            let is_awaited = is_reload || pool.queued_anywhere() > 0;
-            let strands = is_awaited && pool.would_strand(members.iter().map(|it| &it.0));
-            let kept = members.iter().filter_map(|it| it.2);
-            let is_unfit = is_reload
-                && (pools::would_mislead(old, &pool, kept)
-                    || pools::may_be_clogged(&old.config, &pool, proxy, &known));
-            if is_another || strands || is_unfit {
-                // Those who wait keep the old pool, and its servers answer them.
-                own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
-            } else {
-                pool.renew(settings, members);
-                if is_reload {
-                    pools::hold_new(old, &mut pool, &servers);
-                }
-                pools::follow_slow_starts(&mut pool);
-                drop(pool);
-                old.serve_queue();
-                (Arc::clone(&old.pool), Arc::clone(&old.waiters))
-            }
-        }
-        None => own_pool(settings, offered.iter().map(|it| (member(it, None), Arc::clone(it)))),
-    };
+    let (pool, waiters) = pool_of(settings, proxy, old, &servers, &known, is_reload);
     let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
     Arc::new(ProxyState {
         front: Arc::clone(&counters),
@@ -363,6 +323,57 @@ fn state(
         active_numbers: demoted::active_numbers(old.map(Arc::as_ref), proxy),
         config: Arc::clone(proxy),
     })
+}
+
+/// The slots and queues of a backend: those that it had, where they still fit.
+/// `known`: for each line, the server that it goes on with, and its former place.
+fn pool_of(
+    settings: select::Settings,
+    proxy: &Proxy,
+    old: Option<&Arc<ProxyState>>,
+    servers: &[Arc<ServerState>],
+    known: &[Option<(usize, &Arc<ServerState>)>],
+    is_reload: bool,
+) -> (Arc<Mutex<Servers>>, Arc<Mutex<Waiters>>) {
+    // Rules may lead to a backend that is `disabled`: there is no server to choose then.
+    let offered = if proxy.disabled { &[][..] } else { servers };
+    let Some(old) = old else {
+        return own_pool(settings, offered.iter().map(|it| (member(it, None), Arc::clone(it))));
+    };
+    let mut pool = lock(&old.pool);
+    let members: Vec<_> = offered
+        .iter()
+        .zip(known)
+        .map(|(server, known)| {
+            let place = known.and_then(|(place, old)| {
+                pool.find(place, |it| it.is(old)).map(|place| (place, old))
+            });
+            let now = place.and_then(|(place, old)| Some((old, *pool.member(place)?)));
+            let place = place.filter(|(_, old)| server.is(old));
+            (member(server, now), Arc::clone(server), place.map(|(place, _)| place))
+        })
+        .collect();
+    // The old rules may still send requests here, as when their bodies have come.
+    let is_awaited = is_reload || pool.queued_anywhere() > 0;
+    let strands = is_awaited && pool.would_strand(members.iter().map(|it| &it.0));
+    let kept = members.iter().filter_map(|it| it.2);
+    let is_unfit = is_reload
+        && (pools::is_another_application(proxy, known)
+            || pools::would_mislead(old, &pool, kept)
+            || pools::may_be_clogged(&old.config, &pool, proxy, known));
+    if strands || is_unfit {
+        // Those who wait keep the old pool, and its servers answer them.
+        own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
+    } else {
+        pool.renew(settings, members);
+        if is_reload {
+            pools::hold_new(old, &mut pool, servers);
+        }
+        pools::follow_slow_starts(&mut pool);
+        drop(pool);
+        old.serve_queue();
+        (Arc::clone(&old.pool), Arc::clone(&old.waiters))
+    }
 }
 
 /// Whether its line in a state file is from before its orders: it does not ask for these to last.
