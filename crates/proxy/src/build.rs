@@ -340,6 +340,7 @@ fn pool_of(
     let Some(old) = old else {
         return own_pool(settings, offered.iter().map(|it| (member(it, None), Arc::clone(it))));
     };
+    let is_another = is_reload && pools::is_another_application(proxy, known);
     let mut pool = lock(&old.pool);
     let members: Vec<_> = offered
         .iter()
@@ -358,10 +359,9 @@ fn pool_of(
     let strands = is_awaited && pool.would_strand(members.iter().map(|it| &it.0));
     let kept = members.iter().filter_map(|it| it.2);
     let is_unfit = is_reload
-        && (pools::is_another_application(proxy, known)
-            || pools::would_mislead(old, &pool, kept)
+        && (pools::would_mislead(old, &pool, kept)
             || pools::may_be_clogged(&old.config, &pool, proxy, known));
-    if strands || is_unfit {
+    if is_another || strands || is_unfit {
         // Those who wait keep the old pool, and its servers answer them.
         own_pool(settings, members.into_iter().map(|(member, server, _)| (member, server)))
     } else {
