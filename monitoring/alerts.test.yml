@@ -28,7 +28,7 @@ tests:
             exp_annotations:
               summary: "web: no node has the virtual IP"
               action: "standfast explain web, on each node"
-      - eval_time: 90s
+      - eval_time: 110s
         alertname: VirtualIpWithTwoMasters
         exp_alerts:
           - exp_labels: { severity: critical, vrrp_instance: web }
@@ -160,3 +160,13 @@ tests:
         eval_time: 90s
         exp_samples:
           - { labels: '{alertname="NothingConfigured", instance="lb2"}', value: 1 }
+
+  - name: a failover seen late, by a scrape that times out or by one that is not due yet, alarms nobody
+    interval: 1s
+    input_series:
+      - { series: 'standfast_vrrp_state{instance="lb1", vrrp_instance="web", state="MASTER"}', values: "1x36 stale" }
+      - { series: 'standfast_vrrp_state{instance="lb2", vrrp_instance="web", state="MASTER"}', values: "0x19 1x40" }
+      - { series: 'standfast_vrrp_state{instance="db1", vrrp_instance="db", state="MASTER"}', values: "1x19 stale" }
+      - { series: 'standfast_vrrp_state{instance="db2", vrrp_instance="db", state="MASTER"}', values: "0x33 1x26" }
+    promql_expr_test:
+      - { expr: 'count_over_time(ALERTS{alertstate="firing"}[1m])', eval_time: 1m, exp_samples: [] }

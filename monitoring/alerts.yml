@@ -5,6 +5,7 @@
 # it to the targets of each group (docs/monitoring.md). With one group it is not needed.
 groups:
   - name: standfast
+    interval: 10s
     rules:
       - alert: StandfastDown
         expr: up{job="standfast"} == 0
@@ -16,15 +17,16 @@ groups:
 
       - alert: VirtualIpWithoutMaster
         expr: sum by (cluster, vrrp_instance) (standfast_vrrp_state{state="MASTER"}) == 0
-        for: 10s
+        for: 20s
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.vrrp_instance }}: no node has the virtual IP"
           action: "standfast explain {{ $labels.vrrp_instance }}, on each node"
 
+      # A machine that has died counts as MASTER until its next scrape has timed out: for up to 20 s.
       - alert: VirtualIpWithTwoMasters
         expr: sum by (cluster, vrrp_instance) (standfast_vrrp_state{state="MASTER"}) > 1
-        for: 10s
+        for: 30s
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.vrrp_instance }}: several nodes have the virtual IP at once"
@@ -130,6 +132,7 @@ groups:
           action: "standfast explain {{ $labels.real_server }}"
 
   - name: standfast-proxy
+    interval: 10s
     rules:
       - alert: ProxyDown
         expr: up{job="standfast-proxy"} == 0
