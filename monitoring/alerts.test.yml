@@ -170,3 +170,14 @@ tests:
       - { series: 'standfast_vrrp_state{instance="db2", vrrp_instance="db", state="MASTER"}', values: "0x33 1x26" }
     promql_expr_test:
       - { expr: 'count_over_time(ALERTS{alertstate="firing"}[1m])', eval_time: 1m, exp_samples: [] }
+
+  - name: a proxy is restarted once, and the worker of another dies every minute
+    interval: 1m
+    input_series:
+      - { series: 'haproxy_process_start_time_seconds{instance="lb1"}', values: "0x2 150x3" }
+      - { series: 'haproxy_process_start_time_seconds{instance="lb2"}', values: "0+60x6" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="ProxyRestartsOften", instance="lb2"}', value: 1 }

@@ -142,6 +142,14 @@ groups:
           summary: "{{ $labels.instance }}: the proxy does not answer"
           action: "systemctl status standfast-proxy haproxy"
 
+      # A worker that dies is replaced before a scrape fails. Reloads count only if they start a process (-sf, new-worker).
+      - alert: ProxyRestartsOften
+        expr: changes(haproxy_process_start_time_seconds[10m]) > 2
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: the proxy starts anew again and again"
+          action: "standfast timeline; journalctl -u standfast-proxy -u haproxy"
+
       - alert: BackendWithoutServers
         expr: haproxy_backend_status{state="DOWN"} == 1
         for: 10s
