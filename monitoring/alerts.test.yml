@@ -181,3 +181,14 @@ tests:
         eval_time: 6m
         exp_samples:
           - { labels: '{alertname="ProxyRestartsOften", instance="lb2"}', value: 1 }
+
+  - name: a thread of the proxy stands still, on one node for a moment and on the other for good
+    interval: 10s
+    input_series:
+      - { series: 'standfast_proxy_stalled{instance="lb1"}', values: "0x5 1" }
+      - { series: 'standfast_proxy_stalled{instance="lb2"}', values: "1x6" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{alertname="ProxyStalled", instance="lb2"}', value: 1 }

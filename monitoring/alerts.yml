@@ -150,6 +150,15 @@ groups:
           summary: "{{ $labels.instance }}: the proxy starts anew again and again"
           action: "standfast timeline; journalctl -u standfast-proxy -u haproxy"
 
+      # The other threads answer the scrapes.
+      - alert: ProxyStalled
+        expr: standfast_proxy_stalled == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }}: a thread of the proxy stands still, and its clients get no answer"
+          action: "standfast status; a reload starts another worker"
+
       - alert: BackendWithoutServers
         expr: haproxy_backend_status{state="DOWN"} == 1
         for: 10s

@@ -99,6 +99,9 @@ fn daemon(text: &mut Text, status: &Status) {
     let is_refused = nodes.any(|node| node.reload_refused.is_some())
         || status.proxies.iter().any(|proxy| proxy.reload_refused.is_some());
     text.gauge("reload_refused", "1 if the last reload was refused").add(&[], u8::from(is_refused));
+    let is_stalled = status.proxies.iter().any(|proxy| proxy.stalled && !proxy.stopping);
+    text.gauge("proxy_stalled", "1 if a thread of a proxy stands still")
+        .add(&[], u8::from(is_stalled));
     let mut up = text.gauge("role_up", "1 if a role works");
     for role in daemon.roles.iter().filter(|role| role.name != "console") {
         up.add(&[("role", &role.name)], u8::from(role.state == RoleState::Running));
@@ -288,6 +291,7 @@ mod tests {
     use status::Snapshot;
     use status::balancing::Service;
     use status::daemon::{Daemon, Role};
+    use status::proxy::ProxyStatus;
     use status::snapshot::{Announcement, Reach, Tracker};
 
     use super::*;
@@ -386,6 +390,15 @@ mod tests {
             let web = &mut status.failover.as_mut().unwrap().announcements[0];
             (web.state, web.unheard) = (Reach::Announced, unheard);
             assert!(text(&status).contains(&format!(r#"{{announce_instance="w"}} {value}"#)));
+        }
+    }
+
+    #[test]
+    fn a_thread_that_stands_still_counts_until_its_worker_is_replaced() {
+        for (stalled, stopping, value) in [(false, false, 0), (true, false, 1), (true, true, 0)] {
+            let proxies = vec![ProxyStatus { stopping, stalled, ..ProxyStatus::default() }];
+            let text = text(&Status { proxies, ..Status::default() });
+            assert!(text.contains(&format!("\nstandfast_proxy_stalled {value}\n")), "{text}");
         }
     }
 
