@@ -192,3 +192,13 @@ tests:
         eval_time: 1m
         exp_samples:
           - { labels: '{alertname="ProxyStalled", instance="lb2"}', value: 1 }
+
+  - name: errors are told with the label of their group
+    interval: 10s
+    input_series:
+      - { series: 'haproxy_frontend_http_responses_total{cluster="a", instance="a1", proxy="web", code="5xx"}', values: "0+1x24" }
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="ManyServerErrors", cluster="a"}', value: 1 }

@@ -186,8 +186,8 @@ groups:
 
       - alert: ManyServerErrors
         expr: >
-          sum by (instance, proxy) (rate(haproxy_frontend_http_responses_total{code="5xx"}[5m]))
-          / sum by (instance, proxy) (rate(haproxy_frontend_http_responses_total[5m])) > 0.05
+          sum by (cluster, instance, proxy) (rate(haproxy_frontend_http_responses_total{code="5xx"}[5m]))
+          / sum by (cluster, instance, proxy) (rate(haproxy_frontend_http_responses_total[5m])) > 0.05
         for: 2m
         labels: { severity: warning }
         annotations:
