@@ -57,7 +57,7 @@ groups:
           action: "standfast explain {{ $labels.vrrp_instance }}"
 
       # With a weight there is no FAULT, and a single node that announces nothing has none either. Leave out what is
-      # meant to fail on the BACKUP: standfast_tracker_up{name!="is_primary"}.
+      # meant to fail on the BACKUP, or with `reverse`: standfast_tracker_up{name!="is_primary"}.
       - alert: TrackerDown
         expr: standfast_tracker_up == 0
         for: 5m
