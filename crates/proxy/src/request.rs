@@ -228,8 +228,9 @@ impl Session {
         if proof.is_none() && nodes::may_know(&self.txn) {
             proof = Box::pin(nodes::ask(&self.txn)).await;
         }
-        if let Some(proof) = proof {
-            return Err(self.prove(proof));
+        if proof.is_some() || nodes::is_passed_on(&self.txn) {
+            self.answer_here();
+            return Err(End::Answer(Some(challenges::answer(&mut self.txn.response, proof))));
         }
         let inspected = std::mem::take(&mut self.txn.inspected);
         if !inspected {
@@ -419,16 +420,6 @@ impl Session {
         txn.record.bytes_uploaded = size(request);
         txn.rewriting[0].came = Rewriting::taken(request, txn.record.bytes_uploaded);
         headers::capture(&front.config.captured_request, request, &mut txn.captured_request);
-    }
-
-    /// An authority that makes a certificate asks whether a name is ours.
-    fn prove(&mut self, proof: Vec<u8>) -> End {
-        self.answer_here();
-        let head = &mut self.txn.response;
-        head.begin_response(200, b"OK", http::Version::Http11);
-        head.add(b"content-length", proof.len().to_string().as_bytes());
-        head.add(b"content-type", b"application/octet-stream");
-        End::Answer(Some(proof))
     }
 
     /// `monitor-uri`: answered at once, and never logged.

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use acme::{Challenge, ChallengeKind, Curve, Key, KeyKind, certificate};
 use haproxy_cfg::model::bind::ServerTls;
-use http::Head;
+use http::{Head, Version};
 use rustls::ServerConfig;
 use rustls::server::ClientHello;
 use sample::pattern::{Reference, Which};
@@ -98,6 +98,16 @@ pub(crate) fn page(request: &Head) -> Option<Vec<u8>> {
         it.challenge.kind == ChallengeKind::Http && it.challenge.token.as_bytes() == token
     })?;
     Some(found.challenge.proof.clone().into_bytes())
+}
+
+/// Makes the head of the response to a request for a token, and returns its body. `None`: the token is not known.
+pub(crate) fn answer(head: &mut Head, proof: Option<Vec<u8>>) -> Vec<u8> {
+    let (status, reason) = if proof.is_some() { (200, "OK") } else { (404, "Not Found") };
+    let body = proof.unwrap_or_default();
+    head.begin_response(status, reason.as_bytes(), Version::Http11);
+    head.add(b"content-length", body.len().to_string().as_bytes());
+    head.add(b"content-type", b"application/octet-stream");
+    body
 }
 
 /// How a handshake goes that proves a name. `None`: it is another one.

@@ -54,6 +54,13 @@ pub(crate) fn may_know(txn: &Transaction) -> bool {
     token(&txn.request, &txn.world.config.nodes).is_some() && txn.trace.is_none()
 }
 
+/// Whether a node asks this for somebody else. No rule may see it: one could answer for another account, or take the
+/// node for the client, and trust or ban it.
+pub(crate) fn is_passed_on(txn: &Transaction) -> bool {
+    let request = &txn.request;
+    !txn.world.config.nodes.is_empty() && request.path().starts_with(FOLDER) && request.has(MARK)
+}
+
 /// What another node answers to this request. `None`: nobody knows the token.
 pub(crate) async fn ask(txn: &Transaction) -> Option<Vec<u8>> {
     let nodes = &txn.world.config.nodes;
