@@ -68,6 +68,8 @@ pub struct Head {
     target: Place,
     /// A rule wrote the target: servers of HTTP/1 get it as it stands.
     rewritten: bool,
+    /// An earlier target began with `http://`.
+    was_http: bool,
     /// Status of a response, 0 for a request.
     status: u16,
 }
@@ -129,6 +131,7 @@ impl Head {
         self.asked = Place::default();
         self.target = Place::default();
         self.rewritten = false;
+        self.was_http = false;
     }
 
     /// Adds text. Whatever a rule made of a client's bytes, it cannot end a line: CR, LF and NUL
@@ -283,6 +286,8 @@ impl Head {
 
     /// Sets the target. Spaces and control bytes, which would end it, are encoded.
     pub fn set_target(&mut self, target: &[u8]) {
+        self.was_http |=
+            self.target().get(..7).is_some_and(|it| it.eq_ignore_ascii_case(b"http://"));
         self.target = self.put_encoded(target, |byte| byte <= b' ' || byte == 0x7f);
     }
 
@@ -296,6 +301,11 @@ impl Head {
     /// Whether [`Self::set_whole_target`] set the target.
     pub fn has_whole_target(&self) -> bool {
         self.rewritten
+    }
+
+    /// Whether an earlier target began with `http://`.
+    pub(crate) fn was_http(&self) -> bool {
+        self.was_http
     }
 
     /// The status of a response; 0 for a request.

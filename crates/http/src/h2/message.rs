@@ -305,6 +305,8 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     let tunnel = head.method() == b"CONNECT";
     let protocol = protocol(head);
     let absolute = crate::url::scheme_end(target);
+    // A rule that leaves only a path does not change the scheme: Kestrel refuses `https` without TLS.
+    let scheme = if head.was_http() { &b"http"[..] } else { scheme };
     let (scheme, authority) = match absolute {
         Some(end) => {
             let rest = &target[end + 3..];
