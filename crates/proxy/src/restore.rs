@@ -232,12 +232,19 @@ pub(crate) fn sets_aside(fields: &[&str]) -> bool {
 /// Whether a line has no order of its own, and is from before one that has set the server aside or given it another port.
 pub(crate) fn predates_orders(fields: &[&str], server: &ServerState) -> bool {
     let config = &server.config;
-    // 5: in maintenance by `disabled`.
-    let is_spare = config.disabled && number(fields, 6) == Some(5);
-    let is_plain = Orders::of(fields).weight.is_none() && (is_spare || !sets_aside(fields));
-    let is_moved = matches!(config.address.port, Port::Fixed(_))
-        && number(fields, 18).is_some_and(|port| port != u32::from(server.port()));
-    is_plain && (is_moved || lock(&server.health).is_set_aside())
+    let has_port_other_than = |port: u16| {
+        matches!(config.address.port, Port::Fixed(_))
+            && number(fields, 18).is_some_and(|saved| saved != u32::from(port))
+    };
+    let has_order = match number(fields, 6) {
+        // In maintenance by `disabled`.
+        Some(5) if config.disabled => false,
+        // Enabled in spite of that word.
+        Some(4) if config.disabled => true,
+        _ => sets_aside(fields) || has_port_other_than(crate::build::first_port(config)),
+    };
+    let is_plain = !has_order && Orders::of(fields).weight.is_none();
+    is_plain && (has_port_other_than(server.port()) || lock(&server.health).is_set_aside())
 }
 
 fn number(fields: &[&str], place: usize) -> Option<u32> {
