@@ -69,13 +69,8 @@ impl Session {
         let closes_client = mode == ConnectionMode::Close;
         let closes_server = mode.max(back.config.options.connection) != ConnectionMode::KeepAlive
             && !headers::keeps_alive(&self.txn.request);
-        // A server of HTTP/1.0 may know no chunks, and take them for requests: nobody else's answer may
-        // come over this connection.
-        let sure =
-            self.txn.request.version() != http::Version::Http10 || rest.body != Framing::Chunked;
         let bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
-        // One that overlooks a body after `Upgrade` takes it for the beginning of the next request.
-        let sure = sure && (bodiless || !rest.upgrade);
+        let sure = may_be_followed(&self.txn.request, rest, bodiless);
         let keep_server = !closes_server && !headers::closes(&self.txn.request) && sure;
         let coding = compress::coding(&self.txn.front.config, &back.config, &mut self.txn.request);
         self.filter_head(false, bodiless).await?;
@@ -360,4 +355,16 @@ impl Session {
             _ => self.own.keep(link, self.txn.front.config.own_connections),
         }
     }
+}
+
+/// Whether the connection to a server is fit for another request after this one.
+fn may_be_followed(request: &Head, rest: &Rest, bodiless: bool) -> bool {
+    // A server that overlooks a body after `Upgrade` takes it for the beginning of the next request.
+    if rest.upgrade && !bodiless {
+        return false;
+    }
+    // No `keep-alive` goes behind `Connection: upgrade`: some servers (uvicorn) read only the last such field.
+    let may_ask = !rest.upgrade || request.method() == b"CONNECT";
+    // A server of HTTP/1.0 closes unless it is asked. It may know no chunks, and take them for requests.
+    request.version() != http::Version::Http10 || (may_ask && rest.body != Framing::Chunked)
 }

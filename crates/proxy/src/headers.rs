@@ -44,10 +44,7 @@ fn clean_connection(head: &mut Head) {
 pub(crate) fn to_server(head: &mut Head, keep_alive: bool, upgrade: bool) {
     clean_connection(head);
     match (keep_alive, head.version()) {
-        // Not behind `Connection: upgrade`: some servers (uvicorn) read only the last such field.
-        (true, Version::Http10) if !upgrade || head.method() == b"CONNECT" => {
-            head.add(b"connection", b"keep-alive");
-        }
+        (true, Version::Http10) => head.add(b"connection", b"keep-alive"),
         (false, Version::Http11 | Version::Http2 | Version::Http3) if !upgrade => {
             head.add(b"connection", b"close");
         }
