@@ -276,7 +276,7 @@ impl Engine {
                     took: Some(self.jobs.age(id, now).unwrap_or_default()),
                     last_line: self.jobs.last_line(id),
                 };
-                self.scripts.result(serial, run, &mut self.outbox);
+                self.scripts.result(serial, run, &self.trackers, &mut self.outbox);
             }
         }
         if self.stop.is_none() {
@@ -536,7 +536,7 @@ impl Engine {
             }
             Purpose::Tracker(serial) => {
                 let run = Run { outcome, took: Some(took), last_line };
-                self.scripts.ended(serial, run, &mut self.outbox, now);
+                self.scripts.ended(serial, run, &self.trackers, &mut self.outbox, now);
             }
             Purpose::Reader(serial) => {
                 self.channels.pipes.reader_ended(serial, outcome, took, &mut self.outbox, now);

@@ -84,6 +84,14 @@ impl Answers {
         self.pids().any(|pid| !self.check.program.signals() || may_signal(self.user, pid))
     }
 
+    /// Why a run has failed although the process is there. The last words of `killall` are "no process found" then.
+    pub(crate) fn refusal(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Option<String> {
+        let process = &self.check.process;
+        (!self.matching.is_empty() && !self.succeeds(may_signal)).then(|| {
+            format!("{process} runs as another user, whom the script's user may not signal")
+        })
+    }
+
     /// What the command would answer; `None`: only a run can tell.
     ///
     /// Each make of `pidof` finds more than we do: threads of the kernel such as `nfsd`, or processes by the file that
@@ -132,7 +140,10 @@ mod tests {
         let mut answers = Answers { script, check, user: Some(1000), matching, lost: false };
         assert_eq!(answers.run(|_, _| true).unwrap().outcome, Outcome::Exited(0));
         assert!(answers.run(|_, _| false).is_none());
+        assert!(answers.refusal(|_, _| false).unwrap().starts_with("worker runs as another user"));
+        assert_eq!(answers.refusal(|_, _| true), None);
         answers.update(7, None);
+        assert_eq!(answers.refusal(|_, _| false), None);
         assert_eq!(answers.run(|_, _| false).unwrap().outcome, Outcome::Exited(1));
     }
 

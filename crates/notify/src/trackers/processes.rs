@@ -126,6 +126,11 @@ impl Processes {
         self.answers[place].run(scan::may_signal).filter(|_| !self.is_blind)
     }
 
+    /// Why such a script has failed, if its process is there.
+    pub(super) fn refusal(&self, script: &str) -> Option<String> {
+        self.answers.iter().find(|it| it.script() == script)?.refusal(scan::may_signal)
+    }
+
     /// The scripts that ask for a process that has ended since the last call.
     pub(super) fn lost(&mut self) -> Vec<String> {
         let lost = self.answers.iter_mut().filter_map(|it| it.take_lost().then_some(&*it));

@@ -397,10 +397,20 @@ impl ScriptTrackers {
     }
 
     /// Processes the result of a run that may not have ended yet.
-    pub(crate) fn result(&mut self, serial: u64, run: Run, outbox: &mut Outbox) {
-        let slot = self.slots.iter_mut().find(|slot| slot.serial == serial);
-        if let Some(slot) = slot
-            && !std::mem::replace(&mut slot.judged, true)
+    pub(crate) fn result(
+        &mut self,
+        serial: u64,
+        mut run: Run,
+        trackers: &Trackers,
+        outbox: &mut Outbox,
+    ) {
+        let Some(slot) = self.slots.iter_mut().find(|slot| slot.serial == serial) else { return };
+        if run.outcome == Outcome::Exited(1)
+            && let Some(reason) = trackers.processes.refusal(&slot.tracker.config.name)
+        {
+            run.last_line = reason;
+        }
+        if !std::mem::replace(&mut slot.judged, true)
             && let Some(report) = slot.tracker.result(run)
         {
             outbox.put(Report::Tracker(report));
@@ -408,9 +418,16 @@ impl ScriptTrackers {
     }
 
     /// A run has ended.
-    pub(crate) fn ended(&mut self, serial: u64, run: Run, outbox: &mut Outbox, now: Instant) {
+    pub(crate) fn ended(
+        &mut self,
+        serial: u64,
+        run: Run,
+        trackers: &Trackers,
+        outbox: &mut Outbox,
+        now: Instant,
+    ) {
         let timed_out = run.outcome == Outcome::TimedOut;
-        self.result(serial, run, outbox);
+        self.result(serial, run, trackers, outbox);
         if let Some(slot) = self.slots.iter_mut().find(|slot| slot.serial == serial) {
             slot.job = None;
             if timed_out { slot.tracker.timed_out(now) } else { slot.tracker.ended(now) }
