@@ -283,19 +283,25 @@ fn failed(txn: &Transaction, name: &str, why: &str) {
     complain(&txn.world, &format!("Lua function '{name}': {why}."));
 }
 
+/// Begins the head of a script's answer. A status that cannot end a request, such as a `100` that the script has copied,
+/// must not become a success.
+pub(super) fn begin_answer(head: &mut http::Head, status: Option<&Datum>, reason: Option<&Datum>) {
+    let (status, reason) = match u16::try_from(status.and_then(Datum::int).unwrap_or(200)) {
+        Ok(status @ 200..=599) => (status, reason.and_then(Datum::text)),
+        _ => (500, None),
+    };
+    let reason = reason.unwrap_or_else(|| http::reason(status).as_bytes().to_vec());
+    head.begin_response(status, &reason, Version::Http11);
+}
+
 /// The answer that `txn:done` gives: its head stands in [`Transaction::response`].
 pub(super) fn reply(txn: &mut Transaction, reply: &Datum) -> Option<Body> {
     if !txn.record.http {
         return None;
     }
-    let status = reply.get("status").and_then(Datum::int);
-    let status = status.and_then(|it| u16::try_from(it).ok()).filter(|it| (200..600).contains(it));
-    let status = status.unwrap_or(200);
-    let reason = reply.get("reason").and_then(Datum::text);
-    let reason = reason.unwrap_or_else(|| http::reason(status).as_bytes().to_vec());
     let body = reply.get("body").and_then(Datum::text).unwrap_or_default();
     let head = &mut txn.response;
-    head.begin_response(status, &reason, Version::Http11);
+    begin_answer(head, reply.get("status"), reply.get("reason"));
     for (name, values) in reply.get("headers").into_iter().flat_map(Datum::entries) {
         let Some(name) = name.text() else { continue };
         for value in values.entries().iter().filter_map(|(_, value)| value.text()) {

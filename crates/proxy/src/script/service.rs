@@ -12,6 +12,7 @@ use lua::{Datum, Driven, Kept, Kind, Run, Step};
 use sample::variables::Variables;
 use tokio::task::JoinHandle;
 
+use super::action::begin_answer;
 use super::host::{About, Stage, headers};
 use super::wait::{LARGEST, Waits};
 use super::{Private, complain};
@@ -246,18 +247,14 @@ impl Applet {
 
     /// `start_response`
     async fn head(&mut self, values: &[Datum]) -> io::Result<Vec<Datum>> {
-        let status = values.first().and_then(Datum::int);
-        let status = status.and_then(|it| u16::try_from(it).ok()).unwrap_or(200).clamp(200, 599);
-        let reason = values.get(1).and_then(Datum::text);
-        let reason = reason.unwrap_or_else(|| http::reason(status).as_bytes().to_vec());
         let head = &mut self.txn.response;
-        head.begin_response(status, &reason, Version::Http11);
+        begin_answer(head, values.first(), values.get(1));
         for (_, field) in values.get(2).map(Datum::entries).unwrap_or_default() {
             if let [(_, name), (_, value)] = field.entries() {
                 head.add(&name.text().unwrap_or_default(), &value.text().unwrap_or_default());
             }
         }
-        let bodiless = crate::headers::is_bodiless(status);
+        let bodiless = crate::headers::is_bodiless(head.status());
         let old = self.txn.request.version() == Version::Http10;
         // Chunks are ours to make: a script that copies the fields of another answer may name them, too.
         head.remove(b"transfer-encoding");
