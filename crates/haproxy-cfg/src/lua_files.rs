@@ -67,10 +67,15 @@ pub fn proxies(config: &Config, listeners: impl Fn(usize) -> Vec<String>) -> Dat
     };
     Datum::list(config.proxies.iter().enumerate().map(|(place, proxy)| {
         let servers = proxy.servers.iter().map(|server| {
+            let path = match &server.address.host {
+                Host::Unix(path) => path.to_str(),
+                _ => None,
+            };
             table(vec![
                 ("name", (&*server.name).into()),
                 ("puid", server.id.to_string().into()),
                 ("proxy", (&*proxy.name).into()),
+                ("socket_path", path.into()),
                 ("backup", server.backup.into()),
                 ("added", server.added.into()),
                 ("tracked_proxy", server.track.as_ref().map(|(proxy, _)| &**proxy).into()),

@@ -130,7 +130,9 @@ local function id(self) return self.proxy .. "/" .. self.name end
 function Server:get_weight() return figures(self).uweight end
 function Server:get_maxconn() return figures(self).slim or 0 end
 -- Always a text, and IPv6 without brackets: scripts make URLs of it, and take those apart.
-function Server:get_addr() return ((figures(self).addr or "<unknown>"):gsub("[%[%]]", "")) end
+function Server:get_addr()
+    return self.socket_path or (figures(self).addr or "<unknown>"):gsub("[%[%]]", "")
+end
 -- HAProxy 2.6 says it by a number, and for Lua 0 is true.
 function Server:is_draining()
     local stats = figures(self)
