@@ -296,25 +296,11 @@ impl Session {
         }
     }
 
-    /// Reads what came with the connection, and does not wait. `true`: it has read something.
-    async fn read_first_bytes(&mut self) -> Result<bool, End> {
-        let Self { client, timer, .. } = self;
-        if !client.input.is_empty() || (client.stream.is_fresh() && !client.stream.has_unread()) {
-            return Ok(false);
-        }
-        let read = timer.within(clock::now(), client.input.fill(&mut client.stream)).await;
-        if matches!(read, Ok(Err(_))) {
-            self.letters(b"CR");
-            return Err(End::Close);
-        }
-        Ok(matches!(read, Ok(Ok(1..))))
-    }
-
     /// `tcp-request content`: looks at the first bytes, and waits for more of them up to
     /// `inspect-delay`. `true`: the session goes on as HTTP.
     ///
     /// # Errors
-    /// A rule ended the session, or `timeout client`.
+    /// A rule ended the session, a reset, or `timeout client`.
     pub(crate) async fn inspect(
         &mut self,
         proxy: &ProxyState,
@@ -331,10 +317,16 @@ impl Session {
         let reads = |rule: &Rule| {
             delay.is_some() || has_script(rule) || rule.needs.intersects(Needs::PAYLOAD)
         };
-        if !complete && rules.iter().any(reads) && self.read_first_bytes().await? {
-            complete = proxy.config.mode == Mode::Udp;
+        // The log's letters for a client that is gone or silent. The rules have their say first.
+        let mut lost = None;
+        if !complete && self.client.input.is_empty() && rules.iter().any(reads) {
+            // No peek before it: the system tells of a reset only once.
+            let first = self.client.input.fill(&mut self.client.stream);
+            if let Ok(read) = self.timer.within(clock::now(), first).await {
+                complete = !matches!(read, Ok(1..)) || proxy.config.mode == Mode::Udp;
+                lost = read.is_err().then_some(b"CR");
+            }
         }
-        let mut is_silent = false;
         while at < rules.len() {
             complete |= self.client.input.has_enough(room);
             if self.txn.opening == Opening::Unread && rules[at..].iter().any(has_script) {
@@ -408,8 +400,8 @@ impl Session {
                     complete = match self.timer.within(deadline.min(limit), more).await {
                         Ok(Ok(0)) => true,
                         Err(Elapsed) => {
-                            // The rules have their say first.
-                            is_silent = limit < deadline && self.timer.cut().is_none();
+                            let is_silent = limit < deadline && self.timer.cut().is_none();
+                            lost = is_silent.then_some(b"cR");
                             true
                         }
                         // A datagram is whole, and the next one another matter.
@@ -445,8 +437,8 @@ impl Session {
                 _ => {}
             }
         }
-        if is_silent {
-            self.letters(b"cR");
+        if let Some(letters) = lost {
+            self.letters(letters);
             return Err(End::Close);
         }
         Ok(false)
