@@ -532,7 +532,7 @@ impl Session {
                     self.txn.record.request = self.since_request();
                 }
                 // What is not there now is not there.
-                Verdict::Wait => at += 1,
+                Verdict::Wait | Verdict::WaitHere => at += 1,
                 Verdict::Answer { body, denied } => {
                     if denied {
                         self.denied(proxy);

@@ -235,14 +235,17 @@ impl Session {
                 }
                 Verdict::Pause(time) => self.timer.until(clock::now() + time).await,
                 Verdict::Wait if complete => at += 1,
-                Verdict::Wait
+                Verdict::Wait | Verdict::WaitHere
                     if headers::is_broken(coming.server.input.bytes(), coming.framing) =>
                 {
                     self.halted(Halt::BadServer, b'H');
                     return Err(self.error(502));
                 }
-                Verdict::Wait => {
-                    if delay.is_some() && rules::starts_over(deadline, &self.txn) {
+                Verdict::Wait | Verdict::WaitHere => {
+                    if matches!(verdict, Verdict::Wait)
+                        && delay.is_some()
+                        && rules::starts_over(deadline, &self.txn)
+                    {
                         at = 0;
                     }
                     headers::merge_chunks(&mut coming.server.input, coming.framing);

@@ -30,6 +30,8 @@ pub enum Verdict<'a> {
     Pass,
     /// More bytes are needed.
     Wait,
+    /// Likewise, by an action: the list does not start over for them.
+    WaitHere,
     /// Wait for the body: so long, and for at least so many bytes.
     Body(Option<std::time::Duration>, Option<u64>),
     /// A service is to be asked whether the request may go on.
@@ -167,7 +169,9 @@ pub fn run<'a>(
         }
         let condition = rule.condition.as_ref();
         let mut holds = condition.map_or(Holds::Yes, |it| it.holds(&received.inputs(txn)));
-        if holds == Holds::Yes && is_early(rule, &rules[*at + 1..], txn, received) {
+        let later = &rules[*at + 1..];
+        let action_waits = holds == Holds::Yes && is_early(rule, later, txn, received);
+        if action_waits {
             holds = Holds::NotYet;
         }
         if let Some(trace) = &txn.trace {
@@ -177,6 +181,7 @@ pub fn run<'a>(
             return verdict;
         }
         match holds {
+            Holds::NotYet if action_waits && keeps_place(rule, later) => return Verdict::WaitHere,
             Holds::NotYet => return Verdict::Wait,
             Holds::No => {}
             Holds::Yes => {
@@ -339,6 +344,14 @@ fn is_early(rule: &Rule, later: &[Rule], txn: &Transaction, received: Received<'
     };
     let mut taken = rule.takes.iter().filter(|it| it.needs().intersects(waits));
     taken.any(|it| it.eval(&received.inputs(txn)) == Found::NotYet)
+}
+
+/// Whether the list goes on at this rule when its action has waited. In HAProxy it does for `track-sc` and `capture`.
+/// Other actions do not wait there: only a later condition makes the list start over.
+fn keeps_place(rule: &Rule, later: &[Rule]) -> bool {
+    let mut conditions = later.iter().filter_map(|it| it.condition.as_ref());
+    matches!(rule.action, Action::Track { .. } | Action::Capture { .. })
+        || !conditions.any(|it| it.needs().intersects(Needs::PAYLOAD | Needs::HEAD))
 }
 
 /// A hint without a condition goes along with the one before it.

@@ -391,8 +391,8 @@ impl Session {
                 }
                 // What does not come cannot hold.
                 Verdict::Wait if complete => at += 1,
-                Verdict::Wait => {
-                    if rules::starts_over(deadline, &self.txn) {
+                Verdict::Wait | Verdict::WaitHere => {
+                    if matches!(verdict, Verdict::Wait) && rules::starts_over(deadline, &self.txn) {
                         at = 0;
                     }
                     let limit = clock::now().saturating_add(self.txn.client_timeout());
