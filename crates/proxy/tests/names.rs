@@ -301,6 +301,17 @@ fn srv_records_that_fit_count_where_tcp_is_closed() {
 }
 
 #[test]
+fn srv_records_that_fit_count_where_tcp_is_silent() {
+    let mut silent = None;
+    let lines = |port: u16| {
+        silent = TcpListener::bind(("127.0.0.1", port)).ok();
+        format!("nameserver n 127.0.0.1:{port}\n timeout retry 60s")
+    };
+    Stage::asking(lines, " server-template s 1 _cut._tcp.example\n").expect(&["203.0.113.1:81"]);
+    drop(silent);
+}
+
+#[test]
 fn the_name_server_is_asked_for_special_names_too() {
     let stage = Stage::start(" server a localhost:80\n server b app.localhost:80\n");
     stage.expect(&["203.0.113.1:80"; 2]);

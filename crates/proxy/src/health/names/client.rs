@@ -34,6 +34,8 @@ const LEAST_PAYLOAD: u16 = 1232;
 const MOST_ALIASES: usize = 8;
 /// SERVFAIL counts from this try on: the next follows without a pause, and the name server may be overloaded.
 const HASTY_TRIES: u32 = 3;
+/// The longest wait for the whole answer by TCP, if the part that came by UDP can be used.
+const LONGEST_FOR_WHOLE: Duration = Duration::from_secs(3);
 
 /// Connects when it is needed, and again when the connection has ended.
 type Connection = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
@@ -130,18 +132,17 @@ impl Client {
             },
             None => None,
         };
-        match self.stream(question).await {
-            Ok(answer) => Ok(answer),
-            // Firewalls often let UDP alone through. As in HAProxy, the SRV records that fit are used then.
-            Err(error) => {
-                let why = match trouble(&error) {
-                    // It was not silent: the addresses of the other family may fit.
-                    Trouble::Timeout if self.by_udp.is_some() => Trouble::Other,
-                    why => why,
-                };
-                part.filter(|it| is_service && !it.answers.is_empty()).ok_or(why)
-            }
+        let whole = Box::pin(self.stream(question));
+        // Firewalls often let UDP alone through. As in HAProxy, the SRV records that fit are used then.
+        if let Some(part) = part.filter(|it| is_service && !it.answers.is_empty()) {
+            let whole = timeout(LONGEST_FOR_WHOLE, whole).await;
+            return Ok(whole.ok().and_then(Result::ok).unwrap_or(part));
         }
+        whole.await.map_err(|error| match trouble(&error) {
+            // It was not silent: the addresses of the other family may fit.
+            Trouble::Timeout if self.by_udp.is_some() => Trouble::Other,
+            why => why,
+        })
     }
 
     /// Asks over a connection that is kept. If slow names hold all of them, over one that ends with the answer.
