@@ -1,9 +1,9 @@
-//! Firewalls that drop the adverts of a configuration, or clients: found in the rules, without a packet.
+//! Firewalls that drop the adverts of a configuration, its BFD, or clients: found in the rules, without a packet.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use netlink::nftables::{Fate, Packet, Place, Ruleset, TCP};
+use netlink::nftables::{Fate, Packet, Place, Ruleset, TCP, UDP};
 
 use crate::model::vrrp::{Auth, OwnDevice, Transport, Version};
 use crate::model::{Family, Instance, Model};
@@ -186,14 +186,34 @@ pub fn firewalld(change: &str) -> String {
 #[must_use]
 pub fn drops_clients(rules: &Ruleset, interface: (&str, u32), to: SocketAddr) -> Option<Place> {
     let family = if to.is_ipv4() { Family::V4 } else { Family::V6 };
-    let [high, low] = to.port().to_be_bytes().map(Some);
+    drops_new(rules, interface, (family, Some(to.ip())), (TCP, to.port()))
+}
+
+/// Where datagrams to this port are dropped that are no answers, whatever their addresses are.
+#[must_use]
+pub fn drops_datagrams(
+    rules: &Ruleset,
+    interface: (&str, u32),
+    family: Family,
+    port: u16,
+) -> Option<Place> {
+    drops_new(rules, interface, (family, None), (UDP, port))
+}
+
+fn drops_new(
+    rules: &Ruleset,
+    interface: (&str, u32),
+    (family, to): (Family, Option<IpAddr>),
+    (protocol, port): (u8, u16),
+) -> Option<Place> {
+    let [high, low] = port.to_be_bytes().map(Some);
     let fate = rules.fate(&Packet {
         family,
         interface,
         leaves: false,
-        protocol: TCP,
+        protocol,
         is_new: true,
-        network: &header(family, (None, Some(to.ip())), TCP),
+        network: &header(family, (None, to), protocol),
         transport: &[None, None, high, low],
     });
     if let Fate::Dropped(place) = fate { Some(place) } else { None }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::acceptance::Advert;
-use crate::config::RouterId;
+use crate::config::{RouterId, Settings};
 use crate::engine::Engine;
 use crate::event::{Cause, EventKind, State};
 use crate::io::{MasterPath, Output, PathState};
@@ -130,6 +130,22 @@ impl Watch {
         let lasting = recent.map_or(least, |(last, _)| (last * 2).clamp(least, most));
         self.distrust = Some((lasting, now + lasting));
         lasting
+    }
+}
+
+impl Settings {
+    pub(crate) fn allows_fast_takeover(&self) -> bool {
+        // A master that does not answer lower adverts cannot be asked whether it is still there.
+        let answers = !self.lower_prio_no_advert && !self.owner_ignore_adverts;
+        // And one that does not announce again would not get its clients back after a false alarm.
+        self.fast_takeover && answers && self.garp.lower_prio_repeat > 0
+    }
+
+    /// Whether a backup with these settings has its master watched, whatever its skew time is.
+    #[must_use]
+    pub fn gains_by_bfd(&self) -> bool {
+        let silence = self.advert_interval.saturating_mul(self.down_timer_adverts.into());
+        self.allows_fast_takeover() && !self.strict && silence >= SOON
     }
 }
 

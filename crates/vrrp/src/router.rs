@@ -442,10 +442,7 @@ pub(crate) fn normalise(mut config: RouterConfig) -> RouterConfig {
                 * 10,
         ),
     };
-    // A master that does not answer lower adverts cannot be asked whether it is still there.
-    config.fast_takeover &= !config.lower_prio_no_advert && !config.owner_ignore_adverts;
-    // And one that does not announce again would not get its clients back after a false alarm.
-    config.fast_takeover &= config.garp.lower_prio_repeat > 0;
+    config.fast_takeover = config.allows_fast_takeover();
     config.down_timer_adverts = config.down_timer_adverts.clamp(1, 100);
     config.timer_expired_backup = config.timer_expired_backup.clamp(1, 254);
     config.garp.repeat = config.garp.repeat.max(1);

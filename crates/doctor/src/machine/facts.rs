@@ -61,6 +61,10 @@ pub struct Facts {
     pub barriers: Vec<Barrier>,
     /// Ports of the proxy at virtual IPs that the firewall closes to everybody.
     pub closed: Vec<(SocketAddr, Place)>,
+    /// Ports of a `bfd_instance` that it closes to everybody.
+    pub closed_bfd: BTreeMap<u16, Place>,
+    /// The port of the fast takeover, if it closes that.
+    pub closed_takeover: Option<(u16, Place)>,
     /// What FRR says of announced addresses, if it answers.
     pub routing: Option<Routing>,
     /// IPVS.

@@ -9,7 +9,7 @@ use keepalived_conf::model::{Address, Family, Instance};
 use super::facts::Interface;
 use super::{Complaint, Subject};
 
-/// Rules that drop adverts or clients.
+/// Rules that drop adverts, BFD or clients.
 pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
     for barrier in &subject.facts.barriers {
         let (first, rest) = barrier.consequence().split_at(1);
@@ -34,6 +34,7 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             .mend(firewalld(&format!("--add-port={port}/tcp"))),
         );
     }
+    closed_to_bfd(subject, found);
     let (Some(kept), Some(most)) =
         (subject.facts.tracked_connections, subject.facts.number("net/netfilter/nf_conntrack_max"))
     else {
@@ -48,6 +49,26 @@ pub(super) fn firewall(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             )
             .mend(format!("sysctl -w net.netfilter.nf_conntrack_max={}", most * 4)),
         );
+    }
+}
+
+fn closed_to_bfd(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
+    let mut tell = |port: u16, complaint: Complaint| {
+        let complaint = complaint.mend(format!("ufw allow {port}/udp"));
+        found.push(complaint.mend(firewalld(&format!("--add-port={port}/udp"))));
+    };
+    for (port, place) in &subject.facts.closed_bfd {
+        let what = format!("the firewall drops BFD at UDP port {port}: {place}");
+        let why = "A `bfd_instance` stays down, and with it what tracks it. Open the port to the neighbour in the \
+                   firewall's files, or to everybody with one of these commands.";
+        tell(*port, Complaint::warning("firewall-drops-bfd", what, why));
+    }
+    if let Some((port, place)) = &subject.facts.closed_takeover {
+        let what = format!("the firewall drops the fast takeover at UDP port {port}: {place}");
+        let why = "If this node dies as MASTER, it is missed by its adverts, as with Keepalived, and not after 0.2 s. \
+                   Open the port to the other nodes in the firewall's files, or to everybody with one of these \
+                   commands. `vrrp_fast_takeover off` does without.";
+        tell(*port, Complaint::advice("firewall-slows-takeover", what, why));
     }
 }
 

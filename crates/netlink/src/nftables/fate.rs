@@ -10,6 +10,8 @@ const IPV4: u8 = 2;
 const IPV6: u8 = 10;
 /// The protocol number of TCP.
 pub const TCP: u8 = 6;
+/// That of UDP.
+pub const UDP: u8 = 17;
 /// Chains may lead to each other so deep.
 const DEPTH: usize = 16;
 /// Bytes of all registers together.
@@ -304,7 +306,10 @@ impl Ruleset {
             Expression::Verdict(verdict) => Answer::Decides(verdict.clone()),
             // Their ports are not read.
             Expression::Match { name, .. }
-                if packet.protocol == TCP && matches!(&**name, "tcp" | "multiport") =>
+                if matches!(
+                    (packet.protocol, name.as_str()),
+                    (TCP, "tcp") | (UDP, "udp") | (TCP | UDP, "multiport")
+                ) =>
             {
                 Answer::Maybe
             }

@@ -12,7 +12,7 @@ use doctor::machine::facts::{
 };
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
-use keepalived_conf::adverts::{Adverts, drops_clients};
+use keepalived_conf::adverts::{Adverts, drops_clients, drops_datagrams};
 use keepalived_conf::checks::{Environment as _, ScriptProblem, commands_of};
 use keepalived_conf::model::announcement::ANNOUNCED;
 use keepalived_conf::model::{Address, Family, Instance, Model, Network};
@@ -26,6 +26,12 @@ use crate::services;
 
 /// How long other machines may take to say that they have an address.
 const PATIENCE: Duration = Duration::from_millis(700);
+/// The UDP port of a `bfd_instance`.
+const BFD: u16 = 3784;
+/// The same with `multihop`.
+const BFD_MULTIHOP: u16 = 4784;
+/// That of the fast takeover.
+const TAKEOVER: u16 = 8784;
 /// `IFF_MULTICAST`
 const MULTICAST: LinkFlags = LinkFlags::from_bits_retain(0x1000);
 
@@ -147,7 +153,7 @@ fn settings(links: &[Link]) -> BTreeMap<String, String> {
     keys.filter_map(|key| Some((key.clone(), sys::sysctl::read(&key).ok()?))).collect()
 }
 
-/// What becomes of adverts and clients.
+/// What becomes of adverts, BFD and clients.
 fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut Facts) {
     if model.vrrp.is_empty() && model.announcements.is_empty() {
         return;
@@ -178,11 +184,36 @@ fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut F
         instance.source.or_else(first)
     };
     facts.barriers = Adverts::of(model, index, source).barriers(&rules);
+    closed_to_bfd(model, &rules, links, facts);
     for endpoint in proxy.into_iter().flat_map(binds).flat_map(|it| &it.endpoints) {
         if let Endpoint::Ip(bound) = endpoint {
             facts.closed.extend(closed(*bound, model, &rules, links, index));
         }
     }
+}
+
+/// Ports of BFD that are closed on each interface by which the neighbour may come.
+fn closed_to_bfd(model: &Model, rules: &Ruleset, links: &[Link], facts: &mut Facts) {
+    let dropped = |only: Option<&str>, family: Family, port: u16| {
+        let ways = links.iter().filter(|link| !link.flags.contains(LinkFlags::LOOPBACK));
+        let ways = ways.filter(|link| only.is_none_or(|name| link.name == name));
+        let places =
+            ways.map(|link| drops_datagrams(rules, (link.name.as_str(), link.index), family, port));
+        Some((port, places.collect::<Option<Vec<_>>>()?.into_iter().next()?))
+    };
+    for session in &model.bfd_instances {
+        let port = if session.multihop { BFD_MULTIHOP } else { BFD };
+        facts.closed_bfd.extend(dropped(None, Family::of(&session.neighbor), port));
+    }
+    // The fast takeover may go by such a session.
+    if model.bfd_instances.iter().any(|it| !it.multihop) {
+        return;
+    }
+    let mut watched = model.vrrp.iter().filter(|it| it.settings.gains_by_bfd());
+    facts.closed_takeover = watched.find_map(|it| {
+        let interface = it.interface.as_deref()?;
+        dropped(it.own_device.is_none().then_some(interface), it.family, TAKEOVER)
+    });
 }
 
 /// Where the clients of a `bind` are dropped, if that is so at all its virtual IPs. Of one for all addresses only

@@ -71,6 +71,18 @@ fn firewall(stage: &mut Stage) {
     assert_eq!([80, 443, 8404, 3306].map(is_closed), [false, true, false, true], "{said}");
     assert!(said.contains("--add-port=443/tcp") && !said.contains("--reload"), "{said}");
 
+    assert!(!said.contains("8784/udp"), "adverts are as fast: {said}");
+    let slow = CONFIG.replace("advert_int 0.1", "advert_int 1");
+    for (port, more) in [(8784, ""), (3784, "bfd_instance B {\n neighbor_ip 198.51.100.2\n}\n")] {
+        stage.write(PATH, &format!("{more}{slow}"));
+        let said =
+            || crate::stage::text(&stage.run("standfast", &["doctor", "--json", PATH]).stdout);
+        assert!(said().contains(&format!("ufw allow {port}/udp")), "{}", said());
+        let rule = format!("nft insert rule inet filter input udp dport {port} ip ttl 255 accept");
+        stage.lab.node(1).command(&rule).expect("nft");
+        assert!(!said().contains("/udp"), "{}", said());
+    }
+
     stage.write(PATH, "announce_instance web {\n virtual_ipaddress {\n 203.0.113.80\n }\n}\n");
     stage.write("/run/announced.cfg", "listen web\n bind :80,:443\n");
     let output = stage.run("standfast", &["doctor", "--json", PATH, "/run/announced.cfg"]);
