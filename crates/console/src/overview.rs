@@ -73,6 +73,7 @@ async fn here(console: &Console, status: &Status) -> Node {
     let is_replaced = || status.proxies.is_empty() && sys::process::runs_here("haproxy");
     here.problems.extend(lost.filter(|it| it.kind != Some(Kind::StoppedProxy) || !is_replaced()));
     if status.proxies.iter().any(|proxy| !proxy.silent) {
+        here.problems.extend(problems::of_crashed_proxy(&past, now()));
         here.problems.extend(problems::of_certificates(&console.link.certificates().await, now()));
     }
     here.problems.sort_by_key(|problem| problem.weight);

@@ -13,6 +13,9 @@ use crate::page::html::plain;
 /// Number of servers that a problem names.
 const NAMED: usize = 3;
 
+/// For so many seconds the death of a worker is told.
+const MOURNED: f64 = 600.0;
+
 /// What follows from a backend without a server.
 const TURNED_AWAY: &str = "clients are turned away, in mode http with status 503";
 
@@ -90,6 +93,19 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
             .to_owned(),
         command,
         ..problem(Weight::Outage, PROXY, "the proxy cannot be reached")
+    })
+}
+
+/// A worker of the proxy that runs has died lately. The one in its place knows nothing of that.
+pub(crate) fn of_crashed_proxy(past: &[Entry], now: Timestamp) -> Option<Problem> {
+    let events = past.iter().rev().filter(|it| it.role == journal::PROXY).filter_map(Entry::event);
+    let death = events.take_while(|it| it.kind != "started").find(|it| it.kind == DIED)?;
+    (death.time.until(now) < MOURNED).then(|| Problem {
+        kind: Some(Kind::CrashedProxy),
+        why: format!("{}; its connections were lost", death.message),
+        command: "standfast events".to_owned(),
+        since: Some(death.time),
+        ..problem(Weight::Degraded, PROXY, "the proxy was restarted after a crash")
     })
 }
 
@@ -537,6 +553,14 @@ mod tests {
         assert!(!is_missed(vec![ProxyStatus::default()], "this", "started"));
         let past = [DIED, STOPPED].map(|kind| entry(journal::PROXY, "this", kind));
         assert!(of_lost_proxy(&Status::default(), &past).is_some());
+
+        let has_crashed = |next, seconds: u64| {
+            let past = ["started", DIED, next].map(|kind| entry(journal::PROXY, "this", kind));
+            of_crashed_proxy(&past, Timestamp::from_micros(seconds * 1_000_000)).is_some()
+        };
+        assert!(has_crashed("restarted", 599));
+        assert!(!has_crashed("restarted", 601));
+        assert!(!has_crashed("started", 1));
     }
 
     #[test]

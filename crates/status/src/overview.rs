@@ -151,6 +151,8 @@ pub enum Kind {
     LostProxy,
     /// A proxy was stopped, and this node is MASTER.
     StoppedProxy,
+    /// The worker of a proxy has died lately, and another one serves.
+    CrashedProxy,
     /// One of a later version.
     #[serde(other)]
     Unknown,

@@ -222,7 +222,7 @@ fn overview(api: &Api, status: &Status) -> String {
         }
     }
     troubles_of_proxies(&mut out, status);
-    if let Some(problem) = missing_proxy(api, status) {
+    if let Some(problem) = missing_proxy(api, status).or_else(|| crashed_proxy(api, status)) {
         status::text::trouble(&mut out, &problem, now());
     }
     let full = crate::doctor::full_folders();
@@ -253,9 +253,20 @@ fn missing_proxy(api: &Api, status: &Status) -> Option<Problem> {
             ..Problem::default()
         });
     }
+    from_journals(api, Kind::LostProxy).filter(|_| !crate::doctor::runs_original_proxy())
+}
+
+/// A worker that has died lately.
+fn crashed_proxy(api: &Api, status: &Status) -> Option<Problem> {
+    if status.proxies.iter().all(|proxy| proxy.silent) {
+        return None;
+    }
+    from_journals(api, Kind::CrashedProxy)
+}
+
+fn from_journals(api: &Api, kind: Kind) -> Option<Problem> {
     let node: Node = api.ask("GET", "/v1/node", None::<&()>, JOURNALS).ok()?.value(&[200]).ok()?;
-    let lost = node.problems.into_iter().find(|it| it.kind == Some(Kind::LostProxy));
-    lost.filter(|_| !crate::doctor::runs_original_proxy())
+    node.problems.into_iter().find(|it| it.kind == Some(kind))
 }
 
 /// Number of problems of the proxies in the overview.
