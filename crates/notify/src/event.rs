@@ -251,7 +251,7 @@ impl fmt::Display for ProxyFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Serves => "it is ready for clients",
-            Self::CannotServe => "the proxy runs, but this has no usable server or no open port",
+            Self::CannotServe => "the proxy runs, but this has no usable server or no open port, or is not in its configuration",
             Self::Hangs => "the proxy hangs: it runs, and gives no sign of life",
             Self::Stops => "the proxy was told to stop",
             Self::NotRunning => "no proxy runs",
