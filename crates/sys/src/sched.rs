@@ -6,8 +6,10 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nix::errno::Errno;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::mman::{MlockAllFlags, mlockall, munlockall};
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::unistd::Pid;
 
 use crate::ffi::{check, zeroed};
@@ -77,12 +79,25 @@ pub fn affinity() -> io::Result<Vec<usize>> {
 /// the whole stack of each thread would be allocated.
 ///
 /// # Errors
-/// `PermissionDenied` or out of memory without CAP_IPC_LOCK (or beyond RLIMIT_MEMLOCK).
+/// `PermissionDenied` if RLIMIT_MEMLOCK applies to the process, however large it is: an allocation beyond it
+/// would fail, and end the process.
 pub fn lock_memory() -> io::Result<()> {
     let flags = MlockAllFlags::MCL_CURRENT
         | MlockAllFlags::MCL_FUTURE
         | MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT);
-    Ok(mlockall(flags)?)
+    let (soft, hard) = getrlimit(Resource::RLIMIT_MEMLOCK)?;
+    if soft == RLIM_INFINITY {
+        return Ok(mlockall(flags)?);
+    }
+    // With a limit of 0 the kernel tells whether we are exempt. CAP_IPC_LOCK of a user namespace is not enough.
+    setrlimit(Resource::RLIMIT_MEMLOCK, 0, hard)?;
+    let locked = mlockall(flags);
+    setrlimit(Resource::RLIMIT_MEMLOCK, soft, hard)?;
+    if locked == Err(Errno::EPERM) {
+        let text = "memory is not locked: that needs CAP_IPC_LOCK, or LimitMEMLOCK=infinity";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+    }
+    Ok(locked?)
 }
 
 fn schedule(policy: i32, priority: u8) -> io::Result<()> {
@@ -180,6 +195,18 @@ mod tests {
             assert_eq!(affinity().unwrap(), all[..1]);
             assert!(set_affinity(&[]).is_err());
             assert!(set_affinity(&[1_000_000]).is_err());
+        });
+    }
+
+    #[test]
+    fn memory_is_not_locked_under_a_limit() {
+        in_thread(|| {
+            crate::caps::keep_only(&[]).unwrap();
+            let (_, hard) = getrlimit(Resource::RLIMIT_MEMLOCK).unwrap();
+            let soft = hard.min(1 << 40);
+            setrlimit(Resource::RLIMIT_MEMLOCK, soft, hard).unwrap();
+            assert_eq!(lock_memory().unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+            assert_eq!(getrlimit(Resource::RLIMIT_MEMLOCK).unwrap(), (soft, hard));
         });
     }
 
