@@ -137,6 +137,15 @@ impl Exchange<'_> {
         }
     }
 
+    /// It may be a call of gRPC with `timeout server 0`: until its answer is over, the request may pause for any time.
+    fn is_endless_call(&self) -> bool {
+        let is_stream = |side: &Side| matches!(&side.stream, Stream::Http2(it) if !it.is_script());
+        self.limits.server >= NEVER
+            && !self.limits.request_first
+            && is_stream(self.client)
+            && is_stream(self.server)
+    }
+
     /// Until more of the answer is there. 0 bytes: the server has closed.
     ///
     /// # Errors
@@ -166,7 +175,8 @@ impl Exchange<'_> {
                 _ => self.server_awaited_since(self.server.last).saturating_add(self.limits.server),
             };
             // While the server is waited for, its limit counts alone: uploads and streams of messages may pause.
-            let client = match !self.up.is_done() && self.up.is_reading() && server >= NEVER {
+            let may_pause = server < NEVER || self.is_endless_call();
+            let client = match !self.up.is_done() && self.up.is_reading() && !may_pause {
                 true => self.request_awaited_since().saturating_add(self.limits.client),
                 false => NEVER,
             };
@@ -268,7 +278,9 @@ impl Exchange<'_> {
             let since = self.server_awaited_since(self.server.awaited_since(down));
             let server = deadline(waits(down, self.up), since, server);
             // See [`Self::answer`]. In a tunnel each side has its own limit.
-            let may_pause = !self.up.tunnel && !down.is_writing() && server < NEVER;
+            let may_pause = !self.up.tunnel
+                && !down.is_writing()
+                && (server < NEVER || (back.is_pending() && self.is_endless_call()));
             let since = match self.up.is_reading() {
                 true => self.request_awaited_since(),
                 false => self.client.moved(),
