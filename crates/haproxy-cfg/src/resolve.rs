@@ -199,6 +199,8 @@ fn one(mut draft: Draft, backends: &Backends, context: &mut Context<'_>, config:
     let switches =
         proxy.content_rules.0.iter().any(|rule| matches!(rule.action, Action::SwitchToHttp(_)));
     if !http && !switches {
+        // Whether a body is waited for is up to the backend.
+        proxy.options.buffer_request = false;
         without_http(proxy, backends, context);
     }
     captures(proxy, context);
