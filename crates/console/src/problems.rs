@@ -14,7 +14,7 @@ use crate::page::html::plain;
 const NAMED: usize = 3;
 
 /// For so many seconds the death of a worker is told.
-const MOURNED: f64 = 600.0;
+const CRASH_SHOWN_FOR: f64 = 600.0;
 
 /// What follows from a backend without a server.
 const TURNED_AWAY: &str = "clients are turned away, in mode http with status 503";
@@ -100,7 +100,7 @@ pub(crate) fn of_lost_proxy(status: &Status, past: &[Entry]) -> Option<Problem> 
 pub(crate) fn of_crashed_proxy(past: &[Entry], now: Timestamp) -> Option<Problem> {
     let events = past.iter().rev().filter(|it| it.role == journal::PROXY).filter_map(Entry::event);
     let death = events.take_while(|it| it.kind != "started").find(|it| it.kind == DIED)?;
-    (death.time.until(now) < MOURNED).then(|| Problem {
+    (death.time.until(now) < CRASH_SHOWN_FOR).then(|| Problem {
         kind: Some(Kind::CrashedProxy),
         why: format!("{}; its connections were lost", death.message),
         command: "standfast events".to_owned(),

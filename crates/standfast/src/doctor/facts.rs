@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bfd::Hops;
 use doctor::machine::Facts;
 use doctor::machine::facts::{
     Answer, Certificate, Folder, Interface, OF_INTERFACES, SETTINGS, Script,
@@ -26,12 +27,6 @@ use crate::services;
 
 /// How long other machines may take to say that they have an address.
 const PATIENCE: Duration = Duration::from_millis(700);
-/// The UDP port of a `bfd_instance`.
-const BFD: u16 = 3784;
-/// The same with `multihop`.
-const BFD_MULTIHOP: u16 = 4784;
-/// That of the fast takeover.
-const TAKEOVER: u16 = 8784;
 /// `IFF_MULTICAST`
 const MULTICAST: LinkFlags = LinkFlags::from_bits_retain(0x1000);
 
@@ -202,8 +197,8 @@ fn closed_to_bfd(model: &Model, rules: &Ruleset, links: &[Link], facts: &mut Fac
         Some((port, places.collect::<Option<Vec<_>>>()?.into_iter().next()?))
     };
     for session in &model.bfd_instances {
-        let port = if session.multihop { BFD_MULTIHOP } else { BFD };
-        facts.closed_bfd.extend(dropped(None, Family::of(&session.neighbor), port));
+        let hops = if session.multihop { Hops::Multiple } else { Hops::Single };
+        facts.closed_bfd.extend(dropped(None, Family::of(&session.neighbor), hops.port()));
     }
     // The fast takeover may go by such a session.
     if model.bfd_instances.iter().any(|it| !it.multihop) {
@@ -212,7 +207,7 @@ fn closed_to_bfd(model: &Model, rules: &Ruleset, links: &[Link], facts: &mut Fac
     let mut watched = model.vrrp.iter().filter(|it| it.settings.gains_by_bfd());
     facts.closed_takeover = watched.find_map(|it| {
         let interface = it.interface.as_deref()?;
-        dropped(it.own_device.is_none().then_some(interface), it.family, TAKEOVER)
+        dropped(it.own_device.is_none().then_some(interface), it.family, Hops::Private.port())
     });
 }
 
