@@ -227,6 +227,8 @@ impl Session {
             && !matches!(link.side.stream, Stream::Http2(_));
         let is_tunnel = upgraded || (is_open_ended && is_timed_as_tunnel(&self.txn, back));
         let mut limits = self.silence_limits(back, is_tunnel);
+        // A browser that has left must not hold its server until `timeout tunnel`.
+        limits.may_leave |= is_open_ended && is_http2;
         // Who leaves with the head that it has asked for gives nothing up: the script goes on to its end.
         limits.may_leave &= !(mute && self.txn.request.method() == b"HEAD");
         up.meter = Meter::new(&self.txn, false);
