@@ -23,6 +23,22 @@ use sample::variables::{Conditions, Name, Room, Variables};
 use crate::clock;
 use crate::state::{ProxyState, World, lock};
 
+/// Whether this machine has the address.
+pub(crate) fn is_local(mut address: SocketAddr) -> bool {
+    address.set_ip(address.ip().to_canonical());
+    address.set_port(0);
+    match address {
+        // With `ip_nonlocal_bind` any address can be bound, but no route starts at a foreign one.
+        SocketAddr::V4(_) => UdpSocket::bind(address).and_then(|it| it.connect(address)).is_ok(),
+        // In IPv6 one does. There the system reaches an address of its own from that address.
+        SocketAddr::V6(_) => {
+            let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
+            let from = socket.and_then(|it| it.connect(address).and_then(|()| it.local_addr()));
+            from.is_ok_and(|from| from.ip() == address.ip())
+        }
+    }
+}
+
 impl World {
     /// What expressions can look at where there is no client.
     pub(crate) fn without_connection<T>(
@@ -248,21 +264,8 @@ impl inputs::World for World {
         })
     }
 
-    fn is_local(&self, mut address: SocketAddr) -> bool {
-        address.set_ip(address.ip().to_canonical());
-        address.set_port(0);
-        match address {
-            // With `ip_nonlocal_bind` any address can be bound, but no route starts at a foreign one.
-            SocketAddr::V4(_) => {
-                UdpSocket::bind(address).and_then(|it| it.connect(address)).is_ok()
-            }
-            // In IPv6 one does. There the system reaches an address of its own from that address.
-            SocketAddr::V6(_) => {
-                let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
-                let from = socket.and_then(|it| it.connect(address).and_then(|()| it.local_addr()));
-                from.is_ok_and(|from| from.ip() == address.ip())
-            }
-        }
+    fn is_local(&self, address: SocketAddr) -> bool {
+        is_local(address)
     }
 
     fn now(&self) -> SystemTime {

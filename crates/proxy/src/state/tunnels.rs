@@ -11,6 +11,7 @@ use haproxy_cfg::model::server::{Host, Port};
 
 use super::{ServerState, World};
 use crate::transaction::Transaction;
+use crate::view::is_local;
 
 /// Where a tunnel ends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -53,14 +54,17 @@ impl TunnelEnd {
     }
 }
 
-/// Where frontends in `mode tcp` listen. Of an address only the port counts: a socket may have all of this machine.
+/// Where frontends in `mode tcp` listen. A port without an address is at all those of this machine.
 pub(crate) struct Entrances(HashSet<TunnelEnd>);
 
 impl Entrances {
     pub(crate) fn of(world: &World) -> Self {
         let proxies = world.proxies.iter().filter(|proxy| proxy.config.mode == Mode::Tcp);
         let ends = proxies.flat_map(|proxy| &proxy.listening).filter_map(|it| match &it.endpoint {
-            Endpoint::Ip(address) => Some(TunnelEnd::Ip(None, Some(address.port()))),
+            Endpoint::Ip(address) => {
+                let ip = Some(address.ip()).filter(|ip| !ip.is_unspecified());
+                Some(TunnelEnd::Ip(ip, Some(address.port())))
+            }
             Endpoint::Abstract(name) => Some(TunnelEnd::Abstract(name.clone())),
             // No connection to a path outlasts a reload anyway.
             Endpoint::Unix(_) | Endpoint::Descriptor(_) | Endpoint::Datagram(_) => None,
@@ -71,7 +75,13 @@ impl Entrances {
     /// Whether connections to this server may be tunnels of our own, which go by their old file as long as they are kept.
     pub(crate) fn may_include(&self, server: &ServerState) -> bool {
         match TunnelEnd::of(server) {
-            Some(TunnelEnd::Ip(_, port)) => self.0.contains(&TunnelEnd::Ip(None, port)),
+            Some(TunnelEnd::Ip(Some(ip), port)) => {
+                let listens = |ip| self.0.contains(&TunnelEnd::Ip(ip, port));
+                listens(Some(ip)) || listens(None) && is_local(SocketAddr::new(ip, 0))
+            }
+            Some(TunnelEnd::Ip(None, port)) => {
+                self.0.iter().any(|it| matches!(it, TunnelEnd::Ip(_, own) if *own == port))
+            }
             Some(end) => self.0.contains(&end),
             None => false,
         }
