@@ -190,11 +190,8 @@ fn firewall(model: &Model, proxy: Option<&Config>, links: &[Link], facts: &mut F
 /// Ports of BFD that are closed on each interface by which the neighbour may come.
 fn closed_to_bfd(model: &Model, rules: &Ruleset, links: &[Link], facts: &mut Facts) {
     let dropped = |only: Option<&str>, family: Family, port: u16| {
-        let ways = links.iter().filter(|link| !link.flags.contains(LinkFlags::LOOPBACK));
-        let ways = ways.filter(|link| only.is_none_or(|name| link.name == name));
-        let places =
-            ways.map(|link| drops_datagrams(rules, (link.name.as_str(), link.index), family, port));
-        Some((port, places.collect::<Option<Vec<_>>>()?.into_iter().next()?))
+        let ways = links.iter().filter(|link| only.is_none_or(|name| link.name == name));
+        Some((port, dropped_on_all(ways, |way| drops_datagrams(rules, way, family, port))?))
     };
     for session in &model.bfd_instances {
         let hops = if session.multihop { Hops::Multiple } else { Hops::Single };
@@ -231,13 +228,21 @@ fn closed(
     // The router may be behind any interface.
     let dropped_everywhere = |it: &Address| {
         let to = SocketAddr::new(it.ip(), bound.port());
-        let ways = links.iter().filter(|link| !link.flags.contains(LinkFlags::LOOPBACK));
-        let places = ways.map(|link| drops_clients(rules, (link.name.as_str(), link.index), to));
-        Some((to, places.collect::<Option<Vec<_>>>()?.into_iter().next()?))
+        Some((to, dropped_on_all(links.iter(), |way| drops_clients(rules, way, to))?))
     };
     let announced = model.announcements.iter().flat_map(|it| &it.addresses).filter(serves);
     let all = addresses.map(dropped).chain(announced.map(dropped_everywhere));
     all.collect::<Option<Vec<_>>>()?.into_iter().next()
+}
+
+/// Where a packet from outside is dropped on the first of these interfaces, if none of them lets it in.
+fn dropped_on_all<'a>(
+    links: impl Iterator<Item = &'a Link>,
+    drops: impl Fn((&str, u32)) -> Option<Place>,
+) -> Option<Place> {
+    let outer = links.filter(|link| !link.flags.contains(LinkFlags::LOOPBACK));
+    let places: Option<Vec<_>> = outer.map(|link| drops((&link.name, link.index))).collect();
+    places?.into_iter().next()
 }
 
 fn needs_root(error: &str) -> String {
