@@ -373,12 +373,15 @@ impl Engine {
         let (alarm, resigned) = (router.watch.alarm, router.master_resigned());
         let Some((master, theirs)) = router.master_as_heard() else { return false };
         if advert.from == master {
+            // Our questions are over, and only the sync group has kept us from taking over.
+            let is_back = router.lost_master().is_some_and(|lost| self.now.mono < lost.missed_at);
             match alarm {
                 Some(alarm) if alarm.is_echo || advert.priority == 0 => {
                     self.routers[id].watch.answered = Some(self.now.mono + alarm.detection);
                     self.stop_asking(id, true);
                 }
                 Some(_) => self.distrust_path(id),
+                None if is_back && advert.priority > 0 => self.distrust_path(id),
                 None => {}
             }
             return false;

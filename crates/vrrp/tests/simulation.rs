@@ -74,7 +74,9 @@ fn nobody_takes_over_under_load() {
 #[test]
 fn what_long_runs_have_found_stays_mended() {
     let seeds = [20_283, 21_493, 222_001, 461_623, 853_652, 863_210, 33_275_035];
-    for seed in seeds.into_iter().chain([38_502_263, 38_586_056, 39_123_653, 40_752_214]) {
+    for seed in
+        seeds.into_iter().chain([38_502_263, 38_586_056, 39_123_653, 40_752_214, 46_840_576])
+    {
         assert_eq!(cluster::run(seed, false).failure, None, "seed {seed}");
     }
 }

@@ -543,6 +543,19 @@ fn a_group_follows_when_all_its_paths_are_lost() {
     assert!(waited < 250.0, "{waited}");
 }
 
+/// Else a link that loses packets is asked about all the time, until the other one drops a few too.
+#[test]
+fn a_false_alarm_counts_although_the_group_held_its_member_back() {
+    for (cut, expected) in [(500, vec![5]), (8_000, vec![])] {
+        let mut lan = watched_group();
+        lan.faults[1].cell[0] = 1;
+        lan.run(ms(cut));
+        lan.faults[1].cell[0] = 0;
+        lan.run(ms(2_000));
+        assert_eq!((false_alarms(&lan, 1), transitions(&lan)), (expected, 0), "{cut}");
+    }
+}
+
 /// The member that misses the master last takes the group along, and need not be the one that hears it first.
 #[test]
 fn a_group_is_not_taken_twice_from_a_master_that_stood_still() {
