@@ -297,8 +297,9 @@ impl Session {
             self.halted(halt, b'D');
             rest.keep_alive = false;
             // Clients of gRPC take the usual CANCEL for their own wish, and do not call again.
+            // One that seems to have left may still listen, and must not take a part for the whole.
             if let Stream::Http2(stream) = &self.client.stream
-                && is_grpc(&self.txn.response)
+                && (is_grpc(&self.txn.response) || is_open_ended && halt == Halt::Client)
             {
                 stream.fail();
             }
