@@ -141,7 +141,7 @@ fn place(fields: &Fields, head: &mut Head, skip_host: bool) -> Result<(), Flaw> 
         let before = whole.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
         let value = value.start + before..value.start + before + trimmed.len();
         match word {
-            b"te" if trimmed != b"trailers" => return Err(Broken),
+            b"te" if head.status() == 0 && trimmed != b"trailers" => return Err(Broken),
             b"host" if skip_host => {}
             b"cookie" if head.status() == 0 => cookies.push(value),
             _ => head.place_field(name, value),
