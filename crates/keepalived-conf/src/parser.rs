@@ -30,7 +30,13 @@ struct Open {
     kind: Option<BlockId>,
     /// Indentation of the line that opened it.
     indentation: Option<usize>,
+    early_ends: EarlyEnds,
 }
+
+/// Keepalived passes over a `{` that it does not expect, so that each `}` behind it ends one block
+/// further out than here. These are the numbers of items that such blocks have there, from the
+/// innermost outwards; empty for a block that ends where it does here.
+type EarlyEnds = Vec<usize>;
 
 /// A block whose end is not where it seems to be: the brace that closes it stands further left.
 struct Suspect {
@@ -51,6 +57,8 @@ pub(crate) struct Parser<'p, 'f> {
     /// Whether a `{` that comes now belongs to the last item.
     attachable: bool,
     suspects: Vec<Suspect>,
+    /// Of the block that was closed last.
+    early_ends: EarlyEnds,
 }
 
 /// Reads everything.
@@ -63,6 +71,7 @@ pub(crate) fn parse(source: &mut Preprocessor<'_>) -> Tree {
         args: Vec::new(),
         attachable: false,
         suspects: Vec::new(),
+        early_ends: Vec::new(),
     };
     let (mut line, mut pieces) = (Line::default(), Vec::new());
     let mut plain: Option<(FileId, Arc<String>)> = None;
@@ -280,7 +289,8 @@ impl Parser<'_, '_> {
         self.attachable = false;
         let item = self.items.pop();
         let indentation = item.as_ref().and_then(|item| self.indentation(item.keyword.span));
-        self.open.push(Open { first: self.items.len(), item, brace, kind, indentation });
+        let first = self.items.len();
+        self.open.push(Open { first, item, brace, kind, indentation, early_ends: Vec::new() });
     }
 
     /// Whether a brace that is glued to the words read last is part of a value (`auth_pass 12{4`), and
@@ -358,7 +368,7 @@ impl Parser<'_, '_> {
             .help("it and its `}` are ignored")
             .report_to(self.source);
         let (first, item, kind, indentation) = (self.items.len(), None, None, None);
-        self.open.push(Open { first, item, brace, kind, indentation });
+        self.open.push(Open { first, item, brace, kind, indentation, early_ends: Vec::new() });
     }
 
     fn close_brace(&mut self, brace: Span, leads: bool) {
@@ -392,16 +402,32 @@ impl Parser<'_, '_> {
     }
 
     fn close(&mut self, open: Open, close: Option<Span>) {
-        let Open { first, item, brace, .. } = open;
+        let Open { first, item, brace, kind, early_ends, .. } = open;
         if let Some(mut item) = item {
             let items = self.items.split_off(first).into_boxed_slice();
             item.block = Some(Box::new(Block { open: brace, close, items }));
             self.items.push(item);
+            self.early_ends = if kind.is_some() { early_ends.clone() } else { vec![0] };
+        }
+        if (kind.is_none() || !early_ends.is_empty())
+            && let Some(around) = self.open.last_mut()
+            && around.kind.is_some()
+            && around.early_ends.is_empty()
+        {
+            around.early_ends = early_ends;
+            around.early_ends.push(self.items.len().saturating_sub(around.first));
         }
     }
 
     /// Reports the blocks that are open, and closes them. `next` is the block that shows it.
     fn unclosed(&mut self, next: Option<Span>) {
+        // The last block within has taken the `}` that is missing, and lines that Keepalived runs.
+        if let [only] = self.open.as_slice()
+            && only.kind.is_some()
+            && only.first < self.items.len()
+        {
+            end_early(&mut self.items, &self.early_ends);
+        }
         let mut inner = true;
         let mut diagnostic: Option<Diagnostic> = None;
         let suspect = self.suspects.drain(..).next();
@@ -493,6 +519,17 @@ impl Parser<'_, '_> {
         }
         diagnostic.report_to(self.source);
     }
+}
+
+/// Ends the block of the last item where Keepalived does: the rest of its lines come behind it.
+fn end_early(items: &mut Vec<Item>, early_ends: &[usize]) {
+    let Some((&count, further_in)) = early_ends.split_last() else { return };
+    let Some(block) = items.last_mut().and_then(|item| item.block.as_mut()) else { return };
+    let mut kept = std::mem::take(&mut block.items).into_vec();
+    let rest = kept.split_off(count.min(kept.len()));
+    end_early(&mut kept, further_in);
+    block.items = kept.into_boxed_slice();
+    items.extend(rest);
 }
 
 /// Which block the last of these is, ignored braces aside.

@@ -421,6 +421,33 @@ fn a_brace_within_a_value_opens_no_block() {
 }
 
 #[test]
+fn a_block_that_lacks_its_end_takes_no_lines_that_keepalived_runs() {
+    for (slip, read) in [
+        ("authentication {\n track_script {\n c\n }", "authentication {track_script {c}}"),
+        ("authentication {\n {\n auth_pass a\n }", "authentication {auth_pass a}"),
+        ("nopreempt {", "nopreempt {}"),
+    ] {
+        let input = format!("vrrp_instance V {{\n {slip}\n virtual_ipaddress {{\n a\n }}\n}}\n");
+        let expected = format!("vrrp_instance V {{{read}; virtual_ipaddress {{a}}}}");
+        assert_eq!(shape(&input), expected);
+        assert_eq!(shape(&format!("{input}SSL {{\n}}")), format!("{expected}; SSL {{}}"));
+        assert_eq!(said(&input).last().unwrap(), "unclosed-block vrrp_instance V {");
+    }
+    let farm = |check: &str| {
+        let others = "real_server b {\n}\nreal_server c {\n}";
+        shape(&format!("virtual_server v {{\nreal_server a {{\n{check}\n}}\n{others}\n}}"))
+    };
+    assert_eq!(
+        farm("TCP_CHECK {"),
+        "virtual_server v {real_server a {TCP_CHECK {}; real_server b {}}; real_server c {}}"
+    );
+    assert_eq!(
+        farm("TCP_CHECK {\n{\n}\nweight 2"),
+        "virtual_server v {real_server a {TCP_CHECK {}; weight 2}; real_server b {}; real_server c {}}"
+    );
+}
+
+#[test]
 fn behind_a_brace_a_line_begins_anew() {
     assert_eq!(shape("a { @host b\n@other c\n} @other d\n"), "a {b}");
     assert_eq!(shape("a { @other b\n@host c { @host d }\n}\n"), "a {c {d}}");
