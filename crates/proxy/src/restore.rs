@@ -15,17 +15,44 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::transaction::time;
 
+// The columns of `show servers state`.
+const ADDRESS: usize = 4;
+const STATE: usize = 5;
+const ADMIN: usize = 6;
+const WEIGHT: usize = 7;
+const CONFIGURED_WEIGHT: usize = 8;
+const CHECK_HEALTH: usize = 12;
+const CHECK_STATE: usize = 13;
+const AGENT_STATE: usize = 14;
+const FQDN: usize = 17;
+const PORT: usize = 18;
+const SERVICE: usize = 19;
+const TLS: usize = 20;
+const CHECK_PORT: usize = 21;
+const CHECK_ADDRESS: usize = 22;
+
 /// The columns behind those of HAProxy, which only masters see: [`configured`], `Health::own_bits`, and the port in the
 /// file, which a server without an address has too.
 const CONFIGURED: usize = 25;
 const OWN: usize = 26;
-const PORT: usize = 27;
+const CONFIGURED_PORT: usize = 27;
 /// 1: an order has said whether traffic has TLS.
 const ORDERED_TLS: usize = 28;
 /// One more of them: [`configured_checks`], or a dash where no order has moved the checks.
 const CHECKS: usize = 30;
 /// The host in the file, or a dash where no order has given another name.
 const HOST: usize = 31;
+
+// Bits of `ADMIN`: `state maint`, `disabled` in the file, `state drain`.
+const MAINTAINED: u32 = 1;
+const DISABLED: u32 = 4;
+const DRAINED: u32 = 8;
+// Bits of `CHECK_STATE` and `AGENT_STATE`.
+const EXISTS: u32 = 2;
+const ENABLED: u32 = 4;
+// Values of `STATE`.
+const STARTING: u32 = 1;
+const RUNNING: u32 = 2;
 
 /// The address in the file.
 pub(crate) fn configured(server: &Server) -> String {
@@ -75,21 +102,21 @@ fn ordered_name(server: &Server, line: &[&str]) -> Option<(String, Option<IpAddr
     let &host = line.get(HOST).filter(|it| **it != "-")?;
     let is_same = server.host_in_file().as_deref() == Some(host) && !has_other_port(server, line);
     // That of a service has a column of its own.
-    let name = if line[19] == "-" { line[17] } else { line[19] };
-    (is_same && server.resolvers.is_some()).then(|| (name.to_owned(), line[4].parse().ok()))
+    let name = if line[SERVICE] == "-" { line[FQDN] } else { line[SERVICE] };
+    (is_same && server.resolvers.is_some()).then(|| (name.to_owned(), line[ADDRESS].parse().ok()))
 }
 
 /// Checks ask where orders to the worker before had sent them, unless the line has changed since: the server keeps its
 /// ordered address too.
 fn ordered_checks(server: &Server, line: &[&str]) -> Option<(Option<u16>, Option<IpAddr>)> {
     let is_moved = *line.get(CHECKS)? == configured_checks(server);
-    let port = line[21].parse().ok().filter(|port| *port > 0);
-    (is_moved && !is_of_another(server, line)).then(|| (port, line[22].parse().ok()))
+    let port = line[CHECK_PORT].parse().ok().filter(|port| *port > 0);
+    (is_moved && !is_of_another(server, line)).then(|| (port, line[CHECK_ADDRESS].parse().ok()))
 }
 
 /// The same for `set server … ssl off`: the port that was ordered with it speaks no TLS.
 fn ordered_clear_text(server: &Server, line: &[&str]) -> Option<()> {
-    let is_off = number(line, ORDERED_TLS)? == 1 && line[20] == "0";
+    let is_off = number(line, ORDERED_TLS)? == 1 && line[TLS] == "0";
     (is_off && !is_of_another(server, line)).then_some(())
 }
 
@@ -115,7 +142,7 @@ pub fn restore(world: &World, states: Option<&str>) {
 fn is_of_another(server: &Server, fields: &[&str]) -> bool {
     let Some(&before) = fields.get(CONFIGURED) else { return false };
     let now = configured(server);
-    let was_at = fields[4].parse::<IpAddr>().ok().zip(fields[18].parse::<u16>().ok());
+    let was_at = fields[ADDRESS].parse::<IpAddr>().ok().zip(fields[PORT].parse::<u16>().ok());
     // A name that nobody follows means the machine that is found while the file is read.
     let goes_by_name = server.resolvers.is_some() || now == "-";
     (before != now || has_other_port(server, fields))
@@ -125,13 +152,14 @@ fn is_of_another(server: &Server, fields: &[&str]) -> bool {
 
 /// Whether the file has the name of a host and the port of a master's line.
 fn has_same_name(server: &Server, fields: &[&str]) -> bool {
-    matches!(&server.address.host, Host::Name(name, _) if fields.get(17) == Some(&name.as_str()))
+    matches!(&server.address.host, Host::Name(name, _) if fields.get(FQDN) == Some(&name.as_str()))
         && !has_other_port(server, fields)
 }
 
 /// Whether the file has changed a server's port since a master's line was made.
 fn has_other_port(server: &Server, fields: &[&str]) -> bool {
-    number(fields, PORT).is_some_and(|port| port != u32::from(crate::build::first_port(server)))
+    number(fields, CONFIGURED_PORT)
+        .is_some_and(|port| port != u32::from(crate::build::first_port(server)))
 }
 
 /// The same at a reload, for servers that were not there `before`.
@@ -215,18 +243,21 @@ struct Orders {
 impl Orders {
     fn of(fields: &[&str]) -> Self {
         Self {
-            state: number(fields, 6).unwrap_or(0) & (0x1 | 0x8),
-            weight: number(fields, 7).filter(|weight| Some(*weight) != number(fields, 8)),
+            state: number(fields, ADMIN).unwrap_or(0) & (MAINTAINED | DRAINED),
+            weight: number(fields, WEIGHT)
+                .filter(|weight| Some(*weight) != number(fields, CONFIGURED_WEIGHT)),
         }
     }
 }
 
 /// Whether a line keeps its server out of service, or unchecked, until somebody says otherwise.
 pub(crate) fn sets_aside(fields: &[&str]) -> bool {
-    // 2: it has checks; 4: they are on.
-    let checks = number(fields, 13).unwrap_or(0) & 6;
-    let is_stranded = checks == 0 && !matches!(number(fields, 5), Some(1 | 2));
-    Orders::of(fields).state != 0 || number(fields, 7) == Some(0) || checks == 2 || is_stranded
+    let checks = switches(fields, CHECK_STATE);
+    let is_stranded = checks == 0 && !is_up(fields);
+    Orders::of(fields).state != 0
+        || number(fields, WEIGHT) == Some(0)
+        || checks == EXISTS
+        || is_stranded
 }
 
 /// Whether a line has no order of its own, and is from before one that has set the server aside or given it another port.
@@ -234,17 +265,26 @@ pub(crate) fn predates_orders(fields: &[&str], server: &ServerState) -> bool {
     let config = &server.config;
     let has_port_other_than = |port: u16| {
         matches!(config.address.port, Port::Fixed(_))
-            && number(fields, 18).is_some_and(|saved| saved != u32::from(port))
+            && number(fields, PORT).is_some_and(|saved| saved != u32::from(port))
     };
-    let has_order = match number(fields, 6) {
+    let has_order = match number(fields, ADMIN) {
         // In maintenance by `disabled`.
-        Some(5) if config.disabled => false,
+        Some(admin) if config.disabled && admin == DISABLED | MAINTAINED => false,
         // Enabled in spite of that word.
-        Some(4) if config.disabled => true,
+        Some(DISABLED) if config.disabled => true,
         _ => sets_aside(fields) || has_port_other_than(crate::build::first_port(config)),
     };
     let is_plain = !has_order && Orders::of(fields).weight.is_none();
     is_plain && (has_port_other_than(server.port()) || lock(&server.health).is_set_aside())
+}
+
+fn is_up(fields: &[&str]) -> bool {
+    matches!(number(fields, STATE), Some(STARTING | RUNNING))
+}
+
+/// Whether there are checks, or an agent, and whether they are on.
+fn switches(fields: &[&str], place: usize) -> u32 {
+    number(fields, place).unwrap_or(0) & (EXISTS | ENABLED)
 }
 
 fn number(fields: &[&str], place: usize) -> Option<u32> {
@@ -264,8 +304,14 @@ fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<(
 
 fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
     let number = |place| number(fields, place);
-    lock(&server.health).restore(number(5)? as u8, number(6)? as u8, number(12)?, time());
-    let [check, agent, own] = [13, 14, OWN].map(|place| number(place).unwrap_or(0));
+    lock(&server.health).restore(
+        number(STATE)? as u8,
+        number(ADMIN)? as u8,
+        number(CHECK_HEALTH)?,
+        time(),
+    );
+    let [check, agent, own] =
+        [CHECK_STATE, AGENT_STATE, OWN].map(|place| number(place).unwrap_or(0));
     lock(&server.health).restore_sources(check, agent, own, time());
     Some(())
 }
@@ -273,7 +319,7 @@ fn set_state(server: &ServerState, fields: &[&str]) -> Option<()> {
 /// The host of its SRV record, which may have another address by now.
 fn set_target(server: &ServerState, fields: &[&str]) {
     if let Host::Name(name, _) = &server.config.address.host
-        && let Some(&[host, _, service]) = fields.get(17..20)
+        && let Some(&[host, _, service]) = fields.get(FQDN..=SERVICE)
         && service == name
         && host != "-"
     {
@@ -293,12 +339,12 @@ fn follow_health(proxy: &ProxyState, server: &ServerState) -> Option<()> {
 
 /// A weight that an operator had set counts until the file has another. What an agent set goes with it.
 fn set_weight(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
-    let had_agent = number(fields, 14).is_some_and(|bits| bits & 2 != 0);
+    let had_agent = number(fields, AGENT_STATE).is_some_and(|bits| bits & EXISTS != 0);
     let is_unasked = had_agent && server.config.check.agent.is_none();
-    if number(fields, 8)? == server.config.weight && !is_unasked {
+    if number(fields, CONFIGURED_WEIGHT)? == server.config.weight && !is_unasked {
         let mut pool = lock(&proxy.pool);
         let place = proxy.place(&pool, server)?;
-        pool.set_weight(place, number(fields, 7)?);
+        pool.set_weight(place, number(fields, WEIGHT)?);
     }
     Some(())
 }
@@ -308,17 +354,17 @@ fn has_got_tls(server: &Server, fields: &[&str]) -> bool {
     server.tls.as_ref().is_some_and(|tls| tls.traffic)
         && matches!(server.address.port, Port::Fixed(_))
         // No SRV record, and no TLS.
-        && matches!(fields.get(19..21), Some(&["-", "0" | "-1"]))
+        && matches!(fields.get(SERVICE..=TLS), Some(&["-", "0" | "-1"]))
 }
 
 /// Where it was. What the configuration says today is right: for a name, `init-addr last` has taken the address of this
 /// file already. Masters know more.
 fn put_back(server: &ServerState, fields: &[&str]) {
-    let saved: Option<IpAddr> = fields.get(4).and_then(|ip| ip.parse().ok());
+    let saved: Option<IpAddr> = fields.get(ADDRESS).and_then(|ip| ip.parse().ok());
     // So a server is shown that has no address of its own.
     let saved =
         saved.filter(|ip| !ip.is_unspecified() || server.config.address.host != Host::AsAsked);
-    let port = fields.get(18).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
+    let port = fields.get(PORT).and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     // For a line with `:+1` a file has the offset there.
     let has_offset = matches!(server.config.address.port, Port::Offset(offset) if offset != 0);
     let fits = !has_offset && !has_got_tls(&server.config, fields);
