@@ -51,10 +51,15 @@ enum Service {
 impl Service {
     /// A server may still be in its pool for a moment although the one that it tracks is in maintenance: it does not count.
     fn of(world: &World, proxy: &ProxyState) -> Self {
+        Self::without(world, proxy, &HashSet::new())
+    }
+
+    /// The same when the servers with these identities have left.
+    fn without(world: &World, proxy: &ProxyState, leaving: &HashSet<usize>) -> Self {
         let members = proxy
             .servers
             .iter()
-            .filter(|it| !tracks_maintained(world, it))
+            .filter(|it| !leaving.contains(&it.identity()) && !tracks_maintained(world, it))
             .filter_map(|it| member(proxy, it));
         let serving = members.filter(|it| it.usable == Usable::Yes && it.weight > 0);
         serving
@@ -175,16 +180,37 @@ pub(crate) fn replace_lost(world: &World, told: Option<&str>) {
     }
 }
 
-/// `news` brings orders of a state file. Where these take the last server that served, or the last active one, later
-/// orders for the others end: the file may be from the middle of a rolling deployment.
-pub(crate) fn make_up_for(
+/// Applies `news` to servers of a backend. Where these take the last one that served, or the last active one, orders for
+/// the others end: a state file may be from the middle of a rolling deployment. Who `leaves` does so last, so that the
+/// backend is not empty in between.
+pub(crate) fn make_up_for<T>(
     world: &World,
     states: &States<'_>,
     proxy: &ProxyState,
-    news: impl FnOnce(),
+    news: &[(&ServerState, T)],
+    leaves: impl Fn(&ServerState, &T) -> bool,
+    apply: impl Fn(&ServerState, &T),
 ) {
+    if news.is_empty() {
+        return;
+    }
     let before = Service::of(world, proxy);
-    news();
+    let (mut last, mut leaving) = (Vec::new(), HashSet::new());
+    for (server, what) in news {
+        if leaves(server, what) {
+            leaving.insert(server.identity());
+            last.push((*server, what));
+        } else {
+            apply(server, what);
+        }
+    }
+    if Service::without(world, proxy, &leaving) < before {
+        call_back_all(world, states, proxy);
+    }
+    for (server, what) in last {
+        apply(server, what);
+    }
+    // Those that track them may have left too.
     if Service::of(world, proxy) < before {
         call_back_all(world, states, proxy);
     }

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use balance::health::Event;
+use balance::health::{Event, Order};
 use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::server::{Host, Port, Server};
@@ -186,7 +186,7 @@ pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
     let (states, last) = (States::of(&world.config), States::of(&before.config));
     let running = States::parse(running);
     for proxy in &world.proxies {
-        let (mut new_states, mut new_weights) = (Vec::new(), Vec::new());
+        let mut news = Vec::new();
         for it in &proxy.servers {
             let (backend, name) = (&*proxy.config.name, &*it.config.name);
             let Some(line) = states.line(backend, name) else { continue };
@@ -194,23 +194,45 @@ pub(crate) fn restore_news(world: &World, before: &World, running: &str) {
             let (said, known) = (Orders::of(line), Orders::of(running));
             let last = last.line(backend, name).map(Orders::of).unwrap_or_default();
             if said.state != known.state && said.state != last.state {
-                new_states.push((it, line));
+                news.push((&**it, News::State(line)));
             }
             if said.weight != known.weight && said.weight != last.weight {
-                new_weights.push((it, line));
+                news.push((&**it, News::Weight(line)));
             }
         }
-        if !new_states.is_empty() || !new_weights.is_empty() {
-            crate::afresh::make_up_for(world, &states, proxy, || {
-                for (it, line) in new_states {
-                    let _ = set_state(it, line).and_then(|()| follow_health(proxy, it));
-                }
-                for (it, line) in new_weights {
-                    let _ = set_weight(proxy, it, line);
-                }
-            });
-        }
+        crate::afresh::make_up_for(
+            world,
+            &states,
+            proxy,
+            &news,
+            |it, what| what.takes_out(&it.config),
+            |it, what| what.apply(proxy, it),
+        );
         proxy.serve_queue();
+    }
+}
+
+/// What is new in a line.
+enum News<'a> {
+    State(&'a [&'a str]),
+    Weight(&'a [&'a str]),
+}
+
+impl News<'_> {
+    fn takes_out(&self, server: &Server) -> bool {
+        match *self {
+            Self::State(line) => saved_state(server, line).is_some_and(|it| it != Order::Ready),
+            Self::Weight(line) => saved_weight(server, line) == Some(0),
+        }
+    }
+
+    fn apply(&self, proxy: &ProxyState, server: &ServerState) {
+        let _ = match *self {
+            Self::State(line) => {
+                set_state(server, line).and_then(|()| follow_health(proxy, server))
+            }
+            Self::Weight(line) => set_weight(proxy, server, line),
+        };
     }
 }
 
@@ -291,7 +313,7 @@ fn number(fields: &[&str], place: usize) -> Option<u32> {
     fields.get(place)?.parse().ok()
 }
 
-/// One line. `None`: it is cut.
+/// One line. `None`: not all of it counts.
 fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
     // The address first: a server that has none is in maintenance, and would begin anew when that ends.
     put_back(server, fields);
@@ -337,16 +359,35 @@ fn follow_health(proxy: &ProxyState, server: &ServerState) -> Option<()> {
     Some(())
 }
 
-/// A weight that an operator had set counts until the file has another. What an agent set goes with it.
 fn set_weight(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<()> {
-    let had_agent = number(fields, AGENT_STATE).is_some_and(|bits| bits & EXISTS != 0);
-    let is_unasked = had_agent && server.config.check.agent.is_none();
-    if number(fields, CONFIGURED_WEIGHT)? == server.config.weight && !is_unasked {
-        let mut pool = lock(&proxy.pool);
-        let place = proxy.place(&pool, server)?;
-        pool.set_weight(place, number(fields, WEIGHT)?);
-    }
+    let weight = saved_weight(&server.config, fields)?;
+    let mut pool = lock(&proxy.pool);
+    let place = proxy.place(&pool, server)?;
+    pool.set_weight(place, weight);
     Some(())
+}
+
+/// A weight that an operator had set counts until the file has another. What an agent set goes with it.
+pub(crate) fn saved_weight(server: &Server, fields: &[&str]) -> Option<u32> {
+    let had_agent = switches(fields, AGENT_STATE) & EXISTS != 0;
+    let is_unasked = had_agent && server.check.agent.is_none();
+    let counts = number(fields, CONFIGURED_WEIGHT)? == server.weight && !is_unasked;
+    number(fields, WEIGHT).filter(|_| counts)
+}
+
+/// Maintenance, drain or neither. `None`: the file has got `disabled` since, which goes first.
+pub(crate) fn saved_state(server: &Server, fields: &[&str]) -> Option<Order> {
+    let admin = number(fields, ADMIN)?;
+    let was_disabled = admin & DISABLED != 0;
+    if server.disabled && !was_disabled {
+        None
+    } else if admin & MAINTAINED != 0 && was_disabled == server.disabled {
+        Some(Order::Maintain)
+    } else if admin & DRAINED != 0 {
+        Some(Order::Drain)
+    } else {
+        Some(Order::Ready)
+    }
 }
 
 /// Whether the saved port is one for clear text, while the server's line has one for TLS. No state file switches that off.

@@ -105,6 +105,21 @@ fn a_server_that_fails_during_a_reload_ends_no_maintenance() {
 }
 
 #[test]
+fn others_are_back_before_news_take_the_last_server() {
+    let world = world("backend x\n server s 192.0.2.2:80\n server t 192.0.2.3:80\n", None);
+    let proxy = &world.proxies[0];
+    let obey = |server: &crate::state::ServerState, order: &health::Order| {
+        crate::health::tell(&world, proxy, server, health::Event::Order(*order), None);
+        assert_eq!(lock(&proxy.pool).usable(), (1, 0));
+    };
+    obey(&proxy.servers[1], &health::Order::Maintain);
+    let news = [(&*proxy.servers[0], health::Order::Maintain)];
+    let states = haproxy_cfg::States::default();
+    crate::afresh::make_up_for(&world, &states, proxy, &news, |_, _| true, obey);
+    assert!(lock(&proxy.servers[0].health).is_maintained());
+}
+
+#[test]
 fn a_reload_tells_a_frontend_from_the_backend_of_its_name() {
     let front = " mode http\n bind 192.0.2.1:80\n";
     let back = " stick-table type ip size 9\n server s 192.0.2.2:80\n";
