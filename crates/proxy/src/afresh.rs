@@ -6,6 +6,7 @@
 //! | this one | orders that keep servers from clients, and slow starts |
 //! | `roles` | which servers the file takes away, or out of reserve |
 //! | `routes` | which backends get other clients |
+//! | `scripted` | orders of scripts |
 //! | `warning` | the orders that stay |
 //! | `moved` | sessions at a server's former address |
 //! | `pools` | slots and queues that stay with the old file; when new servers get slots |
@@ -16,6 +17,7 @@ mod moved;
 pub(crate) mod pools;
 mod roles;
 mod routes;
+pub(crate) mod scripted;
 mod tables;
 mod warning;
 

@@ -10,6 +10,7 @@
 //! | `acme` | certificates that authorities make |
 //! | `show`, `process`, `sni` | what they only look at |
 //! | `order` | what operators may do to a server, here and on the statistics page |
+//! | `origin` | who has given the orders that are in force |
 //! | `handover` | listening sockets for the process that comes after us (`haproxy -x`) |
 
 mod acme;
@@ -22,6 +23,7 @@ mod handover;
 mod limit;
 pub(crate) mod ocsp;
 pub(crate) mod order;
+pub(crate) mod origin;
 mod pattern;
 mod peers;
 pub(crate) mod pem_files;
@@ -81,10 +83,11 @@ pub trait Running: Send + Sync + 'static {
     fn amend(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String>;
 }
 
-/// Says a command with all rights, as a script does; returns the answer.
-pub fn say(words: &[String], payload: Option<&str>, proxy: &dyn Running) -> String {
+/// Says a command with all rights, for a script of the files with this `World::loaded`; returns the answer.
+pub fn say(words: &[String], payload: Option<&str>, loaded: u64, proxy: &dyn Running) -> String {
     let mut session =
         talk::Session::new(haproxy_cfg::model::bind::Level::Admin, std::time::Duration::ZERO);
+    session.origin = origin::Origin::Script(loaded);
     command::run(words, payload, &mut session, proxy)
 }
 

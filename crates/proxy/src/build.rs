@@ -308,6 +308,7 @@ fn state(
         paused: front
             .filter(|_| !proxy.is_shut_down && !proxy.disabled)
             .map_or_else(Arc::default, |old| Arc::clone(&old.paused)),
+        origins: front.map_or_else(Arc::default, |old| Arc::clone(&old.origins)),
         waiters,
         pool,
         engines: proxy

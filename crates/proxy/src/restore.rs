@@ -42,6 +42,8 @@ const ORDERED_TLS: usize = 28;
 const CHECKS: usize = 30;
 /// The host in the file, or a dash where no order has given another name.
 const HOST: usize = 31;
+/// `Origins::bits`
+const SCRIPTED: usize = 32;
 
 // Bits of `ADMIN`: `state maint`, `disabled` in the file, `state drain`.
 const MAINTAINED: u32 = 1;
@@ -300,7 +302,18 @@ pub(crate) fn predates_orders(fields: &[&str], server: &ServerState) -> bool {
     is_plain && (has_port_other_than(server.port()) || lock(&server.health).is_set_aside())
 }
 
-fn is_up(fields: &[&str]) -> bool {
+/// Whether a line tells of `disable health`.
+pub(crate) fn has_checks_off(fields: &[&str]) -> bool {
+    switches(fields, CHECK_STATE) == EXISTS
+}
+
+/// Whether it tells of `disable agent`.
+pub(crate) fn has_agent_off(fields: &[&str]) -> bool {
+    switches(fields, AGENT_STATE) == EXISTS
+}
+
+/// Whether its server worked.
+pub(crate) fn is_up(fields: &[&str]) -> bool {
     matches!(number(fields, STATE), Some(STARTING | RUNNING))
 }
 
@@ -318,6 +331,7 @@ fn server(proxy: &ProxyState, server: &ServerState, fields: &[&str]) -> Option<(
     // The address first: a server that has none is in maintenance, and would begin anew when that ends.
     put_back(server, fields);
     set_state(server, fields)?;
+    server.checks.origins.restore(number(fields, SCRIPTED).unwrap_or(0));
     set_target(server, fields);
     proxy.follow_address(server);
     follow_health(proxy, server)?;

@@ -422,6 +422,8 @@ impl Shared {
         // Orders go by the new configuration already, requests do not yet.
         let hold = has_scripts.then(|| script::task::begin(&world));
         if cause == Cause::Reload {
+            let listeners = lock(&self.listeners).clone();
+            afresh::scripted::end_orders(&world, &listeners);
             afresh::pools::admit_new(&world);
         }
         self.process.put_in_force(&world);

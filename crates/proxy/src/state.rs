@@ -330,6 +330,8 @@ pub struct ProxyState {
     pub maxconn: Arc<AtomicU32>,
     /// It takes no new connections (`disable frontend`, `shutdown frontend`).
     pub paused: Arc<AtomicBool>,
+    /// Who has paused it.
+    pub(crate) origins: Arc<crate::api::origin::Origins>,
     /// With `rate-limit sessions`, each client has a share of it from `accept` until its thread looks at it.
     pub(crate) arriving: Arc<()>,
     /// Which server: weights, slots and queue. Held for the moment of a decision only.

@@ -30,6 +30,7 @@ use http::Head;
 use sample::base64;
 
 use crate::api::order::{self, Order};
+use crate::api::origin::Origin;
 use crate::state::World;
 use object::Selection;
 use output::Form;
@@ -259,7 +260,7 @@ fn orders(world: &World, settings: &Stats, proxy: &Proxy, body: &[u8]) -> &'stat
         match server {
             Some(server) if !action.concerns(server) => {}
             Some(server) => {
-                order::carry_out(world, state, server, action);
+                order::carry_out(world, state, server, action, Origin::Operator);
                 done += 1;
             }
             None => failed += 1,

@@ -9,6 +9,7 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 use super::command::{Answer, Call};
 use super::limit::is_named;
 use super::order::{self, Order};
+use super::origin::Subject;
 use crate::state::{ProxyState, ServerState, Servers, World, lock};
 
 /// A server that was named.
@@ -46,7 +47,13 @@ impl Named {
     fn obey(&self, call: &Call<'_>, order: HealthOrder) -> Answer {
         let world = &call.world;
         let leaves = matches!(order, HealthOrder::Maintain);
-        order::carry_out(world, &self.proxy, &self.server, Order::Health(order));
+        order::carry_out(
+            world,
+            &self.proxy,
+            &self.server,
+            Order::Health(order),
+            call.session.origin,
+        );
         if leaves {
             self.server.idle.empty();
         }
@@ -60,14 +67,28 @@ impl Named {
         Some(act(&mut pool, place))
     }
 
-    fn weigh(&self, world: &World, weight: &str) -> Answer {
+    /// The same for an order.
+    fn set_in_pool<T>(
+        &self,
+        call: &Call<'_>,
+        subject: Subject,
+        act: impl FnOnce(&mut Servers, usize) -> T,
+    ) -> Option<T> {
+        self.server
+            .checks
+            .origins
+            .give(subject, call.session.origin, || self.in_pool(act))
+            .flatten()
+    }
+
+    fn weigh(&self, call: &Call<'_>, weight: &str) -> Answer {
         if weight.is_empty() {
             return Err("Require <weight> or <weight%>.\n".to_owned());
         }
         let weight = parse_weight(weight, self.server.config.weight)?;
         let usual = self.server.config.weight;
         let mut is_news = false;
-        let done = self.in_pool(|pool, place| {
+        let done = self.set_in_pool(call, Subject::Weight, |pool, place| {
             let possible = pool.takes_weight(weight, usual);
             if possible {
                 let before = pool.usable();
@@ -84,7 +105,7 @@ impl Named {
         }
         self.proxy.serve_queue();
         if is_news {
-            crate::health::align_backend(world, &self.proxy, true);
+            crate::health::align_backend(&call.world, &self.proxy, true);
         }
         Ok(String::new())
     }
@@ -108,7 +129,7 @@ pub(super) fn weight(call: &mut Call<'_>) -> Answer {
 
 /// `set weight`
 pub(super) fn set_weight(call: &mut Call<'_>) -> Answer {
-    find(call)?.weigh(&call.world, call.word(1))
+    find(call)?.weigh(call, call.word(1))
 }
 
 /// `set maxconn server`
@@ -120,7 +141,7 @@ pub(super) fn set_maxconn(call: &mut Call<'_>) -> Answer {
     let Ok(maxconn) = call.word(1).parse() else {
         return Err("maxconn string empty or preceded by garbage\n".to_owned());
     };
-    it.in_pool(|pool, place| pool.set_maxconn(place, maxconn));
+    it.set_in_pool(call, Subject::MaxConnections, |pool, place| pool.set_maxconn(place, maxconn));
     it.proxy.serve_queue();
     Ok(String::new())
 }
@@ -151,7 +172,7 @@ pub(super) fn enable_agent(call: &mut Call<'_>) -> Answer {
 /// `shutdown sessions server`
 pub(super) fn shutdown(call: &mut Call<'_>) -> Answer {
     let it = find(call)?;
-    order::carry_out(&call.world, &it.proxy, &it.server, Order::Shutdown);
+    order::carry_out(&call.world, &it.proxy, &it.server, Order::Shutdown, call.session.origin);
     Ok(String::new())
 }
 
@@ -165,7 +186,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     };
     let wrong = |text: &str| Err(text.to_owned());
     let order = match (call.word(1), value) {
-        ("weight", _) => return it.weigh(&call.world, value),
+        ("weight", _) => return it.weigh(call, value),
         ("state", "ready") => HealthOrder::Ready,
         ("state", "drain") => HealthOrder::Drain,
         ("state", "maint") => HealthOrder::Maintain,

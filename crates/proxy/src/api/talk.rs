@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 
+use super::origin::Origin;
 use super::wait::Wait;
 use super::{Running, command, handover, show};
 use crate::accept::Awaited;
@@ -34,6 +35,7 @@ pub(super) enum Client {
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) level: Level,
+    pub(super) origin: Origin,
     /// `prompt`: the connection stays open.
     pub(super) interactive: bool,
     /// `> ` follows each answer, but after `prompt i`.
@@ -59,6 +61,7 @@ impl Session {
     pub(super) fn new(level: Level, timeout: Duration) -> Self {
         Self {
             level,
+            origin: Origin::Operator,
             interactive: false,
             prompt: false,
             wait: None,

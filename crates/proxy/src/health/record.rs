@@ -9,6 +9,8 @@ use balance::health::Verdict;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::api::origin::Origins;
+
 /// Of one server.
 #[derive(Debug, Default)]
 pub struct Record {
@@ -39,6 +41,8 @@ pub struct Record {
     pub(crate) untried: AtomicU64,
     /// `World::loaded` of the latest scripts that have read the server's state, plus one; else 0.
     pub(crate) read_by_scripts: AtomicU64,
+    /// Who has given its orders.
+    pub(crate) origins: Origins,
     /// The last check could not be made, and that has been told.
     pub(super) put_off: AtomicBool,
     /// The next check is to come early: there were errors in traffic.

@@ -291,7 +291,7 @@ impl Stage<'_> {
         if matches!(self.about, About::Nothing) && !have_same_scripts(self.world, &proxy.world()) {
             return Ok(vec![Datum::Nil]);
         }
-        let answer = crate::api::say(&words, payload, &**proxy);
+        let answer = crate::api::say(&words, payload, self.world.loaded, &**proxy);
         let answer = answer.trim();
         Ok(vec![(!answer.is_empty()).then(|| answer.to_owned()).into()])
     }
