@@ -256,7 +256,7 @@ fn tracks_maintained(world: &World, server: &ServerState) -> bool {
 }
 
 /// Whether its weight is 0, and neither an agent nor SRV records will give it another one.
-fn is_emptied(proxy: &ProxyState, server: &ServerState) -> bool {
+pub(crate) fn is_emptied(proxy: &ProxyState, server: &ServerState) -> bool {
     let config = &server.config;
     let has_records = matches!(&config.address.host, Host::Name(name, _) if is_service(name));
     // Many agents never tell a weight.

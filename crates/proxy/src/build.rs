@@ -268,7 +268,7 @@ fn state(
     let known: Vec<_> = (proxy.servers.iter().zip(namesakes(before, &proxy.servers)))
         .map(|(server, place)| {
             place.map(|place| (place, &before[place])).filter(|(_, old)| {
-                lasts(server) && !has_unsaved_orders(reload, proxy, old)
+                lasts(server) && !has_unsaved_orders(reload, heritage.back, old)
                     || goes_on(old, server) && !(is_reload && is_elsewhere(old, server))
             })
         })
@@ -378,9 +378,14 @@ fn pool_of(
 }
 
 /// Whether its line in a state file is from before its orders: it does not ask for these to last.
-fn has_unsaved_orders(states: Option<&States<'_>>, proxy: &Proxy, old: &ServerState) -> bool {
-    let line = states.and_then(|states| states.line(&proxy.name, &old.config.name));
-    line.is_some_and(|line| crate::restore::predates_orders(line, old))
+fn has_unsaved_orders(
+    states: Option<&States<'_>>,
+    proxy: Option<&Arc<ProxyState>>,
+    old: &ServerState,
+) -> bool {
+    let Some((states, proxy)) = states.zip(proxy) else { return false };
+    let line = states.line(&proxy.config.name, &old.config.name);
+    line.is_some_and(|line| crate::restore::predates_orders(line, proxy, old))
 }
 
 /// For each line, the place of the server that had its name.

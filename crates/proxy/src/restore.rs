@@ -285,7 +285,7 @@ pub(crate) fn sets_aside(fields: &[&str]) -> bool {
 }
 
 /// Whether a line has no order of its own, and is from before one that has set the server aside or given it another port.
-pub(crate) fn predates_orders(fields: &[&str], server: &ServerState) -> bool {
+pub(crate) fn predates_orders(fields: &[&str], proxy: &ProxyState, server: &ServerState) -> bool {
     let config = &server.config;
     let has_port_other_than = |port: u16| {
         matches!(config.address.port, Port::Fixed(_))
@@ -299,7 +299,11 @@ pub(crate) fn predates_orders(fields: &[&str], server: &ServerState) -> bool {
         _ => sets_aside(fields) || has_port_other_than(crate::build::first_port(config)),
     };
     let is_plain = !has_order && Orders::of(fields).weight.is_none();
-    is_plain && (has_port_other_than(server.port()) || lock(&server.health).is_set_aside())
+    let is_set_aside = lock(&server.health).is_set_aside();
+    is_plain
+        && (is_set_aside
+            || has_port_other_than(server.port())
+            || crate::afresh::is_emptied(proxy, server))
 }
 
 /// Whether a line tells of `disable health`.
