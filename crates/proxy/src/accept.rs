@@ -599,7 +599,11 @@ fn connection(
     (source, destination): (Option<SocketAddr>, Option<SocketAddr>),
     id: Option<Box<SocketId>>,
 ) -> Connection {
-    let plain = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+    // A link-local address keeps its interface: without that the system cannot tell whose it is.
+    let plain = |mut address: SocketAddr| {
+        address.set_ip(address.ip().to_canonical());
+        address
+    };
     Connection {
         source: source.map(plain),
         destination: destination.map(plain),
