@@ -18,7 +18,7 @@ use haproxy_cfg::model::spoe::{Engine, Event, Message};
 use http::h1::Framing;
 use sample::inputs::Bytes;
 use sample::variables::{Name, Scope};
-use sample::{Found, Value};
+use sample::{Found, Needs, Value};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::clock::{self, Millis};
@@ -311,12 +311,15 @@ impl Session {
     }
 
     /// The messages that are to be sent now. `None`: there are none.
-    fn payload(&self, engine: &Engine, news: News<'_>, body: Arrived<'_>) -> Option<Vec<u8>> {
+    fn payload(&mut self, engine: &Engine, news: News<'_>, body: Arrived<'_>) -> Option<Vec<u8>> {
         let Arrived(side, framing) = body;
         let input = side.unwrap_or(&self.client).input.bytes();
         let data = headers::payload(input, framing);
         let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
-        let room = body_room(&self.txn.world, head);
+        let which = usize::from(side.is_some());
+        // It never grows: `req.body_len` must hold for each agent that was asked.
+        let before = self.txn.overrides.body_rooms[which].unwrap_or(usize::MAX);
+        let room = body_room(&self.txn.world, head).min(before);
         let complete = data.len() <= room && headers::is_complete(input, framing);
         let received = Received {
             // Nobody waits for more of it: a condition must hold or not.
@@ -336,7 +339,9 @@ impl Session {
         };
         let inputs = received.inputs(&self.txn);
         let mut payload = Vec::new();
+        let mut has_body = false;
         for message in messages.iter().filter(wanted) {
+            has_body |= message.arguments.iter().any(|(_, it)| it.needs().contains(Needs::BODY));
             let arguments = message.arguments.iter().map(|(name, expression)| {
                 let value = match expression.eval(&inputs) {
                     Found::Value(value) => Some(value),
@@ -345,6 +350,9 @@ impl Session {
                 (name.as_str(), value)
             });
             frame::message(&message.name, arguments, &mut payload);
+        }
+        if has_body {
+            self.txn.overrides.body_rooms[which] = Some(room);
         }
         (!payload.is_empty()).then_some(payload)
     }

@@ -149,6 +149,8 @@ pub struct Overrides {
     pub log_level: Option<Option<u8>>,
     /// The last rule that ended its list (`last_rule_file`, `last_rule_line`).
     pub last_rule: Option<Span>,
+    /// The room that the body of the request, and that of the response, had when agents of SPOE were told of it.
+    pub body_rooms: [Option<usize>; 2],
 }
 
 /// Bytes, and whether more may follow.
@@ -390,8 +392,8 @@ pub trait World {
     fn table_time(&self) -> Time;
     /// Variables of scope `proc`.
     fn process_variables(&self) -> &std::sync::Mutex<Variables>;
-    /// How many of the bytes that came of a body count for `req.body_len`: no more than agents of SPOE get. Rules tell by
-    /// it whether those have seen all.
+    /// How many of the bytes that came of a body count for `req.body_len` before agents of SPOE are asked: no more than
+    /// they would get. Rules tell by it whether those see all.
     fn body_length(&self, _head: &Head, came: usize) -> usize {
         came
     }

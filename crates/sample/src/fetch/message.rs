@@ -351,7 +351,12 @@ fn binary(body: &[u8]) -> Value<'_> {
 
 fn length(inputs: &Inputs<'_>, head: Option<&Head>, body: &[u8]) -> Value<'static> {
     let came = body.len();
-    number(head.map_or(came, |head| inputs.world.body_length(head, came)) as u64)
+    // Later changes of the head do not change what agents have seen.
+    let counted = match inputs.overrides.body_rooms[usize::from(inputs.response.is_some())] {
+        Some(room) => came.min(room),
+        None => head.map_or(came, |head| inputs.world.body_length(head, came)),
+    };
+    number(counted as u64)
 }
 
 /// The length that a head announces, or that of what has come if this is more.
