@@ -185,6 +185,13 @@ impl Health {
         self.hearing = Hearing::Due;
     }
 
+    /// Its agent has kept clients away before a reload, and has not been asked since.
+    pub fn awaits_agent(&self) -> bool {
+        let is_ordered = self.by_agent && self.admin & (admin::MAINTAINED | admin::DRAINED) != 0;
+        self.hearing == Hearing::Due
+            && (is_ordered || !self.agent.allows() || self.is_emptied_by_agent())
+    }
+
     /// The agent has not answered. If it brings the server back later, its machine may have just started.
     pub fn miss_agent(&mut self) {
         if self.hearing == Hearing::Due {

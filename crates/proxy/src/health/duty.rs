@@ -22,7 +22,7 @@ use super::{follow_agent, follow_server, schedule, wait_for_check, warm_up};
 use crate::state::{ServerState, World, lock};
 use crate::transaction::time;
 
-/// Servers that are down are checked within this time after a reload, which may have corrected their check.
+/// Servers that are down are checked within this time after a reload, which may have corrected their check or agent.
 const SOON: Duration = Duration::from_millis(250);
 /// A shorter `fastinter` or `downinter` brings the first checks no closer together: there may be thousands.
 const LEAST_SPREAD: Duration = Duration::from_secs(1);
@@ -175,7 +175,10 @@ impl Duties {
         for ((about, subject), ((wait, soon), interval)) in begun.into_iter().zip(times) {
             let checks = &subject.server.checks;
             let (next, soon, longest) = match about {
-                About::Agent(..) => (&checks.next_question, None, interval),
+                About::Agent(..) => {
+                    let soon = lock(&subject.server.health).awaits_agent().then(|| now + soon);
+                    (&checks.next_question, soon, interval)
+                }
                 _ => {
                     let health = lock(&subject.server.health);
                     let soon = health.has_chance().then(|| now + soon);
