@@ -164,11 +164,12 @@ impl Health {
         self.enter(State::Stopped, now);
     }
 
-    /// A reload may have corrected the check that took the server down: if the next one passes, it is up without
-    /// `rise` further ones. Not with `init-state fully-down`, which asks for all of them.
+    /// A reload may have corrected the check that took the server down, or made it `NOLB`: if the next one passes, it is
+    /// up without `rise` further ones. Not with `init-state fully-down`, which asks for all of them.
     pub fn give_chance(&mut self) {
         let is_strict = self.settings.initial == Initial::FullyDown;
-        self.has_chance = !is_strict && !self.check.allows() && !self.is_maintained();
+        let is_out = !self.check.allows() || self.check.enabled && self.state == State::Stopping;
+        self.has_chance = !is_strict && is_out && !self.is_maintained();
     }
 
     /// Checks that were off begin as at the start: the first one that fails takes the server down.
