@@ -128,9 +128,12 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
     }
 }
 
-/// Waits until `next`, or less long if there is reason to doubt the server.
+/// Waits until `next`, or less long if there is reason to doubt the server. One that gets a chance meanwhile
+/// waits no longer.
 async fn wait_for_check(server: &ServerState, next: Instant) {
-    if timeout_at(next, server.checks.soon.notified()).await.is_ok() {
+    if timeout_at(next, server.checks.soon.notified()).await.is_ok()
+        && !lock(&server.health).has_chance()
+    {
         let check = &server.config.check;
         let next = next.min(Instant::now() + check.fast.unwrap_or(check.interval));
         *lock(&server.checks.next_check) = Some(next);

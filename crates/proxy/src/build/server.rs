@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, RwLock};
 
 use balance::health::{self, Health};
@@ -56,11 +57,15 @@ pub(super) fn server_state(
         old.filter(|old| server.renamed_from.is_some() || has_same_name(&old.config, server));
     let port = same_host.map_or_else(|| first_port(server), |old| old.port());
     let first = || first_address(server).map(|at| SocketAddr::new(at.ip(), port));
+    let is_dealt =
+        matches!(&server.address.host, Host::Name(name, _) if dealt.contains(name.as_str()));
     // Who changes the section during an outage, as by a longer `hold`, counts on `init-addr`.
-    let is_asked_anew = server.resolvers.as_ref().is_some_and(|it| !same_resolvers.contains(&it))
-        && !matches!(&server.address.host, Host::Name(name, _) if dealt.contains(name.as_str()));
+    let is_asked_anew =
+        server.resolvers.as_ref().is_some_and(|it| !same_resolvers.contains(&it)) && !is_dealt;
+    let is_doubted =
+        is_reload && !lasts && !is_dealt && old.is_some_and(|old| may_be_misled(old, server));
     let address = match old.filter(|old| is_there(old, server, dealt)) {
-        Some(old) if old.config.resolvers == server.resolvers => {
+        Some(old) if old.config.resolvers == server.resolvers && !is_doubted => {
             old.address().or_else(|| first().filter(|_| is_asked_anew))
         }
         // That name servers do not know it says nothing when others are asked from now on.
@@ -75,6 +80,7 @@ pub(super) fn server_state(
             health.reconfigure(settings, time());
             if is_reload && !lasts {
                 health.give_chance();
+                old.checks.awaits_name.store(health.has_chance(), Ordering::Relaxed);
             }
             // Without `slowstart` nobody else would end a slow start that is under way.
             health.handle(health::Event::Tick, time());
@@ -110,6 +116,16 @@ pub(super) fn server_state(
         }),
         config: Arc::clone(server),
     })
+}
+
+/// Whether name servers may have given it the wrong address: its checks fail there, or its line prefers others now. No
+/// answer would take it from one that is still answered.
+fn may_be_misled(old: &ServerState, server: &Server) -> bool {
+    let health = lock(&old.health);
+    let fails = health.is_checked() && !health.check().is_up();
+    let prefers_others = old.config.prefer_ipv4 != server.prefer_ipv4
+        || old.config.prefer_nets != server.prefer_nets;
+    server.resolvers.is_some() && (fails || prefers_others)
 }
 
 /// Whether connections from before a change may serve on. The path of a unix socket may lead to another program by now,

@@ -305,6 +305,10 @@ impl Group {
             let Round { answers, due } = lookup.next(families, known).await;
             known = Some(due);
             let servers = self.servers();
+            // A reload may have corrected the section meanwhile: another task takes over.
+            if !self.world.config.resolvers.contains(&self.section) {
+                return;
+            }
             // `hold` begins anew for an address that a reload has brought.
             if lost_in.is_some_and(|loaded| loaded != self.world.loaded) && !are_lost(&servers) {
                 good = clock::tick();
@@ -415,6 +419,8 @@ impl Group {
         }
         // Also where it had an address: a reload may have copied that just before the name was lost.
         let release = || tell(&self.world, &self.proxy, server, event, None);
+        let is_first = !server.checks.is_outdated(self.world.generation)
+            && server.checks.awaits_name.swap(false, Ordering::Relaxed);
         if old == Some(new) {
             return release();
         }
@@ -428,6 +434,11 @@ impl Group {
         );
         self.world.logger().event(logs, level::NOTICE, &text);
         release();
+        if is_first {
+            // The check that follows a reload may have gone to the former address.
+            lock(&server.health).give_chance();
+            server.checks.soon.notify_one();
+        }
         if old.is_none() {
             let text = format!("Server {name} administratively READY thanks to valid DNS answer.");
             self.world.logger().event(logs, level::NOTICE, &text);

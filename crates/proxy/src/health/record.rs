@@ -39,6 +39,8 @@ pub struct Record {
     pub outages: Outages,
     /// The number of the configuration of the last reload, until a check has passed since; else 0.
     pub(crate) untried: AtomicU64,
+    /// The last reload has given it a chance, and no name server has told its address since.
+    pub(crate) awaits_name: AtomicBool,
     /// `World::loaded` of the latest scripts that have read the server's state, plus one; else 0.
     pub(crate) read_by_scripts: AtomicU64,
     /// Who has given its orders.
