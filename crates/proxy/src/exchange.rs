@@ -348,6 +348,7 @@ impl Session {
     pub(crate) fn put_back(&mut self, mut link: Held, slot: Option<&Slot>, back: &ProxyState) {
         link.uses += 1;
         match slot {
+            _ if link.is_former(&self.txn.world.process) => drop(link),
             Some(slot) if !link.private && back.config.reuse != Reuse::Never => {
                 link::keep(link, slot.server());
             }

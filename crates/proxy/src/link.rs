@@ -32,7 +32,7 @@ use crate::h2::{Codec, Greeting};
 use crate::log::level;
 use crate::socks;
 use crate::spoe::frame::Agreed;
-use crate::state::{ProxyState, ServerState, World, count};
+use crate::state::{Process, ProxyState, ServerState, World, count};
 use crate::stream::{self, Socket, Stream};
 use crate::timer::Timer;
 use crate::tls;
@@ -207,6 +207,12 @@ impl Link {
         let mut link = Self::new(side, Arc::default(), ConnectSpec::default());
         link.private = true;
         Box::new(link)
+    }
+
+    /// Whether it is from before a reload, and has had its time. A reload is the usual way to get new connections, as when
+    /// an address leads to another machine by now. Logins stay.
+    pub(crate) fn is_former(&self, process: &Process) -> bool {
+        !self.private && self.spec.generation < process.former.before.load(Ordering::Relaxed)
     }
 
     /// It carries this request: expressions and logs see it.

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 use http::Head;
 
@@ -45,9 +44,7 @@ impl OwnLinks {
     /// Closes those from before a reload, which may be made to free the workers of a server. Logins stay.
     pub(crate) fn close_former(&self, process: &Process) {
         let Some(links) = &self.0 else { return };
-        links.borrow_mut().retain(|link| {
-            link.private || link.spec.generation >= process.former.before.load(Ordering::Relaxed)
-        });
+        links.borrow_mut().retain(|link| !link.is_former(process));
     }
 
     /// Keeps one, and no more than `most` in all.
