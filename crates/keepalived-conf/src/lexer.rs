@@ -117,7 +117,8 @@ pub(crate) struct ScriptWord {
 /// `\a \b \E \f \n \r \t \v \ooo \xHH \cC`.
 ///
 /// # Errors
-/// Where a quote opens that is never closed.
+/// Where a quote opens that is never closed. As in Keepalived, that is no error for the last
+/// character of the line.
 pub(crate) fn script_words(line: &str, range: Range<usize>) -> Result<Vec<ScriptWord>, usize> {
     let mut words = Vec::new();
     let mut word: Option<ScriptWord> = None;
@@ -147,8 +148,8 @@ pub(crate) fn script_words(line: &str, range: Range<usize>) -> Result<Vec<Script
     }
     words.extend(word);
     match quote {
-        Some((_, at)) => Err(at),
-        None => Ok(words),
+        Some((_, at)) if at + 1 < line.len() => Err(at),
+        _ => Ok(words),
     }
 }
 

@@ -4,6 +4,8 @@
 mod addresses;
 #[path = "lowering/order.rs"]
 mod order;
+#[path = "lowering/slips.rs"]
+mod slips;
 #[path = "lowering/tracking.rs"]
 mod tracking;
 

@@ -1,0 +1,24 @@
+//! Slips in numbers and quotes that Keepalived reads over.
+
+use keepalived_conf::lower::{BuiltinNames, lower};
+use keepalived_conf::{Options, load_text};
+
+use super::router;
+
+/// Asserts that `text` means the same with `slip` and with `right` in the place of its `%`.
+fn reads_as(text: &str, slip: &str, right: &str) {
+    let model = |words: &str| {
+        let loaded = load_text(&text.replace('%', words), &Options::default());
+        lower(&loaded.tree, &BuiltinNames).model
+    };
+    assert_eq!(model(slip), model(right), "{slip}");
+}
+
+#[test]
+fn a_quote_that_opens_at_the_end_of_a_command_is_dropped() {
+    for slip in [r#""/bin/x a"""#, r#""/bin/x a"'"#, r#""/bin/x a'""#] {
+        reads_as("vrrp_script s {\n script %\n}\n", slip, r#""/bin/x a""#);
+        reads_as(&router("notify_master %"), slip, r#""/bin/x a""#);
+    }
+    reads_as(&router("notify_master %"), "/bin/x\" \r", "/bin/x");
+}
