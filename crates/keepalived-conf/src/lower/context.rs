@@ -132,7 +132,7 @@ impl<'a> Context<'a> {
         token: &'t Token,
         keyword: &Keyword,
     ) -> Cow<'t, Token> {
-        let sign = usize::from(token.starts_with(['+', '-']));
+        let sign = token.len() - literal::after_sign(token).len();
         let digits = literal::leading_digits(&token[sign..]).len();
         let (number, tail) = token.split_at(sign + digits);
         let is_decimal = matches!(keyword.value, Value::Seconds { .. });

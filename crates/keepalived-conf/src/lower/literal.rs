@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crate::model::Network;
+use crate::preprocess::is_space;
 
 /// `on off true false yes no`.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
@@ -18,8 +19,15 @@ pub(crate) enum NotWhole {
     TooLarge,
 }
 
-/// A decimal integer with an optional sign, and nothing else.
+/// What follows the blanks and the sign that a number may begin with.
+pub(crate) fn after_sign(text: &str) -> &str {
+    let text = text.trim_start_matches(is_space);
+    text.strip_prefix(['+', '-']).unwrap_or(text)
+}
+
+/// A decimal integer with an optional sign. Blanks may stand in front (`" 5"`), nothing behind.
 pub(crate) fn whole(text: &str) -> Result<i64, NotWhole> {
+    let text = text.trim_start_matches(is_space);
     let (negative, digits) = match text.as_bytes() {
         [b'+', digits @ ..] => (false, digits),
         [b'-', digits @ ..] => (true, digits),
@@ -64,6 +72,7 @@ pub(crate) struct Micros {
 
 /// Decimal seconds, not negative.
 pub(crate) fn micros(text: &str) -> Option<Micros> {
+    let text = text.trim_start_matches(is_space);
     let text = text.strip_prefix('+').unwrap_or(text);
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |s: &str| s.bytes().all(|b| b.is_ascii_digit());

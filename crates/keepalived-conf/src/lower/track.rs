@@ -6,6 +6,7 @@ use rustc_hash::FxHashMap;
 use smol_str::SmolStr;
 
 use super::context::{Context, Words, Written, whole};
+use super::literal::after_sign;
 use super::server_group;
 use super::slot::{Read, Slot};
 use crate::diagnostic::{IntoDiagnostic, Language};
@@ -411,8 +412,7 @@ impl Context<'_> {
     /// A weight. A word that does not begin like a number (`- 20`) is 0, as in Keepalived: with the weight that
     /// held before, a failure that has always been FAULT might move nothing.
     pub(super) fn weight_token(&mut self, token: &Token, most: i64) -> Written<i64> {
-        let digits = token.strip_prefix(['+', '-']).unwrap_or(token);
-        if digits.starts_with(|c: char| c.is_ascii_digit()) {
+        if after_sign(token).starts_with(|c: char| c.is_ascii_digit()) {
             return self.integer_token(token, "weight", -most, most);
         }
         Language::BadNumber

@@ -22,3 +22,13 @@ fn a_quote_that_opens_at_the_end_of_a_command_is_dropped() {
     }
     reads_as(&router("notify_master %"), "/bin/x\" \r", "/bin/x");
 }
+
+const SCRIPT: &str = "vrrp_script s {\n script /bin/x\n %\n}\n";
+
+#[test]
+fn blanks_before_a_quoted_number_are_read_over() {
+    reads_as(SCRIPT, "weight \" -20\"", "weight -20");
+    reads_as(&router("track_interface {\n eth1 weight %\n }"), "\" -20 \"", "-20");
+    reads_as(&router("priority %"), "\" 150\"", "150");
+    reads_as(&router("advert_int %"), "\" 2\"", "2");
+}
