@@ -62,7 +62,7 @@ impl Context<'_> {
     }
 
     fn file_weight(&mut self, item: &Item, keyword: &Keyword) -> Option<(i32, bool)> {
-        let token = self.argument(item, keyword)?;
+        let token = &*self.numeric_argument(item, keyword)?;
         let most = i64::from(i32::MAX);
         let (value, _) = self.integer_token(token, "weight", -most, most)?;
         let mut reverse = false;

@@ -37,6 +37,7 @@ pub(super) const BLOCKS: &[Block] = &[Block {
         kw("passive", Flag, "", "Do not speak first.")
             .fills(&Place(|b: &mut BfdInstance| &mut b.passive)),
         kw("ttl", int(1, 255), "255; 64 for IPv6", "TTL or hop limit of our packets.")
+            .exact()
             .fills(&Place(|b: &mut BfdInstance| &mut b.ttl))
             .also(&["hoplimit"]),
         kw("max_hops", int(-1, 255), "0", "Hops that packets may have made; −1: any number.")

@@ -217,7 +217,7 @@ const ROUTER: &[Keyword] = &[
     kw("unicast_peer", Blk(B::UnicastPeers), "", "Send adverts to these instead of to everybody."),
     kw("unicast_src_ip", IP, "the interface's", "Source address of adverts."),
     kw("mcast_src_ip", IP, "the interface's", "Source address of adverts."),
-    kw("unicast_ttl", int(0, 255), "255", "TTL or hop limit of unicast adverts.")
+    kw("unicast_ttl", int(0, 255), "255", "TTL or hop limit of unicast adverts.").exact()
         .instance(|i| &mut i.ttl),
     kw("unicast_fault_no_peer", Flag, "", "Without peers: FAULT, not multicast."),
     kw(

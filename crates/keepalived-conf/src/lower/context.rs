@@ -126,7 +126,8 @@ impl<'a> Context<'a> {
     }
 
     /// A whole number without what is glued to it, which Keepalived reads over: a `;`, a comment, a
-    /// word for seconds. Other letters may be another unit, and stay.
+    /// word. Letters that may change the value (`500ms`, `10k`, `0x1f`) stay, but not behind a weight:
+    /// without one, a failure would be FAULT.
     pub(crate) fn without_tail<'t>(
         &mut self,
         token: &'t Token,
@@ -137,9 +138,19 @@ impl<'a> Context<'a> {
         let (number, tail) = token.split_at(sign + digits);
         let is_decimal = matches!(keyword.value, Value::Seconds { .. });
         let in_seconds = is_decimal || matches!(keyword.value, Value::Int { unit: "s", .. });
-        let says_seconds = matches!(tail, "s" | "sec" | "secs" | "seconds");
+        let says_seconds = ["s", "sec", "secs", "second", "seconds"]
+            .iter()
+            .any(|word| tail.eq_ignore_ascii_case(word));
         let is_harmless = matches!(tail, ";" | ",") || says_seconds && in_seconds;
-        let goes_on = |c: char| c.is_ascii_alphanumeric() || c == '.' && is_decimal;
+        let has_unit =
+            is_decimal || matches!(keyword.value, Value::Int { unit, .. } if !unit.is_empty());
+        let goes_on = |c: char| match c.to_ascii_lowercase() {
+            _ if keyword.name == "weight" => false,
+            '.' => is_decimal,
+            'k' | 'm' | 'g' => true,
+            'x' if number == "0" => true,
+            other => has_unit && other.is_ascii_alphabetic(),
+        };
         if keyword.exact || digits == 0 || !is_harmless && !tail.starts_with(|c| !goes_on(c)) {
             return Cow::Borrowed(token);
         }

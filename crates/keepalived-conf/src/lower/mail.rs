@@ -59,9 +59,9 @@ fn smtp_server(
     place: &mut Option<(String, u16)>,
 ) -> bool {
     let Some(host) = cx.argument(item, keyword) else { return false };
-    let port = match item.args.get(1) {
+    let port = match item.args.get(1).map(|token| cx.without_tail(token, keyword)) {
         None => 25,
-        Some(token) => match cx.integer_token(token, "port of smtp_server", 1, 65_535) {
+        Some(token) => match cx.integer_token(&token, "port of smtp_server", 1, 65_535) {
             Some((port, _)) => u16::try_from(port).unwrap_or(25),
             None => return false,
         },

@@ -295,6 +295,7 @@ impl Read for GarpExtra {
             cx.missing(item, keyword);
             return None;
         };
+        let token = &*cx.without_tail(token, keyword);
         let (seconds, span) = cx.integer_token(token, keyword.name, 0, 86_400)?;
         Some((Self { all, period: Duration::from_secs(seconds.unsigned_abs()) }, span))
     }

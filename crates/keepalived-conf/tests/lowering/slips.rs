@@ -32,3 +32,16 @@ fn blanks_before_a_quoted_number_are_read_over() {
     reads_as(&router("priority %"), "\" 150\"", "150");
     reads_as(&router("advert_int %"), "\" 2\"", "2");
 }
+
+#[test]
+fn what_is_glued_to_a_number_is_read_over() {
+    reads_as(SCRIPT, "weight -20s", "weight -20");
+    reads_as(SCRIPT, "fall 3x", "fall 3");
+    reads_as(SCRIPT, "timeout 5S", "timeout 5");
+    reads_as(&router("track_interface {\n eth1 weight %\n }"), "-20m", "-20");
+    reads_as(&router("garp_extra_if %"), "30s", "30");
+    reads_as("global_defs {\n smtp_server 192.0.2.25 %\n}\n", "2525;", "2525");
+    // Another unit, and a line that Keepalived ignores.
+    reads_as(SCRIPT, "timeout 500ms", "timeout never");
+    reads_as(&router("unicast_ttl %\n unicast_peer {\n 192.0.2.2\n }"), "64;", "many");
+}
