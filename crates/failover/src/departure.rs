@@ -18,6 +18,8 @@ pub(crate) struct Departure {
     routers: Vec<RouterId>,
     /// Those that no operator has handed over too. They take part in elections again once the proxy is known to be down.
     returning: Vec<RouterId>,
+    /// All that depend on the proxy. A BACKUP may become MASTER meanwhile, if the other node's proxy stops too.
+    dependents: Vec<RouterId>,
     /// The proxy waits.
     waits: bool,
 }
@@ -26,7 +28,7 @@ impl Departure {
     /// Goes on with the routers that an earlier process has handed over.
     pub(crate) fn resume(engine: &vrrp::Engine, names: &[String]) -> Self {
         let routers: Vec<_> = names.iter().filter_map(|name| engine.find(name)).collect();
-        Self { returning: routers.clone(), routers, waits: false }
+        Self { returning: routers.clone(), routers, ..Self::default() }
     }
 }
 
@@ -48,6 +50,7 @@ impl Role {
                 continue;
             }
             let Some(router) = self.engine.find(&instance.name) else { continue };
+            self.departure.dependents.push(router);
             if self.engine.state(router) == Some(State::Master) {
                 log::info!("({}) the proxy is told to stop: handing over first", instance.name);
                 self.departure.routers.push(router);
@@ -87,9 +90,8 @@ impl Role {
         let is_needed = self.anycast.is_draining();
         if self.departure.waits && !is_needed && !self.departure.routers.iter().any(needed) {
             self.departure.waits = false;
-            let routers = &self.departure.routers;
             let stays = |router: &RouterId| self.engine.state(*router) == Some(State::Master);
-            self.frame.handed_over(!routers.is_empty() && routers.iter().all(stays));
+            self.frame.handed_over(self.departure.dependents.iter().any(stays));
         }
     }
 

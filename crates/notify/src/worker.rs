@@ -96,7 +96,7 @@ impl Worker {
     }
 
     /// Everything was handed over that depends on the proxy which is going to stop
-    /// ([`Report::ProxyLeaves`]): it may. `in_vain`: nobody took anything.
+    /// ([`Report::ProxyLeaves`]): it may. `in_vain`: an instance is MASTER all the same.
     pub fn handed_over(&self, in_vain: bool) {
         self.send(Command::HandedOver { in_vain });
     }

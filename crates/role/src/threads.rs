@@ -146,7 +146,7 @@ impl Frame {
         std::mem::take(&mut self.failover_reports)
     }
 
-    /// Everything was handed over for a proxy that waits. `in_vain`: nobody took anything.
+    /// Everything was handed over for a proxy that waits. `in_vain`: an instance is MASTER all the same.
     pub fn handed_over(&self, in_vain: bool) {
         if let Some(worker) = &self.worker {
             worker.handed_over(in_vain);

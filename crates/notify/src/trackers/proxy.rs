@@ -199,7 +199,7 @@ impl ProxyTrackers {
         self.outdated.remove(&peer);
     }
 
-    /// The VRRP role has handed over what it could. `in_vain`: nobody took anything.
+    /// The VRRP role has handed over what it could. `in_vain`: an instance is MASTER all the same.
     pub(crate) fn handed_over(&mut self, in_vain: bool, now: Instant) {
         for Proxy { state, .. } in self.peers.values_mut() {
             if matches!(state, State::Leaving { asked: true, .. }) {

@@ -268,6 +268,35 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
     assert!(!play.has_moved(since), "the address moved");
 }
 
+/// One instance is taken over and another is not, as when two nodes hand over to each other.
+fn an_instance_that_is_left_outlasts_a_restart(play: &mut Play) {
+    let alone = "vrrp_instance ALONE {
+    interface eth0
+    virtual_router_id 52
+    priority 150
+    version 3
+    advert_int 0.2
+    virtual_ipaddress {
+        198.51.100.101/24
+    }
+    track_proxy
+}
+";
+    let config = vrrp(1, 150).replace("global_defs {", "global_defs {\n    track_proxy_grace 30");
+    let daemon = play.cluster.program(1, "keepalived").expect("it runs");
+    play.cluster.lab().write(1, &daemon.subject().config, &(config + alone)).expect("a file");
+    let since = play.now();
+    daemon.reload();
+    assert!(daemon.wait_line("(ALONE) Entering MASTER", since, LIMIT).is_some());
+
+    let since = play.now();
+    let ended = play.cluster.program(1, "haproxy").expect("it runs").stop(LIMIT);
+    assert!(ended.is_some(), "the proxy waits for ever");
+    play.start_proxy();
+    let log = play.cluster.program(1, "keepalived").expect("it runs").log();
+    assert!(!log.iter().any(|it| it.at >= since && it.text.contains("(ALONE) Entering FAULT")));
+}
+
 /// The proxies of both nodes are restarted at the same time, as a playbook does it.
 fn a_restart_without_a_successor_moves_nothing(play: &mut Play, interval: &str) {
     // As much time as can be had for the start: 4 s of this count.
@@ -457,6 +486,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(page.contains("<b>servers/web</b> is DOWN"), "{page}");
     play.settled(1, play.now());
 
+    an_instance_that_is_left_outlasts_a_restart(&mut play);
     // With the second, the handover takes longer than the proxy waits.
     for interval in ["0.2", "3"] {
         a_restart_without_a_successor_moves_nothing(&mut play, interval);
