@@ -262,6 +262,8 @@ impl Core {
             let new = known.is_none();
             let mut check = self.start_check(v, address, Arc::clone(plan), known);
             check.up |= new && alive;
+            // A reload may have removed `alpha` since.
+            check.up |= !check.has_run && !plan.checker.schedule.alpha;
             checks.push(check);
         }
         Some(RealServer {

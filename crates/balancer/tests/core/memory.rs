@@ -355,6 +355,15 @@ fn a_successor_with_other_checks_keeps_who_is_up_and_who_is_down() {
 }
 
 #[test]
+fn a_successor_without_alpha_lets_servers_without_a_result_in() {
+    let text = |more: &str| vs(&format!("{more}\n{}{}", rs(11, ""), rs(12, "")));
+    let mut world = World::new(&text("alpha"));
+    world.down(A, 0);
+    let successor = World::resumed(&text(""), &world.core.save(), world.now);
+    assert_eq!(successor.servers(), [format!("{B} 1")]);
+}
+
+#[test]
 fn a_check_that_cannot_judge_counts_as_if_it_were_not_there() {
     let unable = |world: &mut World, n: usize| {
         let id = world.checks_of(A)[n];
