@@ -29,6 +29,45 @@ fn now() -> u64 {
         .map_or(0, |since| since.as_secs())
 }
 
+/// Seconds since a date.
+fn age(date: Option<u64>) -> Option<u64> {
+    date.map(|date| now().saturating_sub(date))
+}
+
+/// What a client's cookie says.
+struct Value<'a> {
+    /// The server's `cookie`.
+    id: &'a [u8],
+    /// When it was last set.
+    last: Option<u64>,
+    /// When it was first set.
+    first: Option<u64>,
+}
+
+impl<'a> Value<'a> {
+    fn read(cookie: &Cookie, text: &'a [u8]) -> Self {
+        if cookie.mode == CookieMode::Prefix {
+            let id = text.split(|&byte| byte == b'~').next().unwrap_or_default();
+            return Self { id, last: None, first: None };
+        }
+        let mut parts = text.split(|&byte| byte == b'|');
+        let id = parts.next().unwrap_or_default();
+        let mut date = || parts.next().and_then(read_date);
+        Self { id, last: date(), first: date() }
+    }
+
+    /// The letter for the log, if it is beyond `maxidle` or `maxlife`.
+    fn expired(&self, cookie: &Cookie) -> Option<u8> {
+        let over = |limit: Option<std::time::Duration>, date: Option<u64>| {
+            limit.is_some_and(|limit| age(date).is_some_and(|age| age > limit.as_secs()))
+        };
+        if over(cookie.max_idle, self.last) {
+            return Some(b'E');
+        }
+        over(cookie.max_life, self.first).then_some(b'O')
+    }
+}
+
 /// It is not only read: responses may change, and logs have letters for it.
 pub(crate) fn is_managed(cookie: &Cookie) -> bool {
     cookie.mode != CookieMode::Passive || cookie.indirect
@@ -48,24 +87,11 @@ pub(crate) fn read(
         return (undated, b'N');
     };
     hide(cookie, request);
-    let id = match cookie.mode {
-        CookieMode::Prefix => value.split(|&byte| byte == b'~').next().unwrap_or_default(),
-        _ => &value,
-    };
-    let mut parts = id.split(|&byte| byte == b'|' && cookie.mode != CookieMode::Prefix);
-    let id = parts.next().unwrap_or_default();
-    let mut date = || parts.next().and_then(read_date);
-    let (last, first) = (date(), date());
-    let age = |date: Option<u64>| date.map(|date| now().saturating_sub(date));
-    let over = |limit: Option<std::time::Duration>, age: Option<u64>| {
-        limit.is_some_and(|limit| age.is_some_and(|age| age > limit.as_secs()))
-    };
-    if over(cookie.max_idle, age(last)) {
-        return (undated, b'E');
+    let value = Value::read(cookie, &value);
+    if let Some(letter) = value.expired(cookie) {
+        return (undated, letter);
     }
-    if over(cookie.max_life, age(first)) {
-        return (undated, b'O');
-    }
+    let Value { id, last, first } = value;
     let refresh = (cookie.max_idle.is_some() != last.is_some())
         || (cookie.max_life.is_some() != first.is_some())
         || (cookie.max_idle.is_some() && age(last).is_some_and(|age| age >= 4));
@@ -96,8 +122,8 @@ fn named(cookie: &Cookie, proxy: &ProxyState, id: &[u8]) -> impl Iterator<Item =
     })
 }
 
-/// The value of the cookie. Where a browser has several of the name: the first that names a server which
-/// can be used, or else any server.
+/// The value of the cookie. Where a browser has several of the name: the first that has not expired and
+/// names a server which can be used, or else any server.
 fn telling<'a>(
     cookie: &Cookie,
     proxy: &ProxyState,
@@ -109,11 +135,13 @@ fn telling<'a>(
     let mut values = all.filter(|it| it.name == name).map(|it| it.value);
     let first = values.next()?;
     let Some(second) = values.next() else { return Some(first) };
-    let end = if cookie.mode == CookieMode::Prefix { b'~' } else { b'|' };
     let mut unusable = None;
     for value in [first, second].into_iter().chain(values) {
-        let id = value.split(|&byte| byte == end).next().unwrap_or_default();
-        for place in named(cookie, proxy, id) {
+        let said = Value::read(cookie, value);
+        if said.expired(cookie).is_some() {
+            continue;
+        }
+        for place in named(cookie, proxy, said.id) {
             if affinity.can_be(proxy, place) {
                 return Some(value);
             }
