@@ -57,6 +57,13 @@ impl Learning {
         self
     }
 
+    /// What was changed here so far can no longer be told. Who was alone then asks nobody: older copies would replace it.
+    pub fn lose_changes(&mut self) {
+        if matches!(self.state, State::Alone { asked: None }) {
+            self.state = State::Done;
+        }
+    }
+
     /// This process knows all that can be known, and says so when it teaches.
     pub fn is_complete(&self) -> bool {
         matches!(self.state, State::Alone { .. } | State::Done)
@@ -219,6 +226,16 @@ mod tests {
         learning.is_asked(0);
         let mut learning = learning.among([None, Some(0)].into_iter());
         assert!(!learning.asks(1, true) && learning.asks(0, true));
+    }
+
+    #[test]
+    fn who_cannot_tell_what_it_did_alone_asks_nobody() {
+        let mut learning = Learning::new(1, false, at(0));
+        learning.lose_changes();
+        assert!(learning.clone().asks(0, false), "it has only just started");
+        learning.handle_timeout(at(5));
+        learning.lose_changes();
+        assert!(!learning.asks(0, true) && learning.is_complete());
     }
 
     #[test]

@@ -81,7 +81,7 @@ impl Section {
             .iter()
             .map(|peer| before?.plan.peers.iter().position(|it| it.name == peer.name));
         let learning = match before {
-            Some(before) => before.learning.borrow().clone().among(places.clone()),
+            Some(before) => before.learning_for(&plan).among(places.clone()),
             None => Learning::new(plan.peers.len(), succeeds, time()),
         };
         let members = places.map(|place| {
@@ -118,6 +118,18 @@ impl Section {
             turn: Notify::new(),
             members,
         })
+    }
+
+    /// What the next plan goes on with. A table with other settings is a copy, which does not know what had changed here.
+    fn learning_for(&self, next: &Plan) -> Learning {
+        let mut learning = self.learning.borrow().clone();
+        let is_copied = |old: &Shared| {
+            next.tables.iter().any(|new| new.name == old.name && !same_table(old, new))
+        };
+        if self.plan.tables.iter().any(|old| old.table.last_change() > 0 && is_copied(old)) {
+            learning.lose_changes();
+        }
+        learning
     }
 
     /// How far a peer is with a table, if that is one of this section.
