@@ -170,7 +170,8 @@ impl Table {
             match (&mut entry.values[place], value) {
                 (Value::Number(number), Datum::Number(value)) => *number = value,
                 (Value::Rate(rate), Datum::Rate(parts)) => rate.follow(parts, now),
-                (Value::Name(name), Datum::Name(value)) => *name = value,
+                // Who has only counted a client does not take its server away.
+                (Value::Name(name), Datum::Name(Some(value))) => *name = Some(value),
                 _ => {}
             }
         }

@@ -264,6 +264,16 @@ fn a_table_with_other_settings_begins_with_what_the_old_one_had() {
 }
 
 #[test]
+fn an_entry_of_a_peer_without_a_server_leaves_ours() {
+    let table = table(10, None, "server_id,server_key");
+    let name: Arc<str> = "s1".into();
+    table.set_server(&key(1), &name, 1, at(0));
+    let values = [(Data::ServerId, 0, Datum::Number(0)), (Data::ServerKey, 0, Datum::Name(None))];
+    table.learn(&key(1), None, values, at(0));
+    assert_eq!(table.server(&key(1), at(0)), Some((Some(name), 0)));
+}
+
+#[test]
 fn inherited_entries_make_room_when_their_time_is_over() {
     let [old, new] = [10, 20].map(|size| table(size, Some(10 * SECOND), "gpc0"));
     for (number, now) in [(1, 0), (2, 0), (3, 0), (1, 9000)] {
