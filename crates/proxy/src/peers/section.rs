@@ -228,6 +228,13 @@ impl Section {
         };
         let (greeting, early) = link::hear(&mut stream, Greeting::read).await?;
         let found = greeting.and_then(|greeting| Ok((self.know(&greeting)?, greeting)));
+        if let Ok((peer, _)) = &found
+            && self.keeps_own_call(*peer)
+        {
+            // No status: after "try again later" HAProxy never does, and we may have reached the process before it.
+            lock(&self.board.members[*peer].state).collisions += 1;
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
         let status = found.as_ref().err().copied().unwrap_or(Status::Welcome);
         stream.send(format!("{}\n", status.code()).as_bytes()).await?;
         match found {
@@ -253,15 +260,13 @@ impl Section {
         if own && (is_busy || greeting.process == std::process::id()) {
             return Err(Status::Later);
         }
-        // Both called at the same moment: the connection of the first by name stays.
-        if let Some((_, began, None)) = self.members[place].session.get()
-            && began.elapsed() < FRESH
-            && self.precedes(place)
-        {
-            lock(&self.board.members[place].state).collisions += 1;
-            return Err(Status::Later);
-        }
         Ok(place)
+    }
+
+    /// This peer calls at the same moment as we did, and our connection stays: that of the first by name.
+    fn keeps_own_call(&self, place: usize) -> bool {
+        let session = self.members[place].session.get();
+        self.precedes(place) && matches!(session, Some((_, began, None)) if began.elapsed() < FRESH)
     }
 
     /// Our name comes before that of this peer.
