@@ -124,6 +124,7 @@ impl Session {
                 && headers::consume(&mut link.side.input, parsed.framing)
                 && link.side.input.is_empty()
             {
+                link.has_uploaded = up.data > 0;
                 self.put_back(link, slot.as_ref(), back);
             }
             return Err(end);
