@@ -106,6 +106,9 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
                 // The machine that it has left does not count. Only once: a name may move all the time.
                 let has_moved =
                     first_at.take().zip(subject.server.address()).is_some_and(|(a, b)| a != b);
+                if has_moved && lock(&subject.server.health).has_chance() {
+                    continue;
+                }
                 // If we stood still meanwhile, the server may have answered in time.
                 let is_fair = clock::lost() == lost && !has_moved;
                 if is_fair || verdict.status.outcome() != Some(Outcome::Failed) {

@@ -172,6 +172,14 @@ impl Health {
         self.has_chance = !is_strict && is_out && !self.is_maintained();
     }
 
+    /// The check of [`Self::give_chance`] may have gone to another machine: the next one decides, whatever came of that.
+    pub fn repeat_chance(&mut self) {
+        self.has_chance = self.is_checked();
+        if self.has_chance && self.check.is_up() {
+            self.check.doubt();
+        }
+    }
+
     /// Checks that were off begin as at the start: the first one that fails takes the server down.
     pub fn doubt_unchecked(&mut self) {
         if self.is_unchecked() && self.check.is_up() {

@@ -436,7 +436,7 @@ impl Group {
         release();
         if is_first {
             // The check that follows a reload may have gone to the former address.
-            lock(&server.health).give_chance();
+            lock(&server.health).repeat_chance();
             server.checks.soon.notify_one();
         }
         if old.is_none() {
