@@ -46,7 +46,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use duty::Duties;
 pub(crate) use duty::follow_tracked;
 use effect::{Check, Why, happen};
-pub(crate) use effect::{align_backend, doubt_sessions, observed_try, with_tracked};
+pub(crate) use effect::{
+    align_backend, doubt_sessions, observed_try, order_by_reload, with_tracked,
+};
 pub use effect::{observed, observed_answer, tell};
 use external::ChildReaper;
 use subject::Subject;

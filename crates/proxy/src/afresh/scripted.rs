@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use balance::Time;
-use balance::health::{Event, Order};
+use balance::health::Order;
 use haproxy_cfg::States;
 
 use super::{backends, make_up_for, skip_slow_start};
 use crate::api::origin::Subject;
-use crate::health::tell;
+use crate::health::order_by_reload;
 use crate::listen::Listeners;
 use crate::restore::{has_agent_off, has_checks_off, is_up, saved_state, saved_weight};
 use crate::state::{ProxyState, ServerState, World, lock};
@@ -100,7 +100,7 @@ impl Left<'_> {
     fn undo(&self, world: &World, proxy: &ProxyState, server: &ServerState) {
         let config = &server.config;
         let health = lock(&server.health).clone();
-        let give = |order| tell(world, proxy, server, Event::Order(order), None);
+        let give = |order| order_by_reload(world, proxy, server, order);
         let is_stranded = health.is_stranded() && self.line.is_none_or(is_up);
         match self.subject {
             Subject::State => {

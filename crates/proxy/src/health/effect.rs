@@ -28,6 +28,17 @@ pub fn tell(
     happen(world, proxy, server, event, &Why { reason, ..Why::default() });
 }
 
+/// An order that the reload to this configuration gives. It cuts no sessions from before.
+pub(crate) fn order_by_reload(
+    world: &World,
+    proxy: &ProxyState,
+    server: &ServerState,
+    order: Order,
+) {
+    let why = Why { spares: Some(world.generation), by_reload: true, ..Why::default() };
+    happen(world, proxy, server, Event::Order(order), &why);
+}
+
 /// `observe`: a request went well, or ended with this error, such as `L4 unsuccessful connection`.
 pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: Option<&str>) {
     // A reload may have corrected the rule or the time-out by which it has failed.
@@ -125,7 +136,8 @@ pub(super) struct Why<'a> {
     pub(super) silent: bool,
     pub(super) reason: Option<&'a str>,
     pub(super) check: Option<Check<'a>>,
-    /// `shutdown-sessions` leaves those of configurations before this one.
+    /// `shutdown-sessions` leaves those of configurations before this one; with `by_reload`, so does
+    /// `shutdown-backup-sessions`.
     pub(super) spares: Option<u64>,
     /// It follows from a reload, and begins no slow start.
     pub(super) by_reload: bool,
@@ -214,8 +226,9 @@ pub(super) fn happen(
                     && !server.config.backup
                     && pool.active > 0 =>
             {
+                let spares = why.spares.filter(|_| why.by_reload);
                 for backup in proxy.servers.iter().filter(|other| other.config.backup) {
-                    world.process.clients.cut_with(backup, b'U');
+                    world.process.clients.cut_since(backup, b'U', spares);
                 }
             }
             Change::CheckSoon => server.checks.soon.notify_one(),
