@@ -36,6 +36,7 @@ use roles::{Reloaded, is_disabled};
 pub(crate) use tables::{EndedRules, shares_table};
 pub(crate) use warning::warn_of_orders;
 
+use crate::api::origin::Subject;
 use crate::build::is_service;
 use crate::clock;
 use crate::health::{follow_tracked, tell, with_tracked};
@@ -273,11 +274,12 @@ fn member(proxy: &ProxyState, server: &ServerState) -> Option<Member> {
 /// or sends clients where none does.
 fn call_back(world: &World, proxy: &ProxyState, server: &ServerState) {
     if is_emptied(proxy, server) {
-        let mut pool = lock(&proxy.pool);
-        if let Some(at) = proxy.place(&pool, server) {
-            pool.set_weight(at, server.config.weight);
-        }
-        drop(pool);
+        server.checks.origins.overrule(Subject::Weight, world.loaded, || {
+            let mut pool = lock(&proxy.pool);
+            if let Some(at) = proxy.place(&pool, server) {
+                pool.set_weight(at, server.config.weight);
+            }
+        });
         proxy.serve_queue();
     }
     end_orders(world, proxy, server);
@@ -297,12 +299,14 @@ fn call_back_tracked(world: &World, states: &States<'_>, server: &ServerState) {
     }
 }
 
-/// Ends what operators have ordered for its health.
+/// Ends what operators have ordered for its health. What the scripts of this file have ordered stays.
 fn end_orders(world: &World, proxy: &ProxyState, server: &ServerState) {
     let order_if = |is_due: fn(&Health) -> bool, order| {
         let is_due = is_due(&lock(&server.health));
         if is_due {
-            tell(world, proxy, server, Event::Order(order), None);
+            server.checks.origins.overrule(Subject::of(order), world.loaded, || {
+                tell(world, proxy, server, Event::Order(order), None);
+            });
         }
     };
     order_if(Health::is_set_aside, Order::Ready);

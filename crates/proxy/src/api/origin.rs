@@ -105,6 +105,14 @@ impl Origins {
         }
     }
 
+    /// Undoes an order, unless it is from the scripts with this `World::loaded`.
+    pub(crate) fn overrule(&self, subject: Subject, loaded: u64, undo: impl FnOnce()) {
+        let known = lock(&self.0);
+        if known.last[subject as usize] != Origin::Script(loaded) {
+            undo();
+        }
+    }
+
     /// For the next worker: a bit for each subject on which a script has had the last word.
     pub(crate) fn bits(&self) -> u32 {
         let last = lock(&self.0).last;
