@@ -8,6 +8,7 @@ use haproxy_cfg::States;
 
 use super::{backends, make_up_for, skip_slow_start};
 use crate::api::origin::Subject;
+use crate::build::first_address;
 use crate::health::order_by_reload;
 use crate::listen::Listeners;
 use crate::restore::{has_agent_off, has_checks_off, is_up, saved_state, saved_weight};
@@ -26,9 +27,10 @@ pub(crate) fn end_orders(world: &World, listeners: &Listeners) {
             // A script that has looked at it may have found nothing to change.
             if server.checks.read_by_scripts.load(Ordering::Relaxed) <= world.loaded {
                 let line = states.line(&proxy.config.name, &server.config.name);
-                left.extend(
-                    subjects.into_iter().map(|subject| (&**server, Left { subject, line })),
-                );
+                let all = subjects.into_iter().map(|subject| Left { subject, line });
+                let ending =
+                    all.filter(|it| !(it.takes_out(server) && looks_filled(world, server)));
+                left.extend(ending.map(|it| (&**server, it)));
             }
         }
         has_ended |= !left.is_empty();
@@ -59,6 +61,13 @@ pub(crate) fn end_orders(world: &World, listeners: &Listeners) {
             });
         }
     }
+}
+
+/// Whether it has kept an address that an order gave it. A script that finds this there will not enable it once more.
+fn looks_filled(world: &World, server: &ServerState) -> bool {
+    world.config.global.scripts.is_some()
+        && server.config.resolvers.is_none()
+        && server.address() != first_address(&server.config)
 }
 
 /// An order that a former script has left with a server.
