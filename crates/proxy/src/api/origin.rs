@@ -17,6 +17,9 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
+    /// A script from before all that run.
+    const GONE: Self = Self::Script(0);
+
     fn is_script_before(self, loaded: u64) -> bool {
         matches!(self, Self::Script(own) if own < loaded)
     }
@@ -63,7 +66,7 @@ pub(crate) struct Origins(Mutex<Known>);
 struct Known {
     /// By subject.
     last: [Origin; Subject::ALL.len()],
-    /// Scripts from before this `World::loaded` have no say any more.
+    /// Scripts from before this `World::loaded` may only change what is left of their own orders.
     since: u64,
 }
 
@@ -76,17 +79,17 @@ impl Origins {
         act: impl FnOnce() -> T,
     ) -> Option<T> {
         let mut known = lock(&self.0);
-        if origin.is_script_before(known.since) {
+        if origin.is_script_before(known.since) && known.last[subject as usize] != origin {
             return None;
         }
         if let Origin::Script(loaded) = origin {
-            known.since = loaded;
+            known.since = known.since.max(loaded);
         }
         known.last[subject as usize] = origin;
         Some(act())
     }
 
-    /// Takes no more orders from scripts before `loaded`. Returns where they have had the last word.
+    /// Takes no new orders from scripts before `loaded`. Returns where they have had the last word.
     pub(crate) fn dismiss(&self, loaded: u64) -> Vec<Subject> {
         let mut known = lock(&self.0);
         known.since = loaded;
@@ -99,9 +102,7 @@ impl Origins {
         let mut known = lock(&self.0);
         if known.last[subject as usize].is_script_before(known.since) {
             undo();
-            if is_final {
-                known.last[subject as usize] = Origin::default();
-            }
+            known.last[subject as usize] = if is_final { Origin::default() } else { Origin::GONE };
         }
     }
 
@@ -124,7 +125,7 @@ impl Origins {
         let mut known = lock(&self.0);
         for (bit, origin) in known.last.iter_mut().enumerate() {
             if (bits >> bit) & 1 != 0 {
-                *origin = Origin::Script(0);
+                *origin = Origin::GONE;
             }
         }
     }
