@@ -113,6 +113,7 @@ impl Engine {
         if before != Some(from) {
             let priority = advert.priority;
             self.log_advert(id, EventKind::MasterChanged { from: before, to: from, priority });
+            self.judge_past_takeover(id, from);
         }
     }
 

@@ -189,6 +189,11 @@ impl Router {
             self.lost_master().map(|lost| LostMaster { is_spared: is_spared(lost), ..lost });
     }
 
+    /// Whether it took over from this router because of BFD, and adverts alone would not have missed that yet.
+    fn took_over_in_vain(&self, from: IpAddr, now: Time) -> bool {
+        self.lost_by_bfd.is_some_and(|lost| lost.address == from && now < lost.missed_at)
+    }
+
     /// The master for which it stands in, although it would win an election.
     pub(crate) fn spared_master(&self) -> Option<LostMaster> {
         self.lost_by_bfd.filter(|lost| lost.is_spared && self.timers.at(Timer::StandIn).is_some())
@@ -468,8 +473,7 @@ impl Engine {
         // so does one that a third node would take for a question.
         let is_soon = self.repeats_reminders(id, advert.priority) && advert.interval / 4 > ALONE;
         let router = &mut self.routers[id];
-        let is_back = |lost: LostMaster| lost.address == advert.from && now < lost.missed_at;
-        if !router.lost_by_bfd.is_some_and(is_back) {
+        if !router.took_over_in_vain(advert.from, now) {
             return;
         }
         // In strict mode it announces nothing, and our advert would only draw a virtual MAC to us.
@@ -477,6 +481,27 @@ impl Engine {
         let at = if is_soon { now } else { now + router.down_time() };
         let reminder = Reminder { master: advert.from, at, sent: 0 };
         router.watch.reminder = announces.then_some(reminder);
+        self.distrust_unit(id);
+    }
+
+    /// A BACKUP follows a new master. It may have yielded before it could tell that its takeover from this one was false:
+    /// to the question of a better backup, or with its group.
+    pub(crate) fn judge_past_takeover(&mut self, id: RouterId, master: IpAddr) {
+        let (router, now) = (&self.routers[id], self.now.mono);
+        let has_yielded =
+            router.last_transition.as_ref().is_some_and(|it| it.from == State::Master);
+        let is_judged = router.watch.distrusted(now).is_some();
+        if has_yielded && !is_judged && router.took_over_in_vain(master, now) {
+            self.distrust_unit(id);
+            for member in self.unit(id) {
+                self.watch_master(member);
+            }
+        }
+    }
+
+    /// After a false takeover, adverts alone count for all members that went by BFD.
+    fn distrust_unit(&mut self, id: RouterId) {
+        let now = self.now.mono;
         for member in self.unit_led_by(id) {
             let router = &mut self.routers[member];
             if let Some(LostMaster { address: master, .. }) = router.lost_by_bfd {

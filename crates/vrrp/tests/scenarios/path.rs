@@ -509,6 +509,23 @@ fn a_false_alarm_does_not_depose_a_group_whose_member_is_to_be_preempted() {
     assert_eq!((transitions(&lan), &lan.broken), (0, &None));
 }
 
+/// The advert of the worse backup makes the better one ask, and that may come before the master's answer.
+#[test]
+fn a_false_takeover_counts_although_another_backup_ended_it() {
+    let mut lan = watched(lan(routers(&[150, 100, 70], Version::V2)));
+    lan.faults[0].cell[2] = 1;
+    until(&mut lan, |lan| lan.state(2, V) == Master);
+    lan.run(ms(995));
+    lan.faults[0].cell[2] = 0;
+    lan.faults[0].mute[0] = true;
+    until(&mut lan, |lan| lan.state(2, V) == Backup);
+    assert!(matches!(cause(&lan, 2), Cause::HigherPriority { theirs: 100, .. }));
+    lan.faults[0].mute[0] = false;
+    lan.run(ms(10_000));
+    assert_eq!((false_alarms(&lan, 2), lan.holders(V)), (vec![3 * 3600], vec![0]));
+    assert!(!lan.bfd.is_up(2));
+}
+
 /// A pair with a sync group on two links.
 fn watched_group() -> Lan {
     let config = |node: usize, priority| Config {
