@@ -92,6 +92,8 @@ pub(crate) struct Context<'a> {
     pub(crate) overlay: &'a Overlay<'a>,
     /// What it was at each of [`Global::lua_files`].
     pub(crate) lua_moments: Vec<Moment>,
+    /// For [`Global::lua_digests`].
+    pub(crate) lua_digests: BTreeSet<u64>,
     pub(crate) ca_base: Option<PathBuf>,
     pub(crate) crt_base: Option<PathBuf>,
     pub(crate) key_base: Option<PathBuf>,
@@ -168,6 +170,7 @@ impl<'a> Context<'a> {
             saved: SavedAddresses::default(),
             overlay: environment,
             lua_moments: Vec::new(),
+            lua_digests: BTreeSet::new(),
             ca_base: None,
             crt_base: None,
             key_base: None,

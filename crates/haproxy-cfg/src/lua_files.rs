@@ -1,5 +1,6 @@
 //! Files of Lua: they are loaded as soon as `global` is read, since they add words to the language.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
     for ((path, arguments, shared, place), moment) in global.lua_files.iter().zip(moments) {
         let loaded = overlay.back_at(moment, || {
             let text = context.environment.read(path).map_err(|error| error.to_string())?;
+            note(context, (&text, arguments));
             let mut host = Loading { context, config: None };
             scripts.load(*shared, &path.to_string_lossy(), &text, arguments, &mut host)
         });
@@ -42,6 +44,11 @@ pub(crate) fn load(context: &mut Context<'_>, global: &mut Global) {
     };
     context.compiler.know_scripts(names(Kind::Fetch), names(Kind::Converter));
     global.scripts = Some(Arc::new(scripts));
+}
+
+/// Adds to [`Global::lua_digests`].
+fn note(context: &mut Context<'_>, part: impl Hash) {
+    context.lua_digests.insert(BuildHasherDefault::<DefaultHasher>::new().hash_one(part));
 }
 
 /// Loads the scripts of the other threads, and runs those of `register_init`: before `chroot` and `user` count, and
@@ -161,7 +168,11 @@ impl lua::Host for Loading<'_, '_> {
             String::from_utf8_lossy(&text).into_owned()
         };
         match name {
-            "file" => Ok(vec![self.context.environment.read(Path::new(&text(0))).ok().into()]),
+            "file" => {
+                let content = self.context.environment.read(Path::new(&text(0))).ok();
+                note(self.context, &content);
+                Ok(vec![content.into()])
+            }
             "log" => {
                 lua::say(args.first().and_then(Datum::int).unwrap_or(6), &text(1));
                 Ok(Vec::new())
@@ -217,10 +228,11 @@ fn function<'g>(
 
 /// `http-request lua.name <argument>…` and its like.
 pub(crate) fn action(
-    context: &Context<'_>,
+    context: &mut Context<'_>,
     args: &mut Args<'_>,
     word: &Word,
 ) -> Result<Action, Fault> {
+    note(context, &word.text);
     let place = match context.list {
         list::REQUEST => "http-req",
         list::RESPONSE => "http-res",

@@ -123,6 +123,7 @@ pub(crate) fn configuration(
     acme::finish(&mut context, &mut config);
     config.global.tls.ocsp.issuers.extend(std::mem::take(&mut context.issuers));
     lua_files::initialize(&mut context, &config);
+    config.global.lua_digests = std::mem::take(&mut context.lua_digests);
     crate::action::patterns::find_lists(&mut context);
     context.compiler.number_lists();
     config.public_keys = context.compiler.keys().clone();

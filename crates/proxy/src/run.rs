@@ -423,7 +423,7 @@ impl Shared {
         let hold = has_scripts.then(|| script::task::begin(&world));
         if cause == Cause::Reload {
             let listeners = lock(&self.listeners).clone();
-            afresh::scripted::end_orders(&world, &listeners);
+            afresh::scripted::end_orders(&world, &before, &listeners);
             afresh::pools::admit_new(&world);
         }
         self.process.put_in_force(&world);

@@ -151,6 +151,8 @@ pub struct Global {
     pub lua_files: Vec<(PathBuf, Vec<String>, bool, Span)>,
     /// What those files registered; `None`: there are none.
     pub scripts: Option<Arc<lua::Scripts>>,
+    /// Of their texts and arguments, the files that they read meanwhile, and the actions that rules call.
+    pub lua_digests: std::collections::BTreeSet<u64>,
     /// `close-spread-time`: clients are sent away within this time, not all at once; [`Duration::MAX`]: they may
     /// stay.
     pub close_spread: Option<Duration>,

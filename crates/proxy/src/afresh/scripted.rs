@@ -17,7 +17,12 @@ use crate::{accept, clock};
 
 /// What former scripts have set becomes what the file says, or a state file. The new ones have given their first orders
 /// by now, so what they repeat is never interrupted.
-pub(crate) fn end_orders(world: &World, listeners: &Listeners) {
+pub(crate) fn end_orders(world: &World, before: &World, listeners: &Listeners) {
+    let global = &world.config.global;
+    // The same scripts would order the same, but later: a replica that they keep out would get clients meanwhile.
+    if global.scripts.is_some() && global.lua_digests == before.config.global.lua_digests {
+        return;
+    }
     let (states, began) = (States::of(&world.config), Time::from_millis(clock::tick()));
     let mut has_ended = false;
     for proxy in backends(world) {
