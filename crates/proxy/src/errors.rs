@@ -81,7 +81,9 @@ fn describe(out: &mut String, proxy: &ProxyState, refused: &Refused, response: b
     let there = refused.other.as_ref().map(|it| named(&it.name, it.id.into()));
     let server = refused.server.as_ref().map(|(name, id)| named(name, (*id).into()));
     let none = || named("<NONE>", -1);
-    let client = refused.client.map_or_else(|| "unix:1".to_owned(), |it| it.to_string());
+    let client = refused
+        .client
+        .map_or_else(|| "unix:1".to_owned(), |it| format!("{}:{}", it.ip(), it.port()));
     // Writing to a string cannot fail.
     let _ = write!(
         out,
