@@ -80,8 +80,9 @@ impl KernelState {
         let slot = self.slots.get(&owner).filter(|it| !it.held);
         let Some(holding) = slot.map(|slot| &slot.holding) else { return Vec::new() };
         let is_stray = |there: &netlink::Address| {
-            // Priority 255 often means no more than "preferred": a killed Keepalived may have left such an address.
-            let is_additional = || there.ip.is_ipv4() && !self.is_first(there);
+            // A killed Keepalived may have left such an address. Network managers add a broadcast address.
+            let is_additional =
+                || there.ip.is_ipv4() && there.broadcast.is_none() && !self.is_first(there);
             !there.is_ours()
                 && (!holding.of_the_machine || is_additional())
                 && !self.held.contains_key(&Key::of_address(there))

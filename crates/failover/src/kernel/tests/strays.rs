@@ -40,12 +40,17 @@ fn an_address_of_ours_is_no_stray() {
 #[test]
 fn only_an_additional_address_of_an_owner_is_a_stray() {
     let mut bench = Bench::new();
-    for host in [1, 7] {
+    for host in [1, 7, 8] {
         let address = Address::new(1, [198, 51, 100, host].into(), 24);
-        let address = Address { proto: 0, ..address };
+        // The last is from the machine's network configuration.
+        let broadcast = (host == 8).then(|| [198, 51, 100, 255].into());
+        let address = Address { proto: 0, broadcast, ..address };
         bench.other_hand(Request::AddAddress { address, mode: AddMode::Exclusive });
     }
-    let owned = Holding { of_the_machine: true, ..vips(&["198.51.100.1/24", "198.51.100.7/24"]) };
+    let owned = Holding {
+        of_the_machine: true,
+        ..vips(&["198.51.100.1/24", "198.51.100.7/24", "198.51.100.8/24"])
+    };
     bench.state.define(A, owned);
     bench.settle(at(1));
     let told: Vec<_> = bench.state.strays(A).iter().map(|(ip, _)| ip.to_string()).collect();
