@@ -114,8 +114,10 @@ impl Session {
             // The rest of the request's body must not be taken for the next request.
             rest.keep_alive &= up.is_whole();
             rest.unread |= !up.is_whole();
+            let is_replaced = !matches!(end, End::Close);
+            link.has_uploaded = is_replaced && up.is_whole() && up.data > 0;
             // What the server said is here, and nobody wants it: its connection may take another request.
-            if !matches!(end, End::Close)
+            if is_replaced
                 && slot.is_some()
                 && up.is_whole()
                 && keep_server
@@ -124,7 +126,6 @@ impl Session {
                 && headers::consume(&mut link.side.input, parsed.framing)
                 && link.side.input.is_empty()
             {
-                link.has_uploaded = up.data > 0;
                 self.put_back(link, slot.as_ref(), back);
             }
             return Err(end);
