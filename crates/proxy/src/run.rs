@@ -419,11 +419,14 @@ impl Shared {
         self.process.logger.configure(&world.config);
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
         *lock(&self.listeners) = listeners;
+        let ends_orders = cause == Cause::Reload && afresh::scripted::dismiss(&world, &before);
         // Orders go by the new configuration already, requests do not yet.
         let hold = has_scripts.then(|| script::task::begin(&world));
-        if cause == Cause::Reload {
+        if ends_orders {
             let listeners = lock(&self.listeners).clone();
-            afresh::scripted::end_orders(&world, &before, &listeners);
+            afresh::scripted::end_orders(&world, &listeners);
+        }
+        if cause == Cause::Reload {
             afresh::pools::admit_new(&world);
         }
         self.process.put_in_force(&world);

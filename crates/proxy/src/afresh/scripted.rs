@@ -15,14 +15,25 @@ use crate::restore::{has_agent_off, has_checks_off, is_up, saved_state, saved_we
 use crate::state::{ProxyState, ServerState, World, lock};
 use crate::{accept, clock};
 
-/// What former scripts have set becomes what the file says, or a state file. The new ones have given their first orders
-/// by now, so what they repeat is never interrupted.
-pub(crate) fn end_orders(world: &World, before: &World, listeners: &Listeners) {
+/// Takes no new orders from former scripts, unless they are the same. Returns whether their orders are to end.
+pub(crate) fn dismiss(world: &World, before: &World) -> bool {
     let global = &world.config.global;
     // The same scripts would order the same, but later: a replica that they keep out would get clients meanwhile.
     if global.scripts.is_some() && global.lua_digests == before.config.global.lua_digests {
-        return;
+        return false;
     }
+    for proxy in &world.proxies {
+        proxy.origins.dismiss(world.loaded);
+        for server in &proxy.servers {
+            server.checks.origins.dismiss(world.loaded);
+        }
+    }
+    true
+}
+
+/// What former scripts have set becomes what the file says, or a state file. The new ones have given their first orders
+/// by now, so what they repeat is never interrupted.
+pub(crate) fn end_orders(world: &World, listeners: &Listeners) {
     let (states, began) = (States::of(&world.config), Time::from_millis(clock::tick()));
     let mut has_ended = false;
     for proxy in backends(world) {

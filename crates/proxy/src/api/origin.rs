@@ -82,9 +82,6 @@ impl Origins {
         if origin.is_script_before(known.since) && known.last[subject as usize] != origin {
             return None;
         }
-        if let Origin::Script(loaded) = origin {
-            known.since = known.since.max(loaded);
-        }
         known.last[subject as usize] = origin;
         Some(act())
     }
