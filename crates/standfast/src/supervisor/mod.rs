@@ -102,6 +102,8 @@ pub(crate) struct Supervisor {
     settings: Settings,
     paths: Paths,
     /// Errors that were accepted at the start: a reload may contain them as well.
+    first_errors: HashSet<String>,
+    /// Those, and [`reload::known_errors`] of the configuration that runs.
     known_errors: HashSet<String>,
     known: Known,
     orders: Orders,
@@ -367,6 +369,7 @@ impl Supervisor {
             options,
             settings,
             paths,
+            first_errors: reload::first_errors(read),
             known_errors: reload::known_errors(read),
             known,
             orders: Orders::new(read),

@@ -140,6 +140,8 @@ pub(super) struct Known {
     questions: Queries,
     /// Checks that could not be run and keys that could not be read at the start, which was accepted.
     pub(super) unusable: Vec<(String, String)>,
+    /// Those that were unusable until a reload: a rollback brings them back.
+    once_unusable: BTreeSet<String>,
     /// What repeated queries look for.
     lacks: BTreeSet<String>,
     queries: Option<Query>,
@@ -199,10 +201,18 @@ impl Known {
                 script.display()
             );
         }
+        if questions != self.questions {
+            self.once_unusable.extend(self.unusable.iter().map(|(what, _)| what.clone()));
+        }
         self.outside = settled.outside;
         self.unusable = settled.unusable;
         self.lacks = settled.lacks;
         self.questions = questions;
+    }
+
+    /// Whether the current configuration runs without this check or key.
+    fn is_unusable(&self, what: &str) -> bool {
+        self.unusable.iter().any(|(known, _)| known == what)
     }
 
     fn end(&mut self, mut queries: Query, events: &EventLoop) -> Outside {
@@ -307,9 +317,10 @@ impl Supervisor {
     }
 
     /// Refuses a configuration with a check that cannot be run or a key that cannot be read, unless
-    /// the current one has it too: a misspelt path must neither disable a check nor cost an address.
+    /// one has run with it: a misspelt path must neither disable a check nor cost an address.
     fn refusal_by_machine(&self, settled: &QueryResults) -> Option<String> {
-        let is_known = |what: &String| self.known.unusable.iter().any(|(known, _)| known == what);
+        let is_known =
+            |what: &String| self.known.is_unusable(what) || self.known.once_unusable.contains(what);
         let (what, why) = settled.unusable.iter().find(|(what, _)| !is_known(what))?;
         Some(format!("{}: {what}: {why}", self.options.config.display()))
     }
@@ -319,7 +330,7 @@ impl Supervisor {
     fn only_loses(&self, settled: &QueryResults) -> bool {
         let stays = |what: &String| settled.unusable.iter().any(|(still, _)| still == what);
         !settled.refuses
-            && self.refusal_by_machine(settled).is_some()
+            && settled.unusable.iter().any(|(what, _)| !self.known.is_unusable(what))
             && self.known.unusable.iter().all(|(what, _)| stays(what))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A configuration is refused if it cannot be read, is empty, cannot be run, or has an error that
 //! the current one does not have: a typing error must not remove an address. Errors that were
-//! accepted at the start may stay.
+//! accepted at the start may stay, and come back: the way back to a file that has run must be open.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -35,6 +35,11 @@ pub(super) fn known_errors(read: &Read) -> HashSet<String> {
     let needs = needs(&read.model).map(|need| need.to_string());
     let sections = sections(&read.model).map(|(_, error)| error);
     read.errors().map(|finding| finding.message.clone()).chain(needs).chain(sections).collect()
+}
+
+/// The errors of the first configuration, and what the machine lacks for it.
+pub(super) fn first_errors(read: &Read) -> HashSet<String> {
+    read.errors().map(|finding| finding.message.clone()).chain(missing(&read.model)).collect()
 }
 
 /// What instances need of the machine: most go to FAULT without it.
@@ -219,6 +224,7 @@ impl Supervisor {
         }
         self.orders.runs(read);
         self.known_errors = known_errors(read);
+        self.known_errors.extend(self.first_errors.iter().cloned());
         sys::fsafe::set_umask(settings.umask);
         self.rename_processes(&settings);
         self.settings = settings;

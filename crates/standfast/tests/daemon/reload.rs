@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_removed_instance_with_the_name_of_its_group_has_its_own_scripts", namesakes),
     ("instances_that_swap_their_names_keep_their_histories", swapped_names),
     ("mistakes_of_the_start_may_stay", old_mistakes),
+    ("mistakes_of_the_start_hinder_no_rollback", rollback),
     ("a_storm_ends_with_the_last_file", storm),
     ("each_configuration_is_saved", saved),
     ("what_cannot_change_is_refused", unchangeable),
@@ -203,6 +204,23 @@ fn old_mistakes(stage: &mut Stage) {
     let since = stage.reload(&mistake(&with_other()));
     stage.wait_line_since("Reload complete", since);
     assert!(stage.lab.wait_address(1, OTHER, true, since, LIMIT).is_some());
+}
+
+fn rollback(stage: &mut Stage) {
+    let old = format!(
+        "frobnicate yes\nvrrp_script c {{\n script /run/none.sh\n user root\n}}\n{}{}",
+        CONFIG.replace("priority", "track_script {\n c\n }\n priority"),
+        CONFIG.replace("instance A", "instance B").replace("eth0", "eth7").replace(".100/", ".7/")
+    );
+    stage.start(&old);
+    // Tidied up, but with a wrong address; and the attempt to correct that is wrong too.
+    for wrong in [".10/", ".110/"] {
+        let since = stage.reload(&CONFIG.replace(".100/", wrong));
+        stage.wait_line_since("Reload complete", since);
+    }
+    stage.wait_no_vip();
+    let since = stage.reload(&old);
+    assert!(stage.lab.wait_address(1, VIP, true, since, LIMIT).is_some());
 }
 
 fn storm(stage: &mut Stage) {
