@@ -28,7 +28,7 @@ use super::relief::Relief;
 use super::reload::{Upgrading, tell_of_failure};
 use super::renewal::Renewal;
 use super::serve::{self, HANGING, REFUSED, SERVING, STOPPING};
-use super::start::{self, Paused, PidFile};
+use super::start::{self, Paused};
 use super::upgrade::Predecessor;
 use super::watched::WatchSocket;
 use crate::cli::haproxy::Options;
@@ -69,8 +69,6 @@ pub(super) struct Master {
     pub(super) ending: Option<(Signal, Option<u64>)>,
     /// The foreground process that waits until we serve.
     starting: Option<Starting>,
-    /// Until a worker has served.
-    pid_file: Option<PidFile>,
     /// Whether a worker has served.
     has_served: bool,
     /// The worker is that of the program before: ours could not serve.
@@ -133,21 +131,19 @@ pub(super) fn run(
             return 1;
         }
     }
-    let is_upgrade = predecessor.is_some();
     let begin = || {
         let events = EventLoop::new(Clock::Monotonic)?;
         events.register(&signals, SIGNALS, Interest::Readable)?;
-        // Before a worker answers anybody, who may read it next. That of the program before has the same number.
-        let pid_file = if is_upgrade { Ok(None) } else { start::write_pid(&options) };
-        io::Result::Ok((events, pid_file.map_err(io::Error::other)?))
+        io::Result::Ok(events)
     };
-    let (events, pid_file) = match begin() {
-        Ok(begun) => begun,
+    let events = match begin() {
+        Ok(events) => events,
         Err(error) => {
             log::error!("[haproxy.main()] {error}");
             return 1;
         }
     };
+    let is_upgrade = predecessor.is_some();
     let mut programs = Programs::default();
     let (mut former, mut states, mut undone) = (Vec::new(), None, None);
     if let Some(predecessor) = predecessor {
@@ -188,7 +184,6 @@ pub(super) fn run(
         events,
         signals,
         starting,
-        pid_file,
         overview,
         api,
         programs,
@@ -212,7 +207,6 @@ pub(super) fn run(
         log::error!("[haproxy.main()] {error}");
         1
     });
-    master.pid_file.take().into_iter().for_each(PidFile::restore);
     if master.has_served {
         paused.forget();
     } else if let Some(worker) = &mut master.worker {
@@ -566,9 +560,10 @@ impl Master {
             self.watched = None;
         }
         if !self.has_served {
-            // After an upgrade, as after any reload.
-            if self.pid_file.take().is_none() {
-                start::renew_pid(&self.options);
+            match start::write_pid(&self.options) {
+                // The file of the program before has the same number.
+                Err(error) if !self.former.is_empty() => log::warn!("{error}"),
+                written => drop(written?),
             }
             self.has_served = true;
             start::relieve(&self.options, None);

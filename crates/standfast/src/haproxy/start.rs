@@ -51,7 +51,7 @@ pub(super) struct PidFile {
 
 impl PidFile {
     /// The start has failed, and the process before goes on: the next reload or stop must find it.
-    pub(super) fn restore(self) {
+    fn restore(self) {
         let Some(pid) = self.before else { return };
         let text = format!("{pid}\n");
         let emptied = self.file.set_len(0);
