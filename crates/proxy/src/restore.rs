@@ -276,11 +276,10 @@ impl Orders {
 
 /// Whether a line keeps its server out of service, or unchecked, until somebody says otherwise.
 pub(crate) fn sets_aside(fields: &[&str]) -> bool {
-    let checks = switches(fields, CHECK_STATE);
-    let is_stranded = checks == 0 && !is_up(fields);
+    let is_stranded = switches(fields, CHECK_STATE) == 0 && !is_up(fields);
     Orders::of(fields).state != 0
         || number(fields, WEIGHT) == Some(0)
-        || checks == EXISTS
+        || has_checks_off(fields)
         || is_stranded
 }
 

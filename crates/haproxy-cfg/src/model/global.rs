@@ -1,5 +1,6 @@
 //! `global`: the process.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -151,8 +152,9 @@ pub struct Global {
     pub lua_files: Vec<(PathBuf, Vec<String>, bool, Span)>,
     /// What those files registered; `None`: there are none.
     pub scripts: Option<Arc<lua::Scripts>>,
-    /// Of their texts and arguments, the files that they read meanwhile, and the actions that rules call.
-    pub lua_digests: std::collections::BTreeSet<u64>,
+    /// Digests of the scripts with their arguments, of the files that they read while they are loaded, and of the names of
+    /// the actions that rules call. A reload tells by them whether the scripts have changed.
+    pub lua_digests: BTreeSet<u64>,
     /// `close-spread-time`: clients are sent away within this time, not all at once; [`Duration::MAX`]: they may
     /// stay.
     pub close_spread: Option<Duration>,

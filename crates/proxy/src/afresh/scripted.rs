@@ -39,7 +39,7 @@ pub(crate) fn end_orders(world: &World, listeners: &Listeners) {
     for proxy in backends(world) {
         let mut left = Vec::new();
         for server in &proxy.servers {
-            let subjects = server.checks.origins.dismiss(world.loaded);
+            let subjects = server.checks.origins.left();
             // A script that has looked at it may have found nothing to change.
             if server.checks.read_by_scripts.load(Ordering::Relaxed) <= world.loaded {
                 let line = states.line(&proxy.config.name, &server.config.name);
@@ -68,7 +68,7 @@ pub(crate) fn end_orders(world: &World, listeners: &Listeners) {
         }
     }
     for front in &world.proxies {
-        for subject in front.origins.dismiss(world.loaded) {
+        for subject in front.origins.left() {
             front.origins.end(subject, true, || {
                 if accept::pause(front, world, listeners, false) {
                     world.process.watchers.tell();

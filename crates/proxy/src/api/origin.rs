@@ -86,12 +86,15 @@ impl Origins {
         Some(act())
     }
 
-    /// Takes no new orders from scripts before `loaded`. Returns where they have had the last word.
-    pub(crate) fn dismiss(&self, loaded: u64) -> Vec<Subject> {
-        let mut known = lock(&self.0);
-        known.since = loaded;
-        let last = known.last;
-        Subject::ALL.into_iter().filter(|it| last[*it as usize].is_script_before(loaded)).collect()
+    /// Takes no new orders from scripts before `loaded`.
+    pub(crate) fn dismiss(&self, loaded: u64) {
+        lock(&self.0).since = loaded;
+    }
+
+    /// Where such scripts have given the last order.
+    pub(crate) fn left(&self) -> Vec<Subject> {
+        let Known { last, since } = *lock(&self.0);
+        Subject::ALL.into_iter().filter(|it| last[*it as usize].is_script_before(since)).collect()
     }
 
     /// Undoes one of these, unless another order has come meanwhile. `is_final`: the next reload need not do so again.
@@ -136,7 +139,8 @@ mod tests {
     fn former_scripts_have_no_say() {
         let origins = Origins::default();
         assert_eq!(origins.give(Subject::State, Origin::Script(1), || 7), Some(7));
-        assert_eq!(origins.dismiss(2), [Subject::State]);
+        origins.dismiss(2);
+        assert_eq!(origins.left(), [Subject::State]);
         assert_eq!(origins.give(Subject::Weight, Origin::Script(1), || 7), None);
         assert_eq!(origins.give(Subject::State, Origin::Operator, || 7), Some(7));
         origins.end(Subject::State, true, || panic!("it is the operator's now"));
@@ -148,6 +152,7 @@ mod tests {
         old.give(Subject::Weight, Origin::Script(9), || ());
         old.give(Subject::State, Origin::Operator, || ());
         new.restore(old.bits());
-        assert_eq!(new.dismiss(2), [Subject::Weight]);
+        new.dismiss(2);
+        assert_eq!(new.left(), [Subject::Weight]);
     }
 }
