@@ -55,11 +55,11 @@ pub fn run(data: &[u8]) {
             continue;
         }
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
-        let _ = say(&words, payload.as_deref(), proxy.world().loaded, &proxy);
+        let _ = say(&words, payload.as_deref(), proxy.world().generation, &proxy);
     }
     let state = || {
         let words = ["show", "servers", "state"].map(str::to_owned);
-        say(&words, None, proxy.world().loaded, &proxy)
+        say(&words, None, proxy.world().generation, &proxy)
     };
     let before = state();
     assert!(before.starts_with("1\n"));
