@@ -115,6 +115,16 @@ impl Watch {
         self.alarm.is_some()
     }
 
+    /// Whether this report may change anything.
+    pub(crate) fn is_news(&self, path: MasterPath, state: PathState) -> bool {
+        let is_known = match state {
+            PathState::Watched { detection } => self.detection == Some(detection),
+            PathState::Unwatched => self.detection.is_none(),
+            PathState::Lost | PathState::Heard => false,
+        };
+        self.path == Some(path) && (self.is_asking() || !is_known)
+    }
+
     /// Until when BFD is not trusted.
     pub(crate) fn distrusted(&self, now: Time) -> Option<Time> {
         self.distrust.map(|(_, until)| until).filter(|&until| now < until)

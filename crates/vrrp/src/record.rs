@@ -253,7 +253,11 @@ impl Engine {
                 let router = place(router).filter(|_| is_news);
                 router.map(|router| Step::SourceAddress { router, address: *address })
             }
-            Input::Path { path, state } => Some(Step::Path { path: *path, state: *state }),
+            Input::Path { path, state } => {
+                let is_news =
+                    self.order.iter().any(|&id| self.routers[id].watch.is_news(*path, *state));
+                is_news.then_some(Step::Path { path: *path, state: *state })
+            }
             Input::Reload(config) => {
                 let mut config = config.clone();
                 let routers = std::mem::take(&mut config.routers).into_iter();

@@ -119,22 +119,12 @@ fn a_flood_of_changes_is_left_out_and_told() {
 /// Clusters of every kind, with all that can go wrong.
 #[test]
 fn whatever_happens_to_a_cluster_its_decisions_can_be_repeated() {
-    let (mut same, mut all, mut with_gaps) = (0, 0, 0);
+    let (mut same, mut all) = (0, 0);
     let mut first = None;
     for seed in 0..600 {
         for (node, (real, recorded)) in cluster::recordings(seed).into_iter().enumerate() {
-            // A recording that has spent its budget rests, and says so: nothing is known until its next step.
-            let gaps: Vec<_> = (recorded.iter().enumerate())
-                .filter(|(_, it)| matches!(it.step, Step::Gap))
-                .map(|(at, it)| (it.time.mono, recorded.get(at + 1).map(|next| next.time.mono)))
-                .collect();
-            let is_in_gap =
-                |at| gaps.iter().any(|&(from, to)| from <= at && to.is_none_or(|to| at < to));
-            let [real, replayed] = [real, replay(recorded, u64::MAX).unwrap()].map(|mut events| {
-                events.retain(|event| !is_in_gap(event.time.mono));
-                transitions(&events)
-            });
-            with_gaps += usize::from(!gaps.is_empty());
+            let (real, replayed) =
+                (transitions(&real), transitions(&replay(recorded, u64::MAX).unwrap()));
             all += 1;
             same += usize::from(real == replayed);
             if real != replayed && first.is_none() {
@@ -143,5 +133,4 @@ fn whatever_happens_to_a_cluster_its_decisions_can_be_repeated() {
         }
     }
     assert_eq!(same, all, "{}", first.unwrap_or_default());
-    assert!(with_gaps * 100 <= all, "{with_gaps} of {all} recordings have gaps");
 }
