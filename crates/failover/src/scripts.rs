@@ -48,6 +48,12 @@ impl Scripts {
         out
     }
 
+    /// Removes the script that is only for this kind, so that it runs no second time.
+    pub(crate) fn take(&mut self, kind: NotifyKind) -> Vec<NotifyScript> {
+        let taken = self.commands.extract_if(.., |(wanted, _)| *wanted == Some(kind));
+        taken.map(|(_, command)| NotifyScript { command, with_arguments: false }).collect()
+    }
+
     /// The scripts of a notification, in the order of execution. `notify` has the change as
     /// arguments.
     pub(crate) fn of_kind(&self, kind: NotifyKind) -> Vec<NotifyScript> {

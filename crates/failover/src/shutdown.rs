@@ -33,6 +33,7 @@ impl Role {
         let now = self.now();
         self.timers.stop = Some(now.mono + timeout.saturating_sub(CLEANING_UP));
         self.engine.handle(Input::Stop, now);
+        self.run_releasing_scripts();
     }
 
     /// The supervisor's timeout (`child_wait_time`) is nearly over and no successor was heard: a

@@ -593,14 +593,6 @@ fn adverts_that_an_older_keepalived_cannot_read_are_named() {
 }
 
 #[test]
-fn a_stop_script_that_the_next_master_may_depend_on() {
-    let is_told =
-        |lines: &str| found(&instance(lines)).iter().any(|it| it.starts_with("stop-script-late"));
-    assert!(is_told("notify_master /bin/attach\n notify_stop /bin/detach"));
-    assert!(!is_told("notify_stop /bin/detach"));
-}
-
-#[test]
 fn a_max_ttl_that_was_chosen_for_the_hop_limit_of_keepalived() {
     for (most, line, is_told) in [(64, "", true), (255, "", false), (64, "unicast_ttl 64", false)] {
         let lines = format!("{line}\n unicast_peer {{\n fe80::2 max_ttl {most}\n }}");

@@ -19,7 +19,6 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
     strict_switched_off(subject, found);
     newer_adverts(subject, found);
     newer_bfd_port(subject, found);
-    late_stop_script(subject, found);
     hop_limit(subject, found);
     tracked_directories(subject, found);
     empty(subject, found);
@@ -251,23 +250,6 @@ fn newer_bfd_port(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         .advice(format!("a neighbour with Keepalived 2.2.7 does not answer `{}`", session.name))
         .at(session.name.span, "has `multihop`: port 4784 here, 3784 there")
         .help("if this session has worked with 2.2.7 on either side, leave `multihop` out")
-        .report_to(found);
-}
-
-/// Make before break turns the order of the scripts of two nodes round.
-fn late_stop_script(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
-    let line = subject
-        .tree
-        .items
-        .iter()
-        .filter(|it| matches!(it.keyword.as_str(), "vrrp_instance" | "vrrp_sync_group"))
-        .filter(|it| first(it.items(), "notify_master").is_some())
-        .find_map(|it| first(it.items(), "notify_stop"));
-    let Some(line) = line else { return };
-    Setup::StopScriptLate
-        .advice("`notify_stop` runs after the next master has started its `notify_master`")
-        .at(line.line_span, "Keepalived runs it before")
-        .help("if this releases what the other node needs, let `notify_master` wait for that")
         .report_to(found);
 }
 

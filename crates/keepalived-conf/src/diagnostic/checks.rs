@@ -129,8 +129,6 @@ findings::family! {
             "auth_hmac and v3_checksum_as_v2 change the adverts. Keepalived 2.2.7 knows neither, and runs as if they were not written. Beside a node that honours them, both become MASTER. If all nodes run Standfast, or a Keepalived that has the keyword, there is nothing to do.";
         NewerBfdPort = "SF0910" "newer-bfd-port":
             "multihop moves a BFD session from UDP port 3784 to 4784. Keepalived 2.2.7 does not know the keyword and stays on 3784. With a neighbour on that port the session never comes up, and what tracks it has failed. If the neighbour uses 4784, there is nothing to do.";
-        StopScriptLate = "SF0911" "stop-script-late":
-            "At a planned stop a MASTER serves until its successor has taken over, and runs notify_stop then: after the successor has started notify_master. Keepalived runs it about half a second before. That matters if the scripts pass on what only one node can have, such as a disk or the address of a cloud: let notify_master try again until it is free, and let notify_stop release only what this node has. Otherwise there is nothing to do.";
         HopLimitTooHigh = "SF0912" "hop-limit-too-high":
             "Without unicast_ttl, Keepalived 2.2.7 sends unicast adverts over IPv6 with the hop limit 64, and Standfast with 255. A peer whose max_ttl was chosen for 64 rejects them, and both nodes become MASTER.";
         NoTrackedDirectory = "SF0913" "track-file-without-directory":

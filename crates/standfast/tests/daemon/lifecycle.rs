@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("dont_release_vrrp_leaves_an_address_on_its_vmac", dont_release),
     ("a_second_daemon_is_told_and_ends_with_0", already_running),
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
+    ("notify_stop_runs_once_and_before_a_successor_is_awaited", releasing_scripts),
     ("a_stale_pid_file_is_taken_over", stale_pid_file),
     ("a_full_disk_keeps_no_address_away", full_disk),
     ("files_of_an_instance_are_in_the_pid_dir", instance_files),
@@ -114,6 +115,22 @@ fn start_during_stop(stage: &mut Stage) {
     assert_eq!(stage.exit_status(), 0);
     let is_back = wait_until(LIMIT, || stage.lab.holds(1, VIP).then_some(()));
     assert!(is_back.is_some(), "no daemon is left");
+}
+
+fn releasing_scripts(stage: &mut Stage) {
+    let scripts = |name: &str| {
+        format!(
+            "notify_master /bin/true root\n \
+             notify_stop \"/bin/sh -c 'ip address show to {VIP} | grep -c inet >>/run/{name}'\" root\n"
+        )
+    };
+    let instance = CONFIG.replace("advert_int 0.1", &format!("advert_int 1\n {}", scripts("A")));
+    stage.start(&format!("vrrp_sync_group G {{\n group {{\n A\n }}\n {}}}\n{instance}", scripts("G")));
+    assert_eq!(stage.stop(), 0);
+    for path in ["/run/A", "/run/G"] {
+        let seen = stage.lab.node(1).run(move || std::fs::read_to_string(path));
+        assert_eq!(seen.expect("the script has run"), "1\n", "{path}");
+    }
 }
 
 fn stale_pid_file(stage: &mut Stage) {
