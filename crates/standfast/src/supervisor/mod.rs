@@ -101,8 +101,8 @@ pub(crate) struct Supervisor {
     options: Options,
     settings: Settings,
     paths: Paths,
-    /// Errors that were accepted at the start: a reload may contain them as well.
-    first_errors: HashSet<String>,
+    /// Errors that the daemon has run with since its start: a rollback brings them back.
+    accepted_errors: HashSet<String>,
     /// Those, and [`reload::known_errors`] of the configuration that runs.
     known_errors: HashSet<String>,
     known: Known,
@@ -365,12 +365,14 @@ impl Supervisor {
             Kind::all().into_iter().map(|kind| Role::new(kind, &read.model, &paths)).collect();
         let roles = roles.map_err(|error| fatal("descriptors for the roles", &error))?;
         let ready_at = events.now() + OTHERS_READY.as_nanos() as u64;
+        let mut accepted_errors = reload::first_errors(read);
+        accepted_errors.extend(predecessor.iter().flat_map(|it| it.accepted_errors.clone()));
         let mut supervisor = Self {
             options,
             settings,
             paths,
-            first_errors: reload::first_errors(read),
-            known_errors: reload::known_errors(read),
+            known_errors: &reload::known_errors(read) | &accepted_errors,
+            accepted_errors,
             known,
             orders: Orders::new(read),
             generation: predecessor.as_ref().map_or(1, |predecessor| predecessor.generation + 1),

@@ -140,8 +140,6 @@ pub(super) struct Known {
     questions: Queries,
     /// Checks that could not be run and keys that could not be read at the start, which was accepted.
     pub(super) unusable: Vec<(String, String)>,
-    /// Those that were unusable until a reload: a rollback brings them back.
-    once_unusable: BTreeSet<String>,
     /// What repeated queries look for.
     lacks: BTreeSet<String>,
     queries: Option<Query>,
@@ -200,9 +198,6 @@ impl Known {
                 "{} does not begin with `#!`: /bin/sh runs it here, but Debian's Keepalived does not run it. It may never have run: try it",
                 script.display()
             );
-        }
-        if questions != self.questions {
-            self.once_unusable.extend(self.unusable.iter().map(|(what, _)| what.clone()));
         }
         self.outside = settled.outside;
         self.unusable = settled.unusable;
@@ -320,7 +315,7 @@ impl Supervisor {
     /// one has run with it: a misspelt path must neither disable a check nor cost an address.
     fn refusal_by_machine(&self, settled: &QueryResults) -> Option<String> {
         let is_known =
-            |what: &String| self.known.is_unusable(what) || self.known.once_unusable.contains(what);
+            |what: &String| self.known.is_unusable(what) || self.accepted_errors.contains(what);
         let (what, why) = settled.unusable.iter().find(|(what, _)| !is_known(what))?;
         Some(format!("{}: {what}: {why}", self.options.config.display()))
     }

@@ -223,8 +223,8 @@ impl Supervisor {
             log::error!("{notice}");
         }
         self.orders.runs(read);
-        self.known_errors = known_errors(read);
-        self.known_errors.extend(self.first_errors.iter().cloned());
+        self.accepted_errors.extend(self.known.unusable.iter().map(|(what, _)| what.clone()));
+        self.known_errors = &known_errors(read) | &self.accepted_errors;
         sys::fsafe::set_umask(settings.umask);
         self.rename_processes(&settings);
         self.settings = settings;

@@ -34,6 +34,8 @@ use crate::successor::{self, Trial};
 
 /// Maximum size of what is left to the new program.
 const MOST_BYTES: u64 = 1 << 20;
+/// The part of it for accepted errors. JSON may need six bytes for one.
+const ERROR_BYTES: usize = 100_000;
 
 /// Time for the client to get its answer: the process that speaks with it ends with this program.
 const ANSWERING: Duration = Duration::from_millis(100);
@@ -80,6 +82,9 @@ pub(super) struct Predecessor {
     pub(super) core_pattern: Option<String>,
     /// Its id for `@ID` lines. Early versions left none.
     pub(super) config_id: Option<String>,
+    /// Errors that a rollback may bring back. Early versions left none.
+    #[serde(default)]
+    pub(super) accepted_errors: Vec<String>,
     roles: Vec<Left>,
     /// Its other processes, which end by themselves: pid and descriptor. Early versions left none.
     #[serde(default)]
@@ -268,6 +273,11 @@ impl Supervisor {
             Ok(file) => file,
             Err(error) => return error.to_string(),
         };
+        let mut bytes = 0;
+        let accepted_errors = self.accepted_errors.iter().take_while(|error| {
+            bytes += error.len();
+            bytes <= ERROR_BYTES
+        });
         let predecessor = Predecessor {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             generation: self.generation,
@@ -276,6 +286,7 @@ impl Supervisor {
             configuration: Some(configuration.as_raw_fd()),
             core_pattern: self.core_pattern.as_ref().map(|it| it.before.clone()),
             config_id: self.options.config_id.clone(),
+            accepted_errors: accepted_errors.cloned().collect(),
             roles: Kind::all().into_iter().map(left).collect(),
             abandoned: abandoned.iter().map(|it| (it.id(), it.as_fd().as_raw_fd())).collect(),
         };

@@ -219,6 +219,7 @@ fn rollback(stage: &mut Stage) {
         stage.wait_line_since("Reload complete", since);
     }
     stage.wait_no_vip();
+    assert!(stage.run("standfast", &["upgrade"]).status.success());
     let since = stage.reload(&old);
     assert!(stage.lab.wait_address(1, VIP, true, since, LIMIT).is_some());
 }
