@@ -52,6 +52,8 @@ clippy: ## Lints; warnings are errors
 	$(CARGO) clippy --workspace --all-targets $(LINT) -- -D warnings
 	$(CARGO) clippy --workspace --test '*' $(LINT) -- -D warnings
 	$(CARGO) check -p standfast $(LINT)
+	@# Nothing is linked: the name only keeps libFuzzer from being compiled.
+	CUSTOM_LIBFUZZER_PATH=/libfuzzer.a $(CARGO) check --manifest-path fuzz/Cargo.toml $(LINT)
 
 unit: ## Unit, property and integration tests of all crates
 	$(TEST) --no-fail-fast $(AGAIN)
