@@ -19,6 +19,9 @@ const OPTIONS: &[(&str, &str)] = &[
     ("snmpwalk", "-c"),
 ];
 
+/// So many further words may belong to a password. Without a limit a long line would take time by its square.
+const MOST_PARTS: usize = 16;
+
 /// Where the passwords of a command line are.
 #[must_use]
 pub fn secrets(line: &str) -> Vec<Range<usize>> {
@@ -48,7 +51,7 @@ pub fn secrets(line: &str) -> Vec<Range<usize>> {
             Some("") => next(1),
             Some(attached) => Some(attached),
             None if matches!(word, "-u" | "--user") || user == Some("") => {
-                next(1).and_then(behind_user)
+                next(1).and_then(behind_user).or_else(|| next(2)?.strip_prefix(':'))
             }
             None if user.is_some() => user.and_then(behind_user),
             None if announces_secret(word) => match next(1) {
@@ -57,11 +60,47 @@ pub fn secrets(line: &str) -> Vec<Range<usize>> {
             },
             None => None,
         };
+        // A quote has parted it from its user: `me:'password'`.
+        let secret = secret.and_then(|it| match it {
+            "" => following(line, &words, it)
+                .into_iter()
+                .next()
+                .filter(|(gap, _)| !gap.contains(char::is_whitespace))
+                .map(|(_, password)| password),
+            _ => Some(it),
+        });
+        // Only in a query do these signs end a value.
+        let is_query = word.split('=').next().is_some_and(|it| it.contains(['?', '&']));
+        let value = assigned(word).filter(|_| !is_query);
+        let parts = secret.into_iter().chain(value).flat_map(|it| parts_of(line, &words, it));
         let within = word.split(['?', '&']).filter_map(assigned).chain(before_host(word));
-        let all = secret.into_iter().chain(within).chain(tokens_of_url(word));
+        let all = parts.chain(within).chain(tokens_of_url(word));
         found.extend(all.map(|it| end(line, it) - it.len()..end(line, it)));
     }
     found
+}
+
+/// The words behind a part of the line, each with what stands between it and the one before.
+fn following<'l>(line: &'l str, words: &[&'l str], part: &str) -> Vec<(&'l str, &'l str)> {
+    let mut from = end(line, part);
+    let first = words.partition_point(|word| end(line, word) <= from);
+    let mut found = Vec::new();
+    for &word in words[first..].iter().take(MOST_PARTS) {
+        found.push((&line[from..end(line, word) - word.len()], word));
+        from = end(line, word);
+    }
+    found
+}
+
+/// The words of a password: it goes on to the end of its quotes, or else behind a backslash.
+fn parts_of<'l>(line: &'l str, words: &[&'l str], first: &'l str) -> Vec<&'l str> {
+    let before = line[..end(line, first) - first.len()].chars().next_back();
+    let goes_on = |gap: &str| match before {
+        Some(quote @ ('"' | '\'')) => !gap.contains(quote),
+        _ => gap.chars().all(|c| c == '\\'),
+    };
+    let rest = following(line, words, first).into_iter().take_while(|(gap, _)| goes_on(gap));
+    std::iter::once(first).chain(rest.map(|(_, word)| word)).collect()
 }
 
 fn is_border(c: char) -> bool {

@@ -71,6 +71,9 @@ mod tests {
             "sshpass -p XX ssh root@host",
             "curl -u me:XX https://me:XX@host:8443/a?b=c&token=XX http://host:80/@me",
             "/usr/bin/curl -sku me:XX https://host -ume:XX -fsSume:XX -o/out:1 -Huser:me",
+            "curl -u me:'XX' -u 'me':'XX' -ume:'XX' -u me: host",
+            "mysql -p'XX XX' -e 'select 1'",
+            r#""mysql -pXX\XX --password=\"XX XX\" shop" root"#,
             "nc -zu 2001:db8::1 53",
             "snmpget -v2c -c XX host sysUpTime.0",
             "curl -H 'Authorization: Bearer XX' -H \"X-Api-Key: XX\" -H 'Host: a'",
@@ -78,6 +81,12 @@ mod tests {
         ] {
             assert_eq!(masked(&line.replace("XX", "sé1")), line.replace("XX", "****"));
         }
+    }
+
+    #[test]
+    fn only_in_a_query_does_an_ampersand_end_a_password() {
+        assert_eq!(masked("PGPASSWORD=a?b c --password=d&e"), "PGPASSWORD=*** c --password=***");
+        assert_eq!(masked("/a?token=b&c=d"), "/a?token=*&c=d");
     }
 
     #[test]
