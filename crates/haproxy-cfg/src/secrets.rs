@@ -10,7 +10,8 @@ use findings::source::Span;
 use crate::lexer;
 
 /// Keywords that begin a line with a secret, and those that look like them without being misspelt.
-const FIRST_WORDS: [&str; 9] = [
+const FIRST_WORDS: [&str; 10] = [
+    "set-param",
     "set-var",
     "set-var-fmt",
     "setenv",
@@ -118,13 +119,16 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             {
                 hidden.push(next(2));
             }
-            "set-header" | "add-header" | "hdr" if takes_secret(name) => {
+            "set-header" | "add-header" | "hdr" | "set-param" if takes_secret(name) => {
                 let value = next(if is_scheme(&line[next(2)]) { 3 } else { 2 });
                 // Of an expression only what is written out is one.
                 match line[value.clone()].trim_start_matches('"').starts_with("%[") {
                     true => hidden.extend(constants(line, value)),
                     false => hidden.push(value),
                 }
+            }
+            "reqadd" if name.split_once(':').is_some_and(|(field, _)| takes_secret(field)) => {
+                hidden.extend(behind(line, next(1), ':'));
             }
             "replace-header" | "replace-value" if names_secret(name) => hidden.push(next(3)),
             // In `global`: `set-var proc.token str(TOKEN)`
@@ -138,6 +142,8 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             "send" | "send-lf" if let Some(at) = login(&line[next(1)]) => {
                 hidden.push(next(1).start + at..next(1).end);
             }
+            // The same without its backslash.
+            "send" | "send-lf" if name.eq_ignore_ascii_case("auth") => hidden.push(next(2)),
             // `acl ok req.hdr(X-Api-Key) -m str KEY`
             text if fetches_secret(text) => hidden.extend(patterns(line, &words[place + 1..])),
             // `option httpchk GET / HTTP/1.1\r\nAuthorization:\ Basic\ …`
@@ -361,6 +367,10 @@ mod tests {
             (r"HTTP/1.1\r\nCookie:id=x", r"HTTP/1.1\r\nCookie:****"),
             ("acl a req.hdr(X-Auth) xyz", "acl a req.hdr(X-Auth) ***"),
             ("acl a hdr_sub(cookie) beta=1", "acl a hdr_sub(cookie) beta=1"),
+            ("set-param DB_PASSWORD xyz if a", "set-param DB_PASSWORD *** if a"),
+            ("set-param HTTP_AUTHORIZATION %[hdr(a)]", "set-param HTTP_AUTHORIZATION %[hdr(a)]"),
+            (r"reqadd X-Api-Key:\ xyz if a", "reqadd X-Api-Key:***** if a"),
+            (r"tcp-check send AUTH xyz\r\n", "tcp-check send AUTH *******"),
             ("cluster-secret xyz", "cluster-secret ***"),
             ("setenv DB_PASSWORD xyz", "setenv DB_PASSWORD ***"),
             (
