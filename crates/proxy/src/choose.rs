@@ -294,13 +294,7 @@ impl Session {
                     None => {
                         // For the log line, if nobody answers there.
                         self.txn.record.server_address = spec.to.ip();
-                        let gone = if self.txn.record.http { Gone::Anyhow } else { Gone::Wordless };
-                        // The first try is made for all: who closes its direction at once may still want a greeting.
-                        let may_leave = config.options.abort_on_close
-                            || config.mode == Mode::Tcp
-                                && self.txn.record.retries > 0
-                                && self.is_silent().await;
-                        let client = may_leave.then_some((&mut self.client, gone));
+                        let client = self.gone_at_try(back).map(|gone| (&mut self.client, gone));
                         if let Some(slot) = &slot {
                             slot.make_way(&spec, self.txn.world.config.global.tune.shared_idle);
                         }
@@ -378,7 +372,7 @@ impl Session {
             let same = !elsewhere || lock(&back.pool).usable().0 <= 1;
             if same && !matches!(why, NoLink::Timeout) {
                 let pause = PAUSE.min(config.timeouts.connect.unwrap_or(PAUSE));
-                self.timer.until(clock::now() + pause.as_millis() as Millis).await;
+                self.await_retry(back, clock::now() + pause.as_millis() as Millis).await?;
             }
         }
     }

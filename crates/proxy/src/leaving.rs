@@ -1,8 +1,11 @@
-//! Clients of HTTP that leave while their request waits.
+//! Clients that leave while their request or connection waits.
+
+use haproxy_cfg::model::proxy::Mode;
 
 use crate::clock::Millis;
 use crate::flow::{Gone, Halt, unless_gone};
 use crate::session::{End, Session};
+use crate::state::ProxyState;
 
 impl Session {
     /// `option abortonclose`: the request is given up when its client closes the connection.
@@ -15,12 +18,46 @@ impl Session {
             && txn.reporting.is_none()
     }
 
+    /// When the client ends a try to connect to a server by leaving. `None`: never.
+    pub(crate) fn gone_at_try(&self, back: &ProxyState) -> Option<Gone> {
+        let aborts = back.config.options.abort_on_close;
+        // The first try is more lenient: who closes its direction at once may still want an answer.
+        let is_retry = self.txn.record.retries > 0;
+        match back.config.mode {
+            Mode::Udp => None,
+            _ if aborts && (self.txn.record.http || is_retry) => Some(Gone::Anyhow),
+            Mode::Tcp if is_retry => Some(Gone::Wordless),
+            _ => aborts.then_some(Gone::Wordless),
+        }
+    }
+
+    /// Pauses before the next try.
+    ///
+    /// # Errors
+    /// The client has gone.
+    pub(crate) async fn await_retry(
+        &mut self,
+        back: &ProxyState,
+        until: Millis,
+    ) -> Result<(), End> {
+        self.wait_unless(self.gone_at_try(back), until, b'C').await
+    }
+
     /// Waits because a rule says so.
     ///
     /// # Errors
     /// The client has gone, and the request ends in this phase: leaving is no way around the delay.
     pub(crate) async fn delay(&mut self, until: Millis, phase: u8) -> Result<(), End> {
-        let client = self.aborts_on_close().then_some((&mut self.client, Gone::Anyhow));
+        self.wait_unless(self.aborts_on_close().then_some(Gone::Anyhow), until, phase).await
+    }
+
+    async fn wait_unless(
+        &mut self,
+        gone: Option<Gone>,
+        until: Millis,
+        phase: u8,
+    ) -> Result<(), End> {
+        let client = gone.map(|gone| (&mut self.client, gone));
         if unless_gone(client, self.timer.until(until)).await.is_none() {
             self.halted(Halt::Client, phase);
             return Err(End::Close);

@@ -99,7 +99,7 @@ impl Session {
     }
 
     /// The client has sent nothing, not even what nobody has read yet.
-    pub(crate) async fn is_silent(&mut self) -> bool {
+    async fn is_silent(&mut self) -> bool {
         let Self { client, timer, .. } = self;
         client.input.is_empty()
             && !matches!(
