@@ -259,7 +259,8 @@ impl Session {
                     match flow::more(client, coming.server, coming.up, time).await {
                         Ok(Some(length)) => over = length == 0,
                         Ok(None) => {
-                            self.halted(Halt::Client, b'H');
+                            let phase = if self.txn.record.http { b'H' } else { b'D' };
+                            self.halted(Halt::Client, phase);
                             return Err(End::Close);
                         }
                         Err(Elapsed) if least.is_some() => {

@@ -45,7 +45,7 @@ pub(crate) struct SilenceLimits {
 }
 
 /// Waits for more of an answer, while the request goes on. 0: nothing more will come. `None`: the client
-/// `may_leave`, and has gone.
+/// `may_leave`, and has gone, or it has broken its tunnel off.
 ///
 /// # Errors
 /// It took too long.
@@ -56,8 +56,10 @@ pub(crate) async fn more(
     (timer, deadline): (&mut Timer, Millis),
 ) -> Result<Option<usize>, Elapsed> {
     let more = poll_fn(|context| {
-        // What goes wrong with the request is found out later.
-        let _ = up.poll(context, client, server);
+        // What goes wrong with a request is found out later. In a tunnel a reset would then look like a proper end.
+        if up.poll(context, client, server) == Poll::Ready(Err(Fault::Source)) && up.tunnel {
+            return Poll::Ready(None);
+        }
         let Poll::Ready(read) = server.input.poll_fill(context, &mut server.stream) else {
             let is_gone = may_leave && up.is_done() && client.poll_gone(context).is_ready();
             return if is_gone { Poll::Ready(None) } else { Poll::Pending };
