@@ -38,6 +38,8 @@ impl Session {
         let mut farewell = None;
         // Until when it stays for the rest of an answer.
         let mut respite = 0;
+        // Its time is over, and it was asked to go.
+        let mut is_expired = false;
         loop {
             let news = poll_fn(|context| {
                 while streams.poll_ended(context) == Poll::Ready(true) {
@@ -69,7 +71,8 @@ impl Session {
                     quiet = clock::now();
                 }
                 let deadline = farewell.unwrap_or_else(|| {
-                    self.patience_with(&carrier, quiet, stuck, stopping).max(respite)
+                    let until = self.patience_with(&carrier, quiet, stuck, stopping || is_expired);
+                    until.max(respite).max(carrier.notice_ends().unwrap_or(0))
                 });
                 self.timer.poll(context, deadline).map(|_| None)
             });
@@ -83,6 +86,10 @@ impl Session {
                 None if farewell.is_some() => break,
                 None if stuck.is_none() && self.still_receives(&carrier) => {
                     respite = clock::now() + PARTING;
+                }
+                None if stuck.is_none() && !is_expired && carrier.needs_notice() => {
+                    carrier.part();
+                    is_expired = true;
                 }
                 None => {
                     carrier.end(Reason::NoError);

@@ -3,6 +3,7 @@
 
 mod admission;
 mod flow;
+mod parting;
 mod repetition;
 mod resets;
 

@@ -296,6 +296,21 @@ impl Carrier {
         lock(&self.shared).connection.part();
     }
 
+    /// The client must be [asked to go](Self::part) a while before the end. The close of QUIC discards what it has not
+    /// read yet, so it may not learn that a request on its way can be sent again.
+    pub(crate) fn needs_notice(&self) -> bool {
+        !matches!(lock(&self.shared).connection, Codec::Http2(_) | Codec::FastCgi(..))
+    }
+
+    /// If such a client was asked: until when requests may come that it sent before it heard that.
+    pub(crate) fn notice_ends(&self) -> Option<Millis> {
+        match &lock(&self.shared).connection {
+            Codec::Http2(_) | Codec::FastCgi(..) => None,
+            #[cfg(feature = "http3")]
+            Codec::Http3(client) => client.notice_ends(),
+        }
+    }
+
     /// Ends it once what is to be said is said.
     pub(crate) fn end(&self, reason: Reason) {
         let mut shared = lock(&self.shared);

@@ -247,10 +247,15 @@ impl Client {
         }
     }
 
+    /// If it was asked to go: by when it has heard that.
+    pub(crate) fn notice_ends(&self) -> Option<Millis> {
+        self.parting.map(|since| since + NOTICE)
+    }
+
     /// Names the last stream to a client that was asked to go and still opens new ones. quic-go does so up to the number
     /// in `GOAWAY`: while it is busy it would keep a former configuration.
     fn set_limit(&mut self) {
-        let stays = self.parting.is_some_and(|since| since + NOTICE <= clock::now());
+        let stays = self.notice_ends().is_some_and(|end| end <= clock::now());
         // Its next connection comes from the same port. Our own socket would keep that from the next process.
         if !stays || self.limit.is_some() || self.connection.has_own_gate {
             return;

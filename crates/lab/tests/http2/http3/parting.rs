@@ -1,0 +1,66 @@
+//! The end of an idle connection: a request that crosses `GOAWAY` is served (RFC 9114, section 5.2).
+
+use std::time::Duration;
+
+use quinn::{Connection, RecvStream};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    CONFIG, NOWHERE, POST, answer, connect, ending, endpoint, fields, is_other, pem, run,
+    start_with,
+};
+
+/// A connection that has had an answer, and the proxy's control stream behind its settings.
+async fn used(port: u16) -> (Connection, RecvStream) {
+    let connection = connect(&endpoint(), port).await;
+    let mut control = connection.accept_uni().await.expect("a control stream");
+    control.read(&mut [0; 64]).await.expect("settings");
+    post(&connection).await;
+    (connection, control)
+}
+
+async fn post(connection: &Connection) {
+    let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
+    sending.write_all(&fields(&POST)).await.expect("it reads");
+    sending.finish().expect("the end");
+    assert_eq!(answer(hearing).await.expect("an answer"), "200");
+}
+
+async fn cross(connection: &Connection, control: &mut RecvStream) {
+    let mut room = [0; 64];
+    let heard = timeout(Duration::from_secs(8), control.read(&mut room)).await;
+    assert!(matches!(heard, Ok(Ok(Some(_)))) && room[0] == 7, "no GOAWAY: {heard:?}");
+    post(connection).await;
+    let ended = timeout(Duration::from_secs(8), connection.closed()).await.expect("an end");
+    assert_eq!(ending(&ended), "NO_ERROR");
+}
+
+#[test]
+fn a_post_that_crosses_the_end_of_keep_alive_is_served() {
+    if is_other() {
+        return;
+    }
+    let times = "timeout client 10s\n  timeout http-keep-alive 100ms";
+    let subject = start_with("http3-expiry", &CONFIG.replace("timeout client 10s", times), NOWHERE);
+    run(async {
+        let (connection, mut control) = used(subject.port).await;
+        cross(&connection, &mut control).await;
+    });
+}
+
+#[test]
+fn a_post_that_crosses_a_reload_is_served() {
+    if is_other() {
+        return;
+    }
+    let subject = start_with("idle-reload", &format!("global\n  master-worker{CONFIG}"), NOWHERE);
+    let pem = pem("idle-reload");
+    run(async {
+        let (connection, mut control) = used(subject.port).await;
+        // Any client that has spoken within a second may stay.
+        sleep(Duration::from_millis(1300)).await;
+        subject.reload("frontend fe", "frontend fe\n  tcp-request session set-var(sess.a) int(1)");
+        cross(&connection, &mut control).await;
+    });
+    let _ = std::fs::remove_file(pem);
+}
