@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::proxy::TcpProbes;
-use sample::inputs::{Connection, SocketId};
+use sample::inputs::{Connection, Transport};
 use socket2::{Protocol, SockRef};
 use sys::accept::Choice;
 use tokio::io::Interest;
@@ -537,7 +537,7 @@ pub(crate) fn admit(
     context: &ListenerContext,
     socket: Origin,
     (source, destination): (Option<SocketAddr>, Option<SocketAddr>),
-    id: Option<Box<SocketId>>,
+    id: Option<Box<Transport>>,
 ) {
     let ListenerContext { bound, world, workers } = context;
     let process = &world.process;
@@ -597,7 +597,7 @@ pub(crate) fn is_session_at_once(front: &ProxyState, line: &BindState) -> bool {
 fn connection(
     context: &ListenerContext,
     (source, destination): (Option<SocketAddr>, Option<SocketAddr>),
-    id: Option<Box<SocketId>>,
+    id: Option<Box<Transport>>,
 ) -> Connection {
     // A link-local address keeps its interface: without that the system cannot tell whose it is.
     let plain = |mut address: SocketAddr| {
@@ -613,7 +613,7 @@ fn connection(
         },
         listener: context.bound.listening.id,
         listener_name: context.bound.listening.name.clone(),
-        socket: id,
+        transport: id,
         ..Connection::default()
     }
 }

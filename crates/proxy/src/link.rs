@@ -366,7 +366,7 @@ async fn make(
             To::Unix(_) => None,
         },
         tls: session,
-        socket: stream.options().and_then(|socket| world.socket_id(&socket)),
+        transport: stream.options().and_then(|socket| world.socket_id(&socket)),
         ..Connection::default()
     });
     let mut side = Side::new(stream);

@@ -171,6 +171,11 @@ impl Session {
         self.txn.renew();
         let process = Arc::clone(&self.txn.world.process);
         let mut state = self.txn.stream_state();
+        if let Some(known) = &mut state.client.transport
+            && let Some(now) = stream.transport()
+        {
+            **known = now;
+        }
         let socket = self.txn.served.as_ref().and_then(|served| served.socket.clone());
         let served = process.clients.enter(
             state.world.generation,

@@ -15,7 +15,7 @@ use sample::Needs;
 use sample::Value;
 use sample::inputs::{
     self, Bytes, Call, Capacity, Connection, Overrides, ProcessStatus, ProxyStatus, ServerStatus,
-    SocketId, TcpState,
+    SocketId, TcpState, Transport,
 };
 use sample::record::Record;
 use sample::variables::{Conditions, Name, Room, Variables};
@@ -92,10 +92,10 @@ impl World {
     }
 
     /// By what expressions ask the system about a connection; `None`: none of them does.
-    pub(crate) fn socket_id(&self, socket: &socket2::Socket) -> Option<Box<SocketId>> {
+    pub(crate) fn socket_id(&self, socket: &socket2::Socket) -> Option<Box<Transport>> {
         let is_wanted = self.config.needs.contains(Needs::SOCKET);
         let cookie = is_wanted.then(|| sys::accept::cookie(socket))?.ok()?;
-        Some(Box::new(SocketId { descriptor: socket.as_raw_fd(), cookie }))
+        Some(Box::new(Transport::Socket(SocketId { descriptor: socket.as_raw_fd(), cookie })))
     }
 
     /// The process stops, and this client is to go at the next opportunity: all of them, or with

@@ -195,8 +195,8 @@ pub struct Connection {
     pub error: u8,
     /// Likewise, OpenSSL's number for what TLS found wrong (`ssl_fc_err`).
     pub tls_error: u32,
-    /// Its socket, where an expression asks what the system knows of it.
-    pub socket: Option<Box<SocketId>>,
+    /// What carries it, where an expression asks for its times or losses.
+    pub transport: Option<Box<Transport>>,
 }
 
 /// What a client's connection was before a PROXY header or a rule changed its addresses.
@@ -361,6 +361,15 @@ pub struct TcpState {
     pub lost: u32,
     /// How far segments may come out of order.
     pub reordering: u32,
+}
+
+/// What carries a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// A socket, about which the system can be asked.
+    Socket(SocketId),
+    /// QUIC, with the microseconds that a round trip took when the session or the request began.
+    Quic(u32),
 }
 
 /// A socket by its descriptor and the number that the system gives each one only once.

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use http::Head;
 use http::h1::{self, Body, Framing, Parsed};
 use http::h2::{Read, Reason};
+use sample::inputs::Transport;
 use tokio::io::ReadBuf;
 
 use super::{Codec, Shared};
@@ -113,6 +114,15 @@ impl Stream {
     /// When it [got its session](Self::belongs_to), its connection had so many streams that the memory of each one counts.
     pub(crate) fn is_one_of_many(&self) -> bool {
         self.is_one_of_many
+    }
+
+    /// What expressions know of its way now. `None`: they ask the system.
+    pub(crate) fn transport(&self) -> Option<Transport> {
+        match &lock(&self.shared).connection {
+            Codec::Http2(_) | Codec::FastCgi(..) => None,
+            #[cfg(feature = "http3")]
+            Codec::Http3(client) => Some(client.transport()),
+        }
     }
 
     /// It was broken off, by either side.

@@ -10,6 +10,7 @@ use std::task::Context;
 use http::h2::{Pace, Reason, Settings, WAITED};
 use http::h3::{self, Code, Peer, Reader, Request, Seen};
 use quinn_proto::{Dir, Event, ReadError, Side, StreamEvent, StreamId, VarInt};
+use sample::inputs::Transport;
 
 use super::Connection;
 use super::control::Control;
@@ -172,6 +173,11 @@ impl Client {
     /// The connection is closed, and the client has had the time to hear why.
     pub(crate) fn is_over(&self) -> bool {
         self.connection.is_mute() || self.connection.inner.is_drained()
+    }
+
+    /// See [`Connection::transport`].
+    pub(crate) fn transport(&self) -> Transport {
+        self.connection.transport()
     }
 
     /// The client is to hear nothing more.

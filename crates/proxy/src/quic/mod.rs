@@ -271,6 +271,12 @@ impl Connection {
         self.is_proven
     }
 
+    /// What expressions know of its way now.
+    pub(crate) fn transport(&self) -> inputs::Transport {
+        // Even a client that delays its acknowledgements on purpose gets a time that fits.
+        inputs::Transport::Quic(self.inner.rtt().min(Duration::from_secs(1000)).as_micros() as u32)
+    }
+
     /// Waits for the end of the handshake.
     ///
     /// # Errors

@@ -145,6 +145,12 @@ async fn secure(
                 false => process.key_rate.count(),
             }
             txn.client.tls = Some(session);
+            #[cfg(feature = "http3")]
+            if let Stream::Quic(connection) = &stream
+                && txn.world.config.needs.contains(Needs::SOCKET)
+            {
+                txn.client.transport = Some(Box::new(connection.transport()));
+            }
             Some(stream)
         }
         Ok(Err(error)) if tls::Proven::is(&error) => None,

@@ -9,7 +9,7 @@ use super::{Row, number, owned};
 use crate::args::{Arg, Args, Kind};
 use crate::condition::Holds;
 use crate::expression::Needs;
-use crate::inputs::{Connection, Inputs, Origin, TcpState};
+use crate::inputs::{Connection, Inputs, Origin, TcpState, Transport};
 use crate::value::Type::{Address, Bool, Int, Text};
 use crate::value::{Found, Value};
 
@@ -30,10 +30,10 @@ macro_rules! system {
 
 /// Likewise, of times: in milliseconds, if nobody says `us`.
 macro_rules! time {
-    ($name:literal, $of:ident, $needs:ident, $it:ident => $value:expr) => {
+    ($name:literal, $of:ident, $needs:ident, $time:ident) => {
         Row::new(&[$name], Int, |inputs, args| {
             let unit = |time: u32| if args.int(0) == Some(0) { time } else { (time + 500) / 1000 };
-            tcp(inputs, $of(inputs)).map(|$it| number(unit($value))).into()
+            $time(inputs, $of(inputs)).map(|time| number(unit(time))).into()
         })
         .args(0, &[Kind::Word("us ms")])
         .needs($needs.union(Needs::SOCKET))
@@ -80,10 +80,10 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["bc_dst_port"], Int, |inputs, _| port(asked(inputs))).needs(SERVER),
     Row::new(&["fc_rcvd_proxy"], Bool, |inputs, _| Value::Bool(inputs.client.proxied).into())
         .needs(CLIENT),
-    time!("fc_rtt", client, CLIENT, it => it.round_trip.0),
-    time!("fc_rttvar", client, CLIENT, it => it.round_trip.1),
-    time!("bc_rtt", server, SERVER, it => it.round_trip.0),
-    time!("bc_rttvar", server, SERVER, it => it.round_trip.1),
+    time!("fc_rtt", client, CLIENT, round_trip),
+    time!("fc_rttvar", client, CLIENT, variation),
+    time!("bc_rtt", server, SERVER, round_trip),
+    time!("bc_rttvar", server, SERVER, variation),
     Row::new(&["bc_reused"], Bool, |inputs, _| Value::Bool(inputs.record.reused).into())
         .needs(SERVER),
     Row::new(&["quic_enabled"], Bool, |inputs, _| Value::Bool(inputs.world.process().quic).into()),
@@ -207,7 +207,22 @@ fn asked(inputs: &Inputs<'_>) -> Option<SocketAddr> {
 
 /// What the system knows of a connection.
 fn tcp(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<TcpState> {
-    inputs.world.tcp(**connection?.socket.as_ref()?)
+    match **connection?.transport.as_ref()? {
+        Transport::Socket(socket) => inputs.world.tcp(socket),
+        Transport::Quic(_) => None,
+    }
+}
+
+fn round_trip(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u32> {
+    match **connection?.transport.as_ref()? {
+        Transport::Socket(socket) => inputs.world.tcp(socket).map(|it| it.round_trip.0),
+        Transport::Quic(time) => Some(time),
+    }
+}
+
+/// How much the time of a round trip varies.
+fn variation(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u32> {
+    tcp(inputs, connection).map(|it| it.round_trip.1)
 }
 
 /// What the PROXY header said.

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::{
     CONFIG, Duration, GET, NOWHERE, POST, answer, client_config, connect, endpoint, fields,
-    is_other, pem, run, start_with,
+    is_other, pem, play, run, start_with,
 };
 
 #[test]
@@ -44,6 +44,18 @@ fn rules_decide_on_the_first_packet() {
             assert!(timeout(Duration::ZERO, client).await.is_err());
         }
     });
+}
+
+#[test]
+fn rules_know_the_time_of_a_round_trip() {
+    if is_other() {
+        return;
+    }
+    let rules = "frontend fe
+  tcp-request session reject unless { fc_rtt(us) gt 0 }
+  http-request deny unless { fc_rtt(us) gt 0 } { fc_rtt lt 10000 }";
+    let subject = start_with("round-trip", &CONFIG.replace("frontend fe", rules), NOWHERE);
+    assert_eq!(run(async { play(&endpoint(), subject.port, &[]).await }), "alive");
 }
 
 #[test]
