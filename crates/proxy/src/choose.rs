@@ -139,7 +139,8 @@ impl Session {
 
     /// Finds out where the client belongs, and what its request asks of the pool. `keys`: see [`Attempts`].
     pub(crate) fn wish(&mut self, back: &ProxyState, keys: &mut Vec<StickKey>) -> Wish {
-        let mut affinity = self.affinity.unwrap_or_else(|| Affinity::by_rule(&self.txn, back));
+        let by_rule = || Affinity::by_rule(&self.txn, back, PersistRule::of(&self.txn, back));
+        let mut affinity = self.affinity.unwrap_or_else(by_rule);
         // A server that has failed is not looked up again.
         if self.txn.record.retries == 0 {
             keys.clear();
@@ -516,6 +517,15 @@ pub(crate) enum PersistRule {
     Ignore,
 }
 
+impl PersistRule {
+    /// The first one that applies.
+    pub(crate) fn of(txn: &Transaction, back: &ProxyState) -> Option<Self> {
+        let mut rules = back.config.persistence.iter();
+        let (force, _) = rules.find(|(_, when)| applies(when, txn, Received::default()))?;
+        Some(if *force { Self::Force } else { Self::Ignore })
+    }
+}
+
 /// Where a client belongs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Affinity {
@@ -526,13 +536,10 @@ pub(crate) struct Affinity {
 }
 
 impl Affinity {
-    /// What rules say. They see the request as the client sent it, with its cookie.
-    pub(crate) fn by_rule(txn: &Transaction, back: &ProxyState) -> Self {
+    /// What `use-server` says. It still sees the client's cookie.
+    pub(crate) fn by_rule(txn: &Transaction, back: &ProxyState, rule: Option<PersistRule>) -> Self {
         let config = &back.config;
         let counts = |when: &When| applies(when, txn, Received::default());
-        let rule = config.persistence.iter().find(|(_, when)| counts(when));
-        let rule =
-            rule.map(|(force, _)| if *force { PersistRule::Force } else { PersistRule::Ignore });
         let mut affinity = Self { rule, server: None };
         let named = config.use_server.iter().find_map(|(choice, when)| {
             let place = match choice {

@@ -25,7 +25,7 @@ use sample::inputs::Bytes;
 use crate::acme::{challenges, nodes};
 use crate::answer;
 use crate::buffer::Text;
-use crate::choose::Affinity;
+use crate::choose::{Affinity, PersistRule};
 use crate::client_list::Served;
 use crate::clock::{self, Millis};
 use crate::cookie;
@@ -254,6 +254,8 @@ impl Session {
             None => self.choose_backend()?,
         };
         let session = self.txn.back.as_ref().map(|back| Counted::begin(&back.back));
+        // As in HAProxy, before the backend's rules rewrite the path or remove a field.
+        let persist = PersistRule::of(&self.txn, &back);
         if !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back);
             self.buffer_request(&back, rest).await?;
@@ -270,7 +272,7 @@ impl Session {
             self.rules(&back, rest).await?;
         }
         self.txn.admit_to_cache(&back.config);
-        self.prepare(&front, &back);
+        self.prepare(&front, &back, persist);
         Ok((back, session))
     }
 
@@ -652,9 +654,9 @@ impl Session {
     }
 
     /// What we add to a request before it goes to a server, and what only concerns us.
-    fn prepare(&mut self, front: &ProxyState, back: &ProxyState) {
+    fn prepare(&mut self, front: &ProxyState, back: &ProxyState, persist: Option<PersistRule>) {
         self.txn.capture_cookie();
-        let mut affinity = Affinity::by_rule(&self.txn, back);
+        let mut affinity = Affinity::by_rule(&self.txn, back, persist);
         if let Some(cookie) = &back.config.cookie {
             let letter;
             (self.cookie_dates, letter) =
