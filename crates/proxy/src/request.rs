@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use balance::stick::Data;
-use haproxy_cfg::model::action::{Reply, Rule};
+use haproxy_cfg::model::action::{Action, Reply, Rule};
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::spoe::Event;
 use http::Head;
@@ -539,7 +539,9 @@ impl Session {
                     if denied {
                         self.denied(proxy);
                     }
-                    if denied || matches!(self.txn.response.status(), 401 | 407) {
+                    // The action decides, whatever status its page has.
+                    let action = list.iter().take(at).next_back().map(|rule| &rule.action);
+                    if denied || matches!(action, Some(Action::Authenticate(_))) {
                         self.txn.count(Data::ErrorCount, 1);
                     }
                     if denied {
