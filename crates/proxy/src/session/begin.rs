@@ -98,6 +98,8 @@ pub(crate) async fn begin(
             return None;
         }
     }
+    // The first request begins like all others: without variables of its own scopes.
+    txn.end_request();
     txn.stage = Stage::Request;
     front.front.count_session();
     txn.count(balance::stick::Data::SessionCount, 1);
