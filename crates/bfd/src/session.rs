@@ -301,7 +301,7 @@ impl Session {
 
     /// Ends the session on purpose.
     pub(crate) fn end(&mut self, now: Time) {
-        // The neighbour names this session for a detection time more, and a passive successor has to wait so long.
+        // The neighbour names this session for a detection time more: keep that short.
         self.settings.multiplier = NonZeroU8::MIN;
         self.enter(State::AdminDown, Diagnostic::ADMIN_DOWN, now);
     }

@@ -8,7 +8,7 @@ use vrrp::Time;
 use crate::io::{
     Arrival, Cause, Change, Key, Output, Rejection, Saved, SessionId, Settings, Stranger, Transmit,
 };
-use crate::packet::Packet;
+use crate::packet::{Packet, State};
 use crate::session::{Session, discriminator};
 
 /// How often a session that ends says so: who misses all of them notices by the silence.
@@ -128,7 +128,9 @@ impl Sessions {
         let id = match packet.yours {
             Some(yours) => {
                 let session = self.sessions.get(&SessionId(yours));
-                session.filter(|it| it.key.hops == key.hops).ok_or(Rejection::UnknownSession)?.id
+                let named = session.filter(|it| it.key.hops == key.hops);
+                let session = named.or_else(|| self.waiting_for(&key, &packet));
+                session.ok_or(Rejection::UnknownSession)?.id
             }
             None => match self.find(&key) {
                 Some(session) => session.id,
@@ -223,6 +225,14 @@ impl Sessions {
     }
 
     // ---- inner workings ---------------------------------------------------------------------
+
+    /// The passive session that this packet may begin, although it names one that is gone. After AdminDown FRR keeps
+    /// our discriminator until it hears another one, which a passive session would never tell it.
+    fn waiting_for(&self, key: &Key, packet: &Packet) -> Option<&Session> {
+        let session = self.find(key)?;
+        let are_down = session.state() == State::Down && packet.state == State::Down;
+        (session.settings.passive && are_down).then_some(session)
+    }
 
     fn insert(&mut self, session: Session, now: Time) {
         let id = session.id;

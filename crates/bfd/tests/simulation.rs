@@ -7,8 +7,8 @@ use std::num::NonZeroU8;
 use std::time::Duration;
 
 use bfd::{
-    Arrival, Cause, Change, Hops, Interval, Key, LENGTH, Output, Saved, SessionId, Sessions,
-    Settings, State,
+    Arrival, Cause, Change, Hops, Interval, Key, LENGTH, Output, Packet, Saved, SessionId,
+    Sessions, Settings, State,
 };
 use vrrp::{InterfaceId, Time};
 
@@ -493,4 +493,31 @@ fn a_passive_session_that_replaces_another_is_soon_up() {
     world.start(0, passive);
     world.run(2 * SECOND);
     assert!(world.up());
+}
+
+#[test]
+fn a_passive_session_answers_a_neighbour_that_still_names_its_predecessor() {
+    let (mut world, passive) = (World::new(1), Settings { passive: true, ..fast(5) });
+    world.start(0, passive);
+    world.start(1, fast(5));
+    world.run(3 * SECOND);
+    let theirs = &mut world.nodes[1].sessions;
+    theirs.handle_timeout(world.now + 10 * MS);
+    let Some(Output::Transmit(sent)) = theirs.poll_output() else { panic!("no packet") };
+    let stale = Packet::parse(&sent.payload).expect("a packet");
+    assert!(stale.yours.is_some());
+    let hear = |world: &mut World, state| {
+        world.send(1, Packet { state, ..stale }.emit());
+        world.run(MS);
+        world.session(0).state()
+    };
+    world.nodes[1].sessions = Sessions::new(2);
+    world.restart(0, None, passive);
+    assert_eq!(hear(&mut world, State::Init), State::Down);
+    assert_eq!(hear(&mut world, State::Down), State::Init);
+    // Such a packet ends no session.
+    world.start(1, fast(5));
+    world.run(3 * SECOND);
+    assert_eq!(hear(&mut world, State::Down), State::Up);
+    assert_eq!(world.session(0).counters().failures, 0);
 }
