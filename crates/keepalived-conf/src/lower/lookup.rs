@@ -32,6 +32,7 @@ impl Context<'_> {
                 .error(format!("`{}` opens a block, and no `{{` follows", keyword.name))
                 .at(item.end(), "expected `{`")
                 .help(if counts { "its defaults are used" } else { "the line is ignored" })
+                .help("Keepalived takes the next lines for it: mend all nodes before one changes")
                 .report_to(self);
             return counts.then_some(keyword);
         }

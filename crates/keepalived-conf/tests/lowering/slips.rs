@@ -45,3 +45,11 @@ fn what_is_glued_to_a_number_is_read_over() {
     reads_as(SCRIPT, "timeout 500ms", "timeout never");
     reads_as(&router("unicast_ttl %\n unicast_peer {\n 192.0.2.2\n }"), "64;", "many");
 }
+
+#[test]
+fn a_list_without_braces_is_told_to_make_nodes_differ() {
+    let loaded = load_text(&router("track_script s\n priority 150"), &Options::default());
+    let lowered = lower(&loaded.tree, &BuiltinNames);
+    let mut helps = lowered.diagnostics.iter().flat_map(|it| &it.help);
+    assert!(helps.any(|help| help.contains("mend all nodes")));
+}
