@@ -366,6 +366,8 @@ pub struct ServerState {
     pub(crate) former: OnceLock<SocketAddr>,
     /// The address that it had before `set server … addr`: as long as its name leads there, the order stands.
     pub(crate) overruled: Mutex<Option<IpAddr>>,
+    /// A reload has left it an address that may be the wrong one: it chooses among the next answers anew.
+    pub(crate) chooses_anew: AtomicBool,
     /// The host of the SRV record that it has its address from, or had its last one from.
     pub(crate) target: Mutex<Option<Arc<str>>>,
     /// Its health, as checks, agents, traffic and operators say. Locked after the pool, never before.

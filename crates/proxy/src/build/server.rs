@@ -62,10 +62,11 @@ pub(super) fn server_state(
     // Who changes the section during an outage, as by a longer `hold`, counts on `init-addr`.
     let is_asked_anew =
         server.resolvers.as_ref().is_some_and(|it| !same_resolvers.contains(&it)) && !is_dealt;
-    let is_doubted =
-        is_reload && !lasts && !is_dealt && old.is_some_and(|old| may_be_misled(old, server));
+    let is_doubted = is_reload && !lasts && old.is_some_and(|old| may_be_misled(old, server));
+    let goes_back = is_doubted && !is_dealt && first().is_some();
+    let is_undecided = same_host.is_some_and(|old| old.chooses_anew.load(Ordering::Relaxed));
     let address = match old.filter(|old| is_there(old, server, dealt)) {
-        Some(old) if old.config.resolvers == server.resolvers && !is_doubted => {
+        Some(old) if old.config.resolvers == server.resolvers && !goes_back => {
             old.address().or_else(|| first().filter(|_| is_asked_anew))
         }
         // That name servers do not know it says nothing when others are asked from now on.
@@ -97,6 +98,7 @@ pub(super) fn server_state(
         last_port: port.into(),
         former: old.map(|old| old.former.clone()).unwrap_or_default(),
         overruled: Mutex::new(ordered.and_then(|old| *lock(&old.overruled))),
+        chooses_anew: ((is_doubted || is_undecided) && !goes_back).into(),
         target: Mutex::new(same_host.and_then(|old| lock(&old.target).clone())),
         health,
         counters: old

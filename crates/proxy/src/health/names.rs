@@ -381,7 +381,7 @@ impl Group {
                 .iter()
                 .map(|(port, host)| Wish::for_record(host.as_deref(), *port))
                 .collect(),
-            false => servers.iter().map(|server| Wish::of(&server.config, both)).collect(),
+            false => servers.iter().map(|server| Wish::take(server, both)).collect(),
         };
         for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
         {

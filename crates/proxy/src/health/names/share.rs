@@ -1,11 +1,12 @@
 //! Which server of a name gets which of its places.
 
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 
-use haproxy_cfg::model::server::Server;
 use sample::pattern::Net;
 
 use super::Answer;
+use crate::state::ServerState;
 
 /// What a server wants of an address.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,12 +19,16 @@ pub(super) struct Wish<'a> {
     shares: bool,
     /// `resolve-prefer`, where the answers may be of both families.
     ipv4: Option<bool>,
+    /// See [`ServerState::chooses_anew`].
+    anew: bool,
 }
 
 impl<'a> Wish<'a> {
-    pub(super) fn of(server: &'a Server, both_families: bool) -> Self {
+    /// For one answer: a server chooses anew only once.
+    pub(super) fn take(state: &'a ServerState, both_families: bool) -> Self {
+        let (server, anew) = (&state.config, state.chooses_anew.swap(false, Ordering::Relaxed));
         let ipv4 = both_families.then_some(server.prefer_ipv4);
-        Self { record: None, nets: &server.prefer_nets, shares: server.shares_address, ipv4 }
+        Self { record: None, nets: &server.prefer_nets, shares: server.shares_address, ipv4, anew }
     }
 
     pub(super) fn for_record(host: Option<&'a str>, port: u16) -> Self {
@@ -72,6 +77,13 @@ pub(super) fn share<'a>(
                 }
             }
         }
+    }
+    // Who chooses anew takes the first one, as after a start, but none of another server: health belongs to a machine.
+    for (given, wish) in given.iter_mut().zip(wishes).filter(|(_, wish)| wish.anew) {
+        let Some(own) = *given else { continue };
+        let open = answers.iter().filter(|it| *it == own || free.contains(it));
+        *given = open.min_by_key(|it| !wish.prefers(it));
+        free.retain(|it| Some(*it) != *given);
     }
     given
 }
