@@ -451,12 +451,10 @@ fn put_back(server: &ServerState, fields: &[&str]) {
     if let Some(port) = port {
         server.last_port.store(port, Ordering::Relaxed);
     }
-    let Some(ip) = ip else {
-        if let Some(saved) = saved {
-            let _ = server.former.set(SocketAddr::new(saved, port.unwrap_or(0)));
-        }
-        return;
-    };
+    if let Some(saved) = saved.filter(|saved| ip.is_none_or(|ip| ip == *saved)) {
+        let _ = server.former.set(SocketAddr::new(saved, port.unwrap_or(0)));
+    }
+    let Some(ip) = ip else { return };
     let port = port.or(address.map(|at| at.port()));
     let before = address.replace(SocketAddr::new(ip, port.unwrap_or(0)));
     if before.is_none() {

@@ -362,7 +362,7 @@ pub struct ServerState {
     pub address: RwLock<Option<SocketAddr>>,
     /// Its port while it has no address: see [`Self::port`].
     pub(crate) last_port: AtomicU16,
-    /// Where a state file has it, if `init-addr` does not send it there: of the answers for its name it takes this one.
+    /// Where a state file has it, unless `init-addr` sends it elsewhere: of the answers for its name it takes this one.
     pub(crate) former: OnceLock<SocketAddr>,
     /// The address that it had before `set server … addr`: as long as its name leads there, the order stands.
     pub(crate) overruled: Mutex<Option<IpAddr>>,

@@ -38,7 +38,7 @@ use self::client::Client;
 use self::family::only_ipv4;
 pub(super) use self::lookup::Lookups;
 use self::lookup::{Round, Source};
-use self::share::{Wish, share};
+use self::share::{Wish, claims, share};
 use super::duty::follows;
 use super::effect::tell;
 use crate::build::is_service;
@@ -366,12 +366,7 @@ impl Group {
         }
         let staying = servers.len();
         servers.extend(gone);
-        let taken: Vec<_> = servers.iter().map(|server| claim(server, answers)).collect();
-        // States, cookies and stick tables go by the name of a server: it is to be the machine that it was.
-        let former =
-            |it: &ServerState| it.former.get().copied().filter(|at| !taken.contains(&Some(*at)));
-        let now: Vec<_> =
-            servers.iter().zip(&taken).map(|(it, at)| at.or_else(|| former(it))).collect();
+        let now = claims(&servers, answers);
         let both = Families::of(&servers, &self.section).both;
         let records: Vec<_> =
             servers.iter().map(|it| (it.port(), lock(&it.target).clone())).collect();
@@ -452,14 +447,6 @@ impl Group {
         let reason = Some(reason);
         tell(&self.world, &self.proxy, server, Event::Resolved(false), reason);
     }
-}
-
-/// The place that a server keeps if it is answered. One that an operator has moved to an address which is not answered holds on
-/// to that which it had.
-fn claim(server: &ServerState, answers: &[Answer]) -> Option<SocketAddr> {
-    let at = server.address()?;
-    let before = lock(&server.overruled).filter(|_| !answers.iter().any(|it| it.leads_to(at)));
-    Some(before.map_or(at, |ip| SocketAddr::new(ip, at.port())))
 }
 
 /// Whether a server had an SRV record, and none with that port has its host or its address now.

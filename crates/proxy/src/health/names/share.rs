@@ -1,12 +1,13 @@
 //! Which server of a name gets which of its places.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use sample::pattern::Net;
 
 use super::Answer;
-use crate::state::ServerState;
+use crate::state::{ServerState, lock};
 
 /// What a server wants of an address.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,6 +40,27 @@ impl<'a> Wish<'a> {
         self.ipv4.is_none_or(|ipv4| ipv4 == answer.ip.is_ipv4())
             && (self.nets.is_empty() || self.nets.iter().any(|net| net.contains(answer.ip)))
     }
+}
+
+/// The place that a server keeps if it is answered. One that an operator has moved to an address which is not answered holds on
+/// to that which it had.
+fn claim(server: &ServerState, answers: &[Answer]) -> Option<SocketAddr> {
+    let at = server.address()?;
+    let before = lock(&server.overruled).filter(|_| !answers.iter().any(|it| it.leads_to(at)));
+    Some(before.map_or(at, |ip| SocketAddr::new(ip, at.port())))
+}
+
+/// The same for all. States, cookies and stick tables go by the name of a server: it is to be the machine that a state file
+/// has for it. `init-addr last,libc` sends spare servers to one of those machines too: they give way.
+pub(super) fn claims(servers: &[Arc<ServerState>], answers: &[Answer]) -> Vec<Option<SocketAddr>> {
+    let all: Vec<_> =
+        servers.iter().map(|it| (claim(it, answers), it.former.get().copied())).collect();
+    let places = all.iter().map(|&(at, former)| match at {
+        Some(_) if at != former && all.contains(&(at, at)) => None,
+        Some(_) => at,
+        None => former.filter(|_| all.iter().all(|(taken, _)| *taken != former)),
+    });
+    places.collect()
 }
 
 /// Servers keep what is still answered; the others get what nobody has. `None`: nothing is left. Who prefers a
