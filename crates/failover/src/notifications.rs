@@ -110,7 +110,13 @@ impl Role {
         for (subject, scripts) in instances.chain(groups) {
             let happening = StateChange::Vrrp(NotifyKind::Stop);
             let scripts = scripts.take(NotifyKind::Stop);
-            self.frame.defer(Notification { subject, happening, priority: 0, scripts, fifo: false });
+            self.frame.defer(Notification {
+                subject,
+                happening,
+                priority: 0,
+                scripts,
+                fifo: false,
+            });
         }
     }
 

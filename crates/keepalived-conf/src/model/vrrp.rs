@@ -312,7 +312,10 @@ impl NotifyScripts {
     /// One command for both can tell them apart only by the addresses, so it must not run before these are gone.
     pub fn release_at_stop(&self) -> bool {
         let takeover = self.master.as_ref().or(self.any.as_ref());
-        self.stop.as_ref().zip(takeover).is_some_and(|(stop, takeover)| stop.words != takeover.words)
+        self.stop
+            .as_ref()
+            .zip(takeover)
+            .is_some_and(|(stop, takeover)| stop.words != takeover.words)
     }
 
     /// Where a script is written that runs at a change to MASTER.

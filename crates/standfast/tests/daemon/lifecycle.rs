@@ -125,7 +125,10 @@ fn releasing_scripts(stage: &mut Stage) {
         )
     };
     let instance = CONFIG.replace("advert_int 0.1", &format!("advert_int 1\n {}", scripts("A")));
-    stage.start(&format!("vrrp_sync_group G {{\n group {{\n A\n }}\n {}}}\n{instance}", scripts("G")));
+    stage.start(&format!(
+        "vrrp_sync_group G {{\n group {{\n A\n }}\n {}}}\n{instance}",
+        scripts("G")
+    ));
     assert_eq!(stage.stop(), 0);
     for path in ["/run/A", "/run/G"] {
         let seen = stage.lab.node(1).run(move || std::fs::read_to_string(path));
