@@ -336,6 +336,7 @@ impl Session {
                 stream.fail();
             }
             rest.keep_alive = false;
+            self.responded();
             self.txn.record.active = self.since_request();
             self.conclude(0, 0);
             return;
@@ -415,8 +416,8 @@ impl Session {
         }
     }
 
-    /// A response has begun. Proxies count the status that the log tells, the server the one that it sent: a page for
-    /// errors must not hide them.
+    /// A response has begun, or none will. Proxies count the status that the log tells, the server the one that it
+    /// sent: a page for errors must not hide them.
     pub(crate) fn responded(&self) {
         let txn = &self.txn;
         let back = txn.back.as_ref().map(|back| &back.back);
