@@ -192,6 +192,7 @@ impl Session {
         self.look_for_parameter(&back, rest).await?;
         self.mark();
         if rest.gone {
+            self.txn.count_front(|counters| &counters.request_errors);
             self.halted(Halt::Client, b'R');
             return Err(End::Close);
         }

@@ -48,6 +48,7 @@ impl Session {
             return Ok(());
         }
         self.txn.record.request = -1;
+        self.txn.count_front(|counters| &counters.request_errors);
         self.letters(b"cR");
         Err(self.error(408))
     }
@@ -78,6 +79,7 @@ impl Session {
             && came(self.client.input.bytes()) < wanted
         {
             if headers::is_broken(self.client.input.bytes(), rest.body) {
+                self.txn.count_front(|counters| &counters.request_errors);
                 self.letters(b"PR");
                 return Err(self.error(400));
             }

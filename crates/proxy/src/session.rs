@@ -267,6 +267,9 @@ impl Session {
                 }
             }
         }
+        if halt == Halt::BadClient {
+            self.txn.count_front(|counters| &counters.request_errors);
+        }
         self.letters(&[cause, phase]);
     }
 
