@@ -257,12 +257,8 @@ impl Session {
                     let client = (&mut self.client, may_leave);
                     let time = (&mut self.timer, deadline.min(silent));
                     match flow::more(client, coming.server, coming.up, time).await {
-                        Ok(Some(length)) => over = length == 0,
-                        Ok(None) => {
-                            let phase = if self.txn.record.http { b'H' } else { b'D' };
-                            self.halted(Halt::Client, phase);
-                            return Err(End::Close);
-                        }
+                        Ok(Ok(length)) => over = length == 0,
+                        Ok(Err(halt)) => return Err(self.upload_halted(halt, coming.up)),
                         Err(Elapsed) if least.is_some() => {
                             self.txn.record.response = -1;
                             self.letters(b"sR");
@@ -275,6 +271,14 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// The client's direction has failed while a rule waited for the answer.
+    fn upload_halted(&mut self, halt: Halt, up: &Flow) -> End {
+        let is_http = self.txn.record.http;
+        self.halted(halt, if is_http && halt == Halt::Client { b'H' } else { b'D' });
+        let sieve = up.sieve.as_ref().filter(|_| is_http);
+        sieve.and_then(|it| it.answer(&mut self.txn)).unwrap_or(End::Close)
     }
 
     /// `http-after-response`: for every response, also our own. `data`: what has come of its body.

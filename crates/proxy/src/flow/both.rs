@@ -44,8 +44,8 @@ pub(crate) struct SilenceLimits {
     pub request_first: bool,
 }
 
-/// Waits for more of an answer, while the request goes on. 0: nothing more will come. `None`: the client
-/// `may_leave`, and has gone, or it has broken its tunnel off.
+/// Waits for more of an answer, while the request goes on. 0: nothing more will come. [`Halt`]: the client
+/// `may_leave`, and has gone, or it has broken its tunnel off, or what it sends must not go on.
 ///
 /// # Errors
 /// It took too long.
@@ -54,18 +54,22 @@ pub(crate) async fn more(
     server: &mut Side,
     up: &mut Flow,
     (timer, deadline): (&mut Timer, Millis),
-) -> Result<Option<usize>, Elapsed> {
+) -> Result<Result<usize, Halt>, Elapsed> {
     let more = poll_fn(|context| {
-        // What goes wrong with a request is found out later. In a tunnel a reset would then look like a proper end.
-        if up.poll(context, client, server) == Poll::Ready(Err(Fault::Source)) && up.tunnel {
-            return Poll::Ready(None);
+        match up.poll(context, client, server) {
+            // Asked again, the flow would take what a filter has refused for sent.
+            Poll::Ready(Err(Fault::Broken)) => return Poll::Ready(Err(Halt::BadClient)),
+            // Later a reset would look like a proper end.
+            Poll::Ready(Err(Fault::Source)) if up.tunnel => return Poll::Ready(Err(Halt::Client)),
+            // What else goes wrong is found out later.
+            _ => {}
         }
         let Poll::Ready(read) = server.input.poll_fill(context, &mut server.stream) else {
             let is_gone = may_leave && up.is_done() && client.poll_gone(context).is_ready();
-            return if is_gone { Poll::Ready(None) } else { Poll::Pending };
+            return if is_gone { Poll::Ready(Err(Halt::Client)) } else { Poll::Pending };
         };
         server.failed |= read.is_err();
-        Poll::Ready(Some(read.unwrap_or(0)))
+        Poll::Ready(Ok(read.unwrap_or(0)))
     });
     timer.within(deadline, more).await
 }
