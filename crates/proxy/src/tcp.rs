@@ -132,20 +132,29 @@ impl Session {
             let body = Arrived(Some(&link.side), Framing::None);
             self.announce(Some(&back), event, body).await;
         }
+        // The upload goes on while rules wait for the answer.
+        up.head.extend_from_slice(&std::mem::take(&mut self.txn.ahead));
+        up.brake = self.txn.brakes[0].take();
+        if back.config.mode != Mode::Udp {
+            up.sieve = Sieve::new(&self.txn, false, Framing::UntilClose);
+        }
         let (rules, delay) = &back.config.answer_rules;
         let mut coming = Coming { server: &mut link.side, up, framing: Framing::UntilClose };
         self.answer_rules(&back, rules, *delay, &mut coming).await?;
         self.mark();
         self.remember_answer(&back, &coming);
-        up.head.extend_from_slice(&std::mem::take(&mut self.txn.ahead));
+        if let Some(sieve) = &up.sieve {
+            sieve.refresh(&self.txn);
+        }
         if back.config.mode != Mode::Udp {
             up.ends_by_reset = back.config.options.no_linger;
-            up.sieve = Sieve::new(&self.txn, false, Framing::UntilClose);
             down.sieve = Sieve::new(&self.txn, true, Framing::UntilClose);
         }
         let limits = self.silence_limits(&back, true);
         up.meter = Meter::new(&self.txn, false);
-        up.brake = self.txn.brakes[0].take();
+        if let Some(mut later) = self.txn.brakes[0].take() {
+            up.brake.get_or_insert_default().append(&mut later);
+        }
         down.meter = Meter::new(&self.txn, true);
         down.brake = self.txn.brakes[1].take();
         let mut exchange =

@@ -319,6 +319,11 @@ impl Sieve {
         }))
     }
 
+    /// Filters see what rules have set since it was made.
+    pub(crate) fn refresh(&self, txn: &Transaction) {
+        self.filters.borrow_mut().lend(txn);
+    }
+
     /// There is no body: filters hear that too.
     pub(crate) fn nothing(txn: &Transaction, response: bool) {
         if let Some(mut sieve) = Self::new(txn, response, Framing::None) {
