@@ -85,20 +85,9 @@ impl Session {
                 self.answer_rules(proxy, &proxy.config.response_rules, None, coming).await?;
             }
         }
-        if back.config.options.check_cache
-            && checkcache::leaks_cookie(&self.txn.request, &self.txn.response)
-        {
-            let server = self.txn.server.as_ref().map_or("", |server| &server.config.name);
-            let name = &back.config.name;
-            let text = format!(
-                "Blocking cacheable cookie in response from instance {name}, server {server}."
-            );
-            log::error!("{text}");
-            self.txn.world.logger().event(&back.config.logs, level::ALERT, &text);
-            self.txn.denied_response();
-            self.letters(b"PH");
-            return Err(self.error(502));
-        }
+        let leaks = |txn: &Transaction| checkcache::leaks_cookie(&txn.request, &txn.response);
+        // Our own cookie is no reason to block an answer.
+        let is_suspect = back.config.options.check_cache && leaks(&self.txn);
         self.mark();
         // The log has the cookie as the server set it.
         if let Some((name, begins, length)) = &front.config.captured_cookie {
@@ -119,6 +108,19 @@ impl Session {
                 request,
                 response,
             );
+        }
+        // `cookie … nocache` may have made it private.
+        if is_suspect && leaks(&self.txn) {
+            let server = self.txn.server.as_ref().map_or("", |server| &server.config.name);
+            let name = &back.config.name;
+            let text = format!(
+                "Blocking cacheable cookie in response from instance {name}, server {server}."
+            );
+            log::error!("{text}");
+            self.txn.world.logger().event(&back.config.logs, level::ALERT, &text);
+            self.txn.denied_response();
+            self.letters(b"PH");
+            return Err(self.error(502));
         }
         let is_read = self.txn.world.config.needs.contains(Needs::BODY)
             && both.iter().any(|proxy| !proxy.config.after_rules.is_empty());
