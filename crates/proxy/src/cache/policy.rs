@@ -63,6 +63,8 @@ pub(super) fn purpose(request: &Head) -> Purpose {
     };
     match method {
         _ if request.version() < Version::Http11 => Purpose::None,
+        // Sites whose rules remove `Host` would share their keys.
+        _ if request.target().starts_with(b"/") && !request.has(b"host") => Purpose::None,
         // With a path in it, `Host` would make the key of another URL.
         _ if request.get(b"host").is_some_and(|host| host.iter().any(|it| b"/?#".contains(it))) => {
             Purpose::None
@@ -219,7 +221,8 @@ mod tests {
     #[test]
     fn what_requests_mean() {
         let means = |method: &str, version, fields: &[(&str, &str)]| {
-            purpose(&with(Head::request(method.as_bytes(), b"/", version), fields))
+            let request = with(Head::request(method.as_bytes(), b"/", version), fields);
+            purpose(&with(request, &[("host", "x")]))
         };
         use Version::{Http10, Http11};
         let fresh = [("cache-control", "no-cache")];
