@@ -8,6 +8,7 @@ use std::time::UNIX_EPOCH;
 
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::action::Action;
+use http::Head;
 use http::h1::{Framing, write_chunk_size};
 use tokio::io::ReadBuf;
 
@@ -42,7 +43,20 @@ pub(crate) struct Visit {
 }
 
 /// An object, and the cache that had it.
-type Found = (Arc<Cache>, Arc<Object>);
+#[derive(Debug)]
+struct Found {
+    cache: Arc<Cache>,
+    object: Arc<Object>,
+    /// The client has it already. Later rules may remove the fields that say so, to get whole answers from servers.
+    known: bool,
+}
+
+impl Found {
+    fn new(cache: Arc<Cache>, object: Arc<Object>, request: &Head) -> Self {
+        let known = policy::is_known(request, &object.head, object.modified);
+        Self { cache, object, known }
+    }
+}
 
 fn seconds_since_1970() -> u64 {
     clock::date(clock::now()).duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
@@ -68,7 +82,7 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
         match cache.find(&key, accepts, None) {
             Some(object) => {
                 count(hits);
-                found = Some((Arc::clone(cache), object));
+                found = Some(Found::new(Arc::clone(cache), object, request));
             }
             None if site.is_some() => guarded.push((Arc::clone(cache), accepts)),
             None => {}
@@ -115,7 +129,8 @@ impl Transaction {
         let Some(mut visit) = self.visit.take_if(|it| !it.guarded.is_empty()) else { return };
         let way = Way::of(self, visit.site, backend);
         let found = visit.guarded.drain(..).rev().find_map(|(cache, accepts)| {
-            cache.find(&visit.key, accepts, way.as_ref()).map(|object| (cache, object))
+            let object = cache.find(&visit.key, accepts, way.as_ref())?;
+            Some(Found::new(cache, object, &self.request))
         });
         if found.is_some() {
             let [_, hits] = counters(self);
@@ -155,9 +170,8 @@ impl Transaction {
 impl Session {
     /// The answer that a cache has, as if a server had given it.
     pub(crate) fn recall(&mut self, rest: &mut Rest) -> Option<Asked> {
-        let (cache, object) = self.txn.visit.as_mut()?.found.take()?;
+        let Found { cache, object, known } = self.txn.visit.as_mut()?.found.take()?;
         let txn = &mut self.txn;
-        let known = policy::is_known(&txn.request, &object.head, object.modified);
         let (came, age) = object.came;
         let age = age + (clock::passed() - came) / 1000;
         txn.response.clone_from(&object.head);
