@@ -4,6 +4,7 @@ use findings::source::Span;
 use sample::Mention;
 
 use crate::diagnostics::{Consistency, Finding};
+use crate::lexer::Word;
 use crate::model::action::{Action, Rule};
 use crate::model::proxy::Kind;
 use crate::proxy::Draft;
@@ -17,6 +18,8 @@ pub(crate) struct Defaults {
     pub(crate) draft: Draft,
     /// Who is made of it, as bits.
     pub(crate) users: u8,
+    /// The tables that its rules name. They need to exist only when it is used.
+    pub(crate) tables: Vec<Word>,
 }
 
 const FRONTEND: u8 = 1;

@@ -330,6 +330,10 @@ fn one(
     let found = found.filter(|_| kind.is_some() || from.is_some());
     let place_of_head = name.map_or(word.place, |name| word.place.to(name.place));
     let inherited = found.map(|found| {
+        if found.users == 0 {
+            context.findings.extend(found.lacks_table());
+            context.tables.append(&mut found.tables);
+        }
         context.findings.extend(found.used_by(kind, from.is_some(), place_of_head));
         found.draft.clone()
     });
@@ -368,7 +372,7 @@ fn one(
         context.findings.push(Finding::warning(Usage::Arguments, message).at(first.place, ""));
     }
     let site = SectionInfo { place, section: &word.text, name: text };
-    let mentioned = context.mentions.len();
+    let (mentioned, tables_before) = (context.mentions.len(), context.tables.len());
     let mut lines = acls::together(&section.lines, context);
     lines.sort_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     for line in lines {
@@ -393,9 +397,10 @@ fn one(
         return Some(draft);
     }
     let place = draft.proxy.place;
-    let mut made = Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0 };
+    let tables = context.tables.split_off(tables_before);
+    let mut made =
+        Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0, tables };
     made.note_groups(&context.mentions[mentioned..]);
-    context.findings.extend(made.lacks_table());
     defaults.push(made);
     None
 }

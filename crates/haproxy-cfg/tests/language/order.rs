@@ -93,3 +93,16 @@ fn a_later_default_option_of_tls_undoes_an_earlier_one() {
     let tls = config.proxies[0].binds[0].tls.as_ref().unwrap();
     assert!(!tls.strict_sni && !tls.no_tickets);
 }
+
+#[test]
+fn only_defaults_that_are_used_need_their_tables() {
+    for table in ["", "table gone"] {
+        for (from, is_good) in [("a", false), ("b", true)] {
+            let text = format!(
+                "defaults a\n mode http\n http-request track-sc0 src {table}\ndefaults b\n\
+                 frontend f from {from}\n bind :80\n stick-table type ip size 1"
+            );
+            assert_eq!(read(&text).config.is_some(), is_good, "{text}");
+        }
+    }
+}
