@@ -35,6 +35,8 @@ impl Departure {
 impl Role {
     /// Hands over every MASTER that depends on one of these parts.
     pub(crate) fn proxy_leaves(&mut self, parts: &[String]) {
+        // A `notify_stop` that stops the proxy waits for this handover.
+        self.resign();
         let now = self.now();
         let depends = |tracks: &keepalived_conf::model::Tracks| {
             let mut proxies = tracks.proxies.iter().filter(|it| !it.weight.reverse);

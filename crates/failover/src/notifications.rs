@@ -95,31 +95,6 @@ impl Role {
         self.frame.defer(notification);
     }
 
-    /// A planned stop has begun. Masters keep their addresses until the successor has started its scripts: a `notify_stop`
-    /// that releases something for those must run now. `notify`, FIFOs and mail hear of the stop when it is over.
-    pub(crate) fn run_releasing_scripts(&mut self) {
-        let engine = &self.engine;
-        let yields = |name: &str| engine.find(name).is_some_and(|it| engine.is_yielding(it));
-        let instances = (self.plan.routers.iter_mut())
-            .filter(|plan| plan.model.notify.release_at_stop() && yields(&plan.name))
-            .map(|plan| (Subject::Instance(plan.name.clone()), &mut plan.scripts));
-        let groups = (self.plan.groups.iter_mut().zip(&self.model.sync_groups))
-            .filter(|(_, group)| group.notify.release_at_stop())
-            .filter(|(_, group)| group.members.iter().any(|it| yields(it)))
-            .map(|(plan, _)| (Subject::Group(plan.name.clone()), &mut plan.scripts));
-        for (subject, scripts) in instances.chain(groups) {
-            let happening = StateChange::Vrrp(NotifyKind::Stop);
-            let scripts = scripts.take(NotifyKind::Stop);
-            self.frame.defer(Notification {
-                subject,
-                happening,
-                priority: 0,
-                scripts,
-                fifo: false,
-            });
-        }
-    }
-
     /// Scripts of a BACKUP must not find the addresses and routes of a MASTER: neither its own nor its group's.
     fn last_to_linger(&self, notify: &Notify) -> Option<RouterId> {
         let group = notify.router.map_or(Some(&*notify.name), |it| self.engine.group_name(it));

@@ -297,14 +297,7 @@ fn router_config(
         mtu: name.and_then(|name| machine.mtu(name)).unwrap_or(1500),
         is_exclusive: instance.all_addresses().any(|address| is_exclusive(instance, address)),
         adverts_draw_clients: adverts_draw_clients(instance),
-        releases_by_script: releases_by_script(model, instance),
     }
-}
-
-/// Whether the instance or its group has a script that releases something at a stop. The other nodes are taken to have it too.
-fn releases_by_script(model: &Model, instance: &Instance) -> bool {
-    let mut groups = model.sync_groups.iter().filter(|it| it.notify.release_at_stop());
-    instance.notify.release_at_stop() || groups.any(|it| it.members.contains(&instance.name))
 }
 
 /// Whether all addresses are on the VMAC from which the adverts leave.

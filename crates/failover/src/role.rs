@@ -114,6 +114,8 @@ pub(crate) struct Timers {
     pub(crate) begin: Option<Time>,
     /// When memory used by a transition is returned to the kernel.
     pub(crate) trim: Option<Time>,
+    /// Until when a planned stop waits for `notify_stop`.
+    pub(crate) resign: Option<Time>,
     /// Deadline for a successor during a planned stop.
     pub(crate) stop: Option<Time>,
     /// Until when a proxy that was told to stop is kept waiting for a successor.
@@ -135,7 +137,7 @@ impl Timers {
     fn poll_timeout(&self) -> Option<Time> {
         let lingering = self.lingering.iter().map(|(at, _)| *at);
         let timers =
-            [self.begin, self.trim, self.stop, self.departure, self.source, self.path_filter];
+            [self.begin, self.trim, self.resign, self.stop, self.departure, self.source, self.path_filter];
         let later = self.new_mac.values().copied().chain(self.lost.values().map(|(at, _)| *at));
         timers.into_iter().flatten().chain(lingering).chain(later).min()
     }
@@ -329,7 +331,10 @@ impl Role {
         self.receive_quiet_sessions();
         if has_reports {
             for report in self.frame.tracker_reports() {
-                self.tracker_report(&report);
+                // `notify_stop` may end what is tracked, and `notify_fault` must not start it again.
+                if self.timers.resign.is_none() {
+                    self.tracker_report(&report);
+                }
             }
             for report in self.frame.failover_reports() {
                 self.worker_report(report);
@@ -375,6 +380,9 @@ impl Role {
                 self.devices.lift_path_filters(&self.model, &self.kernel);
             }
             self.keep_devices();
+        }
+        if self.timers.resign.is_some_and(|at| at <= now.mono || self.frame.has_run_awaited()) {
+            self.resign();
         }
         if self.timers.stop.take_if(due).is_some() && !self.stopped {
             self.stop_in_time(now);

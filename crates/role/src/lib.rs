@@ -39,11 +39,12 @@ pub use store::Store;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use notify::Worker;
-use notify::event::Report;
+use notify::event::{Notification, Report, Subject};
 use notify::mail::{MailConfig, Mailer};
 use status::control::{Address, FromRole, Launch, Reason};
 use status::{Record, Records, Timestamp};
@@ -67,7 +68,9 @@ pub struct Frame {
     /// Scripts that wait. A role that notifies sets it before it starts the worker, and saves it.
     pub backlog: Backlog,
     /// See [`Self::defer`].
-    deferred: Vec<notify::event::Notification>,
+    deferred: Vec<Notification>,
+    /// Scripts whose end the role waits for.
+    awaited: Vec<(Subject, PathBuf)>,
     /// Why the last reload was refused, if it was.
     pub reload_refused: Option<String>,
     /// FIFOs that this process or an earlier one created: the next process must know that they are
@@ -121,6 +124,7 @@ impl Frame {
             unsaved_records: None,
             backlog: Backlog::default(),
             deferred: Vec::new(),
+ awaited: Vec::new(),
             reload_refused: None,
             created_fifos: Vec::new(),
             sockets: Vec::new(),

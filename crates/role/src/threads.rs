@@ -67,6 +67,17 @@ impl Frame {
         }
     }
 
+    /// Has [`Self::has_run_awaited`] wait for the scripts of a notification.
+    pub fn await_scripts(&mut self, notification: &Notification) {
+        let programs = notification.scripts.iter().map(|it| it.command.program.clone());
+        self.awaited.extend(programs.map(|program| (notification.subject.clone(), program)));
+    }
+
+    /// Whether those have ended.
+    pub fn has_run_awaited(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
     /// Sends what was kept of these subjects, in its order.
     pub fn send_deferred(&mut self, is_due: impl Fn(&Subject) -> bool) {
         if let Some(worker) = &self.worker {
@@ -169,6 +180,10 @@ impl Frame {
             Report::ChecksEnded => self.part_is_ready_for_upgrade(),
             Report::ScriptDequeued(subject) => self.backlog.pop(&subject),
             Report::ScriptFinished { subject, program, outcome, took } => {
+                // An earlier run of the same program is not the awaited one.
+                if !self.backlog.has(&subject) {
+                    self.awaited.retain(|it| (&it.0, &it.1) != (&subject, &program));
+                }
                 if outcome.is_success() {
                     log::debug!("{subject}: {} done in {took:.1?}", program.display());
                 } else {

@@ -101,9 +101,6 @@ pub struct RouterConfig {
     /// Its adverts leave from the virtual MAC that all its addresses have: each one draws the clients to its sender.
     #[serde(default)]
     pub adverts_draw_clients: bool,
-    /// A master that resigns runs a script which releases something: the fast takeover leaves it the whole skew time.
-    #[serde(default)]
-    pub releases_by_script: bool,
 }
 
 impl RouterConfig {
@@ -126,7 +123,6 @@ impl RouterConfig {
             mtu: 1500,
             is_exclusive: false,
             adverts_draw_clients: false,
-            releases_by_script: false,
         }
     }
 }

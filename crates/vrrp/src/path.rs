@@ -243,7 +243,7 @@ impl Router {
     /// backups, and they need no more time than after a loss.
     pub(crate) fn skew_after_resignation(&self) -> Duration {
         let skew = self.skew();
-        if self.watch.detection.is_none() || self.config.releases_by_script {
+        if self.watch.detection.is_none() {
             return skew;
         }
         let fast = self.fast_skew();

@@ -17,7 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("dont_release_vrrp_leaves_an_address_on_its_vmac", dont_release),
     ("a_second_daemon_is_told_and_ends_with_0", already_running),
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
-    ("notify_stop_runs_once_and_before_a_successor_is_awaited", releasing_scripts),
+    ("notify_stop_runs_once_and_before_the_addresses_go", releasing_scripts),
     ("a_stale_pid_file_is_taken_over", stale_pid_file),
     ("a_full_disk_keeps_no_address_away", full_disk),
     ("files_of_an_instance_are_in_the_pid_dir", instance_files),

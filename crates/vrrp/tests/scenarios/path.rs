@@ -252,16 +252,6 @@ fn after_a_resignation_the_skew_is_short_too() {
     assert!((19.0..21.0).contains(&waited), "{waited}");
 }
 
-#[test]
-fn a_script_that_releases_something_has_the_whole_skew() {
-    let mut routers = routers(&[150, 100], Version::V2);
-    routers.iter_mut().for_each(|router| router.releases_by_script = true);
-    let mut lan = watched(lan(routers));
-    lan.input(0, Input::Stop);
-    let waited = until(&mut lan, |lan| lan.state(1, V) == Master);
-    assert!((609.0..612.0).contains(&waited), "{waited}");
-}
-
 /// Without BFD one step of priority is worth 3.9 ms.
 #[test]
 fn backups_with_close_priorities_hear_each_other_after_a_resignation() {
