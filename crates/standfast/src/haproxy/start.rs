@@ -191,6 +191,11 @@ pub(super) fn run(mut options: Options) -> u8 {
     allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
     let mut predecessor = Predecessor::take();
+    // `killall -0 haproxy` must find a proxy that restarts, but not one that tries in vain again and again.
+    match predecessor.is_none() && crate::systemd::has_failed_before() {
+        true => sys::process::set_name("standfast"),
+        false => sys::process::set_name(&crate::called::name()),
+    }
     if let Some(predecessor) = &predecessor {
         // Without it only relative paths go astray, and the errors will name them.
         let _ = std::env::set_current_dir(&predecessor.directory);
@@ -252,7 +257,6 @@ pub(super) fn run(mut options: Options) -> u8 {
     for old in [&mut options.finish, &mut options.terminate] {
         old.retain(|pid| !sys::init::is_own(*pid));
     }
-    sys::process::set_name(&crate::called::name());
     proxy::run::heed_panics();
     let signals = match Signals::block(&Signal::HAPROXY) {
         Ok(signals) => signals,
@@ -267,6 +271,7 @@ pub(super) fn run(mut options: Options) -> u8 {
     // It closes those that are not needed: clients would wait there in vain.
     let bound = bound.or_else(|| bind(&options, &config, inherited(), &mut paused));
     let Some(listeners) = bound else { return 1 };
+    sys::process::set_name(&crate::called::name());
     if options.master {
         let origin = (directory, predecessor, &mut paused);
         return master::run(options, record, listeners, signals, starting, config, origin);
