@@ -168,9 +168,11 @@ impl Session {
         let mut up = Flow::message(framing);
         up.body.drop_trailers(back.config.options.drop_request_trailers || self.txn.drops_trailers);
         up.brake = self.txn.brakes[0].take();
-        match bodiless {
-            true => Sieve::nothing(&self.txn, false),
-            false => up.sieve = Sieve::new(&self.txn, false, sent),
+        if !bodiless {
+            up.sieve = Sieve::new(&self.txn, false, sent);
+        } else if let Some(refusal) = Sieve::nothing(&self.txn, false) {
+            let end = self.failed(Halt::BadClient, false, true);
+            return Err(refusal.answer(&mut self.txn).unwrap_or(end));
         }
         if rest.upgrade && up.sieve.is_some() {
             // What a filter makes of the body is not what was found harmless.

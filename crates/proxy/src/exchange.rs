@@ -211,8 +211,8 @@ impl Session {
         };
         match parsed.framing {
             _ if upgraded => {}
-            Framing::None | Framing::Length(0) => Sieve::nothing(&self.txn, true),
-            _ if mute => Sieve::nothing(&self.txn, true),
+            Framing::None | Framing::Length(0) => drop(Sieve::nothing(&self.txn, true)),
+            _ if mute => drop(Sieve::nothing(&self.txn, true)),
             _ => down.sieve = Sieve::new(&self.txn, true, framing),
         }
         self.begin_answer(framing, &mut down.head);

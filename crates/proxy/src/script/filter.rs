@@ -324,11 +324,10 @@ impl Sieve {
         self.filters.borrow_mut().lend(txn);
     }
 
-    /// There is no body: filters hear that too.
-    pub(crate) fn nothing(txn: &Transaction, response: bool) {
-        if let Some(mut sieve) = Self::new(txn, response, Framing::None) {
-            sieve.pass(Vec::new(), true);
-        }
+    /// There is no body: filters hear that too. `Some`: one of them refuses the message.
+    pub(crate) fn nothing(txn: &Transaction, response: bool) -> Option<Box<Self>> {
+        let mut sieve = Self::new(txn, response, Framing::None)?;
+        sieve.pass(Vec::new(), true).is_none().then_some(sieve)
     }
 
     /// Takes what came of the body, and writes what goes on for it. Says how many bytes it took, and how many of
