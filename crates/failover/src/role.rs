@@ -136,8 +136,15 @@ pub(crate) struct Timers {
 impl Timers {
     fn poll_timeout(&self) -> Option<Time> {
         let lingering = self.lingering.iter().map(|(at, _)| *at);
-        let timers =
-            [self.begin, self.trim, self.resign, self.stop, self.departure, self.source, self.path_filter];
+        let timers = [
+            self.begin,
+            self.trim,
+            self.resign,
+            self.stop,
+            self.departure,
+            self.source,
+            self.path_filter,
+        ];
         let later = self.new_mac.values().copied().chain(self.lost.values().map(|(at, _)| *at));
         timers.into_iter().flatten().chain(lingering).chain(later).min()
     }

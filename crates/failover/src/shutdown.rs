@@ -45,7 +45,8 @@ impl Role {
     /// releases something for those runs before the resignation.
     fn run_releasing_scripts(&mut self) {
         let engine = &self.engine;
-        let is_master = |name: &str| engine.find(name).and_then(|it| engine.state(it)) == Some(State::Master);
+        let is_master =
+            |name: &str| engine.find(name).and_then(|it| engine.state(it)) == Some(State::Master);
         let instances = (self.plan.routers.iter_mut())
             .filter(|plan| plan.model.notify.release_at_stop() && is_master(&plan.name))
             .map(|plan| (Subject::Instance(plan.name.clone()), &mut plan.scripts));

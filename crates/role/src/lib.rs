@@ -124,7 +124,7 @@ impl Frame {
             unsaved_records: None,
             backlog: Backlog::default(),
             deferred: Vec::new(),
- awaited: Vec::new(),
+            awaited: Vec::new(),
             reload_refused: None,
             created_fifos: Vec::new(),
             sockets: Vec::new(),
