@@ -41,6 +41,7 @@ impl Role {
         sys::fsafe::set_umask(model.global.umask);
         self.tuning.apply(&model.global);
         self.trackers.follow_renamed([&self.plan.worker, &plan.worker], [&self.model, &model]);
+        self.trackers.forget_reversed_files([&self.model, &model]);
         worker_config.succeeded = self.trackers.succeeded_scripts();
         self.model = model;
         self.notifications.keep_scripts(&self.plan);

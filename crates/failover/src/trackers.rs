@@ -128,6 +128,23 @@ impl Trackers {
         self.inherit(TrackKind::Process, [&old.processes, &new.processes], |it| &it.name, is_same);
     }
 
+    /// At a reload: the value of a file stands in for that at its new path, until that is read. Not if `reverse` has
+    /// changed too: it would mean the opposite.
+    pub(crate) fn forget_reversed_files(&mut self, [old, new]: [&Model; 2]) {
+        for file in &new.track_files {
+            let name = &file.name.text;
+            if old.track_files.iter().any(|it| it.name.text == *name && it.path != file.path)
+                && let (Some(before), Some(now)) = (is_reversed(old, name), is_reversed(new, name))
+                && before != now
+                && let Some(fact) = self.facts.get_mut(&(TrackKind::File, name.clone()))
+            {
+                fact.state = TrackerState::Unknown;
+                fact.detail.clear();
+                self.unsaved = true;
+            }
+        }
+    }
+
     /// As another user, or with more time, a command may have another result: that it is the same says too little. A
     /// script goes on with the state of the one whose place it takes in an instance, as if the name had stayed. Of
     /// several that is the one most like it, and in doubt not a failed one.
@@ -223,6 +240,18 @@ impl Trackers {
     }
 }
 
+/// Whether a file is tracked with `reverse`. `None`: in both ways, or not at all.
+fn is_reversed(model: &Model, file: &str) -> Option<bool> {
+    let mut all = (model.vrrp.iter().map(|it| &it.tracks))
+        .chain(model.sync_groups.iter().map(|it| &it.tracks))
+        .chain(model.announcements.iter().map(|it| &it.tracks))
+        .flat_map(|tracks| &tracks.files)
+        .filter(|it| it.name.text == file)
+        .map(|it| it.weight.reverse);
+    let first = all.next()?;
+    all.all(|it| it == first).then_some(first)
+}
+
 /// Who tracks scripts, by what makes it the same after a reload.
 #[derive(PartialEq, Eq, Hash)]
 enum Dependent<'a> {
@@ -264,7 +293,34 @@ fn scripts_by_dependent(model: &Model) -> HashMap<Dependent<'_>, HashSet<&str>> 
 
 #[cfg(test)]
 mod tests {
+    use keepalived_conf::lower::{BuiltinNames, lower};
+
     use super::*;
+
+    #[test]
+    fn the_value_of_another_file_is_not_judged_by_the_opposite_rule() {
+        let model = |path: &str, rule: &str| {
+            let text = format!(
+                "track_file f {{\n file {path}\n}}\nvrrp_instance A {{\n interface eth0
+ virtual_router_id 51\n track_file {{\n f weight 0 {rule}\n }}
+ virtual_ipaddress {{\n 198.51.100.100\n }}\n}}\n"
+            );
+            let loaded = keepalived_conf::load_text(&text, &keepalived_conf::Options::default());
+            lower(&loaded.tree, &BuiltinNames).model
+        };
+        let now = role::timestamp(std::time::Duration::ZERO);
+        let known = TrackerState::Value(0);
+        for (path, rule, expected) in [
+            ("/run/a", "reverse", known),
+            ("/run/b", "", known),
+            ("/run/b", "reverse", TrackerState::Unknown),
+        ] {
+            let mut trackers = Trackers::default();
+            trackers.set(TrackKind::File, "f", known, String::new(), now);
+            trackers.forget_reversed_files([&model("/run/a", ""), &model(path, rule)]);
+            assert_eq!(trackers.get(TrackKind::File, "f").unwrap().state, expected);
+        }
+    }
 
     #[test]
     fn a_doubt_is_saved_and_lasts_until_the_part_is_up() {
