@@ -62,6 +62,8 @@ pub(crate) struct Flow {
     silent: bool,
     /// It was given up.
     cut: bool,
+    /// What went wrong. The system tells of a reset only once, and a filter of its refusal.
+    fault: Option<Fault>,
     /// What was sent, as long as it may have to be sent again.
     kept: Option<Kept>,
     /// The body is compressed on its way.
@@ -128,6 +130,7 @@ impl Flow {
             state: State::Reading,
             silent: false,
             cut: false,
+            fault: None,
             kept: None,
             compressor: None,
             sieve: None,
@@ -205,6 +208,8 @@ impl Flow {
 
     /// Gives up: nothing more goes this way.
     pub(crate) fn abandon(&mut self) {
+        // Nobody knows where a broken body ends: it cannot even be skipped.
+        self.fault = self.fault.filter(|it| *it == Fault::Broken);
         self.cut |= self.state != State::Done;
         self.state = State::Done;
     }
@@ -352,8 +357,20 @@ impl Flow {
         Poll::Ready(Fault::Source)
     }
 
-    /// Moves what can be moved.
+    /// Moves what can be moved. Once it has failed, it moves nothing and fails again.
     fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        from: &mut Side,
+        to: &mut Side,
+    ) -> Poll<Result<(), Fault>> {
+        if self.fault.is_none() {
+            self.fault = ready!(self.advance(context, from, to)).err();
+        }
+        Poll::Ready(self.fault.map_or(Ok(()), Err))
+    }
+
+    fn advance(
         &mut self,
         context: &mut Context<'_>,
         from: &mut Side,

@@ -57,11 +57,9 @@ pub(crate) async fn more(
 ) -> Result<Result<usize, Halt>, Elapsed> {
     let more = poll_fn(|context| {
         match up.poll(context, client, server) {
-            // Asked again, the flow would take what a filter has refused for sent.
             Poll::Ready(Err(Fault::Broken)) => return Poll::Ready(Err(Halt::BadClient)),
-            // Later a reset would look like a proper end.
             Poll::Ready(Err(Fault::Source)) if up.tunnel => return Poll::Ready(Err(Halt::Client)),
-            // What else goes wrong is found out later.
+            // The answer may still come. The flow tells of its failure again.
             _ => {}
         }
         let Poll::Ready(read) = server.input.poll_fill(context, &mut server.stream) else {

@@ -33,6 +33,18 @@ async fn a_connection_with_one_request_stays_out_of_the_event_loop() {
 }
 
 #[tokio::test]
+async fn a_flow_that_has_failed_does_not_become_whole() {
+    let ((user, client), (server, _peer)) = (pair(), pair());
+    socket2::SockRef::from(&user).set_linger(Some(std::time::Duration::ZERO)).unwrap();
+    drop(user);
+    let (mut client, mut server, mut up) = (side(client), side(server), Flow::tunnel());
+    for _ in 0..2 {
+        let moved = poll_fn(|context| up.poll(context, &mut client, &mut server)).await;
+        assert_eq!((moved, up.is_whole()), (Err(Fault::Source), false));
+    }
+}
+
+#[tokio::test]
 async fn the_last_words_of_a_server_reach_a_client_that_still_sends() {
     let ((mut user, client), (mut server, mut peer)) = (pair(), pair());
     server.write_all(b"unread").unwrap();
