@@ -168,11 +168,9 @@ impl Session {
         let mut up = Flow::message(framing);
         up.body.drop_trailers(back.config.options.drop_request_trailers || self.txn.drops_trailers);
         up.brake = self.txn.brakes[0].take();
-        if !bodiless {
-            up.sieve = Sieve::new(&self.txn, false, sent);
-        } else if let Some(refusal) = Sieve::nothing(&self.txn, false) {
-            let end = self.failed(Halt::BadClient, false, true);
-            return Err(refusal.answer(&mut self.txn).unwrap_or(end));
+        match bodiless {
+            true => self.filter_end()?,
+            false => up.sieve = Sieve::new(&self.txn, false, sent),
         }
         if rest.upgrade && up.sieve.is_some() {
             // What a filter makes of the body is not what was found harmless.
@@ -336,6 +334,16 @@ impl Session {
             self.txn.record.bytes_uploaded += up.data;
             return Err(ended);
         }
+    }
+
+    /// Tells filters of the end of a request of which no body goes on.
+    ///
+    /// # Errors
+    /// One of them refuses it.
+    pub(crate) fn filter_end(&mut self) -> Result<(), End> {
+        let Some(refusal) = Sieve::nothing(&self.txn, false) else { return Ok(()) };
+        let end = self.failed(Halt::BadClient, false, true);
+        Err(refusal.answer(&mut self.txn).unwrap_or(end))
     }
 
     /// No server is asked: the head of the answer stands in [`Transaction::response`], and `side` has its body.
