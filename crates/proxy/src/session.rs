@@ -347,6 +347,9 @@ impl Session {
                 let running =
                     action::run(action, txn, received, &mut self.timer, &mut said, inspection);
                 verdict = Box::pin(running).await;
+                if said.is_broken {
+                    (lost, complete) = (Some(b"CR"), true);
+                }
                 if let Some(edited) = said.edited {
                     self.client.input.replace(&edited);
                     if self.txn.opening == Opening::Unread {

@@ -33,6 +33,8 @@ pub(crate) struct Said {
     pub edited: Option<Vec<u8>>,
     /// What overtakes them: to the server, and to the client.
     pub sent: [Vec<u8>; 2],
+    /// It has found the client's connection broken. To who reads next that looks like a proper end.
+    pub is_broken: bool,
 }
 
 /// What `tcp-request content` and `tcp-response content` give an action, and rules on messages do not.
@@ -67,7 +69,9 @@ impl Inspection<'_> {
         // Together they must fit into the buffer that they go back to.
         let mut all = Buffer::default();
         all.replace(known);
-        if !matches!(all.fill(stream).await, Ok(1..)) {
+        let read = all.fill(stream).await;
+        said.is_broken |= read.is_err();
+        if !matches!(read, Ok(1..)) {
             return false;
         }
         said.edited = Some(all.bytes().to_vec());
