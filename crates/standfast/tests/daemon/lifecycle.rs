@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_second_daemon_is_told_and_ends_with_0", already_running),
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
     ("notify_stop_runs_once_and_before_the_addresses_go", releasing_scripts),
+    ("the_resignation_waits_for_notify_stop_but_not_for_ever", awaited_script),
     ("a_stale_pid_file_is_taken_over", stale_pid_file),
     ("a_full_disk_keeps_no_address_away", full_disk),
     ("files_of_an_instance_are_in_the_pid_dir", instance_files),
@@ -134,6 +135,16 @@ fn releasing_scripts(stage: &mut Stage) {
         let seen = stage.lab.node(1).run(move || std::fs::read_to_string(path));
         assert_eq!(seen.expect("the script has run"), "1\n", "{path}");
     }
+}
+
+fn awaited_script(stage: &mut Stage) {
+    let scripts = "notify_master /bin/true root\n notify_stop \"/bin/sleep 3\" root\n priority";
+    stage.start(&CONFIG.replace("priority", scripts));
+    let since = stage.lab.now();
+    assert_eq!(stage.stop(), 0);
+    let resignation = stage.lab.wait_advert(1, since, LIMIT, |it| it.priority == 0);
+    let waited = resignation.expect("it resigns").0.saturating_sub(since);
+    assert!((500..2900).contains(&waited.as_millis()), "{waited:?}");
 }
 
 fn stale_pid_file(stage: &mut Stage) {
