@@ -82,6 +82,12 @@ impl Role {
     }
 
     pub(crate) fn notify(&mut self, notify: &Notify) {
+        // `notify_stop` may have run already: nothing would end what the script of a later state starts.
+        let is_state =
+            matches!(notify.kind, NotifyKind::Master | NotifyKind::Backup | NotifyKind::Fault);
+        if is_state && self.frame.is_stopping() {
+            return;
+        }
         if let (Some(router), NotifyKind::Master) = (notify.router, notify.kind) {
             self.timers.lost.remove(&router);
         }
@@ -175,7 +181,7 @@ impl Role {
                 self.timers.lost.insert(router, (now.mono + SETTLED, awaited));
             }
         }
-        if ready.is_empty() {
+        if ready.is_empty() || self.frame.is_stopping() {
             return;
         }
         // What has `no_track` may have gone with the address. Keepalived's new election sets it again.

@@ -388,7 +388,7 @@ impl Role {
             }
             self.keep_devices();
         }
-        if self.timers.resign.is_some_and(|at| at <= now.mono || self.frame.has_run_awaited()) {
+        if self.timers.resign.is_some_and(|at| at <= now.mono || self.may_resign()) {
             self.resign();
         }
         if self.timers.stop.take_if(due).is_some() && !self.stopped {

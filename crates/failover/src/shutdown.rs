@@ -36,7 +36,7 @@ impl Role {
         self.timers.stop = Some(now.mono + timeout.saturating_sub(CLEANING_UP));
         self.timers.resign = Some(now.mono + RELEASING);
         self.run_releasing_scripts();
-        if self.frame.has_run_awaited() {
+        if self.may_resign() {
             self.resign();
         }
     }
@@ -61,6 +61,12 @@ impl Role {
             self.frame.await_scripts(&stop);
             self.frame.defer(stop);
         }
+    }
+
+    /// Whether those scripts have ended, or no MASTER is left: to wait then could only win another election.
+    pub(crate) fn may_resign(&self) -> bool {
+        let mut states = self.routers.ids.iter().map(|&it| self.engine.state(it));
+        self.frame.has_run_awaited() || !states.any(|it| it == Some(State::Master))
     }
 
     /// A planned stop that waits for those scripts goes on.

@@ -19,6 +19,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
     ("notify_stop_runs_once_and_before_the_addresses_go", releasing_scripts),
     ("the_resignation_waits_for_notify_stop_but_not_for_ever", awaited_script),
+    ("no_script_of_another_state_follows_notify_stop", last_script),
     ("a_stale_pid_file_is_taken_over", stale_pid_file),
     ("a_full_disk_keeps_no_address_away", full_disk),
     ("files_of_an_instance_are_in_the_pid_dir", instance_files),
@@ -145,6 +146,14 @@ fn awaited_script(stage: &mut Stage) {
     let resignation = stage.lab.wait_advert(1, since, LIMIT, |it| it.priority == 0);
     let waited = resignation.expect("it resigns").0.saturating_sub(since);
     assert!((500..2900).contains(&waited.as_millis()), "{waited:?}");
+}
+
+fn last_script(stage: &mut Stage) {
+    let scripts = "notify_master /bin/true root\n notify_fault \"/bin/touch /run/fault\" root\n \
+        notify_stop \"/bin/sh -c 'ip link set eth0 down && touch /run/stop; sleep 0.5'\" root\n priority";
+    stage.start(&CONFIG.replace("priority", scripts));
+    assert_eq!(stage.stop(), 0);
+    assert!(stage.exists("/run/stop") && !stage.exists("/run/fault"));
 }
 
 fn stale_pid_file(stage: &mut Stage) {
