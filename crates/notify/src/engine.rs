@@ -17,7 +17,7 @@ use sys::script::{KILL_CHECK_AFTER, Obstacle, OnParentExit};
 use crate::channels::Channels;
 use crate::delivery::Delivery;
 use crate::event::{
-    DropReason, KnownTrackers, Notification, Outcome, Report, Run, StateChange, Subject,
+    DropReason, KnownTrackers, Notification, NotifyKind, Outcome, Report, Run, StateChange, Subject,
 };
 use crate::jobs::{Ended, JobId, Jobs, Limits};
 use crate::settings::{Occasion, ScriptCommand, WorkerConfig};
@@ -142,6 +142,8 @@ pub(crate) struct Engine {
     loss_followed: bool,
     /// Checks were interrupted, and their end is not reported yet.
     ends_checks: bool,
+    /// STOP was told: a proxy that leaves now is not being restarted by a script.
+    told_stop: bool,
     stop: Option<Stop>,
 }
 
@@ -167,6 +169,7 @@ impl Engine {
             notified: None,
             loss_followed: false,
             ends_checks: false,
+            told_stop: false,
             stop: None,
         };
         engine.configure(config, known, Instant::now());
@@ -246,6 +249,7 @@ impl Engine {
 
     fn deliver(&mut self, notification: &Notification) {
         let now = Instant::now();
+        self.told_stop |= notification.happening == StateChange::Vrrp(NotifyKind::Stop);
         if notification.fifo && !self.config.channels.fifos.is_empty() {
             self.channels.tell(notification, &mut self.jobs, &mut self.outbox, now);
             self.notified = Some(now);
@@ -285,7 +289,7 @@ impl Engine {
         }
         self.channels.pipes.handle_timeout(&mut self.jobs, &mut self.outbox, now);
         self.start_notifications(now);
-        let latest = self.latest_notification();
+        let latest = self.latest_notification().filter(|_| !self.told_stop);
         self.trackers.script_runs(latest.map(|started| started + self.patience()));
         self.advance_stop(now);
     }

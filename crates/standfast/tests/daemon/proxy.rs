@@ -268,6 +268,22 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
     assert!(!play.has_moved(since), "the address moved");
 }
 
+/// The proxy of n1 is told to stop while `notify_stop` runs, as at a shutdown: that is no restart.
+fn the_proxy_waits_for_a_daemon_that_stops(play: &mut Play) {
+    let scripts = format!(
+        "track_proxy\n notify_master /bin/true\n notify_stop \"/bin/sh -c 'kill {}; sleep 1'\" root\n",
+        play.pid("haproxy")
+    );
+    let config = vrrp(1, 150).replace("track_proxy\n", &scripts);
+    let ours = play.cluster.program(1, "keepalived").expect("it runs").subject().clone();
+    let since = play.now();
+    play.cluster.start(1, &ours, &config).expect("a daemon");
+    let daemon = play.cluster.program(1, "keepalived").expect("it runs");
+    assert!(daemon.wait_line("(WEB) Entering MASTER", since, LIMIT).is_some());
+    daemon.signal(Signal::SIGTERM);
+    assert!(daemon.wait_line("handing over first", since, LIMIT).is_some());
+}
+
 /// One instance is taken over and another is not, as when two nodes hand over to each other.
 fn an_instance_that_is_left_outlasts_a_restart(play: &mut Play) {
     let alone = "vrrp_instance ALONE {
@@ -492,4 +508,5 @@ pub(crate) fn the_address_follows_the_proxy() {
         a_restart_without_a_successor_moves_nothing(&mut play, interval);
     }
     a_restart_by_a_script_moves_nothing(&mut play);
+    the_proxy_waits_for_a_daemon_that_stops(&mut play);
 }
