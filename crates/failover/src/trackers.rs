@@ -242,9 +242,8 @@ impl Trackers {
 
 /// Whether a file is tracked with `reverse`. `None`: in both ways, or not at all.
 fn is_reversed(model: &Model, file: &str) -> Option<bool> {
-    let mut all = (model.vrrp.iter().map(|it| &it.tracks))
-        .chain(model.sync_groups.iter().map(|it| &it.tracks))
-        .chain(model.announcements.iter().map(|it| &it.tracks))
+    let mut all = model
+        .tracks()
         .flat_map(|tracks| &tracks.files)
         .filter(|it| it.name.text == file)
         .map(|it| it.weight.reverse);
