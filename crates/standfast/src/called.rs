@@ -9,6 +9,19 @@ pub(crate) fn name() -> String {
     Path::new(&path).file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
+/// Gives the process that name.
+pub(crate) fn show() {
+    sys::process::set_name(&name());
+}
+
+/// Takes it from a process of a service that has failed. `killall -0 haproxy` must find a proxy that restarts, but not
+/// one that tries in vain again and again.
+pub(crate) fn hide_after_failure() {
+    if crate::systemd::has_failed_before() {
+        sys::process::set_name("standfast");
+    }
+}
+
 /// The program that a name stands for: the first one that it mentions.
 pub(crate) fn original(name: &str) -> Option<&'static str> {
     let places = ["haproxy", "keepalived"].map(|it| Some((name.find(it)?, it)));

@@ -191,10 +191,9 @@ pub(super) fn run(mut options: Options) -> u8 {
     allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
     let mut predecessor = Predecessor::take();
-    // `killall -0 haproxy` must find a proxy that restarts, but not one that tries in vain again and again.
-    match predecessor.is_none() && crate::systemd::has_failed_before() {
-        true => sys::process::set_name("standfast"),
-        false => sys::process::set_name(&crate::called::name()),
+    crate::called::show();
+    if predecessor.is_none() {
+        crate::called::hide_after_failure();
     }
     if let Some(predecessor) = &predecessor {
         // Without it only relative paths go astray, and the errors will name them.
@@ -271,7 +270,6 @@ pub(super) fn run(mut options: Options) -> u8 {
     // It closes those that are not needed: clients would wait there in vain.
     let bound = bound.or_else(|| bind(&options, &config, inherited(), &mut paused));
     let Some(listeners) = bound else { return 1 };
-    sys::process::set_name(&crate::called::name());
     if options.master {
         let origin = (directory, predecessor, &mut paused);
         return master::run(options, record, listeners, signals, starting, config, origin);
@@ -279,6 +277,7 @@ pub(super) fn run(mut options: Options) -> u8 {
     let watched = WatchSocket::listen();
     match alone(&options, config, listeners, signals, starting, watched.as_ref()) {
         Ok(server) => {
+            crate::called::show();
             paused.forget();
             server.run(watched)
         }

@@ -30,7 +30,8 @@ const MOST_STATES: u64 = 1 << 28;
 
 /// Serves; returns the exit status.
 pub(crate) fn run() -> u8 {
-    sys::process::set_name(&crate::called::name());
+    crate::called::show();
+    crate::called::hide_after_failure();
     start::allow_descriptors();
     say::start(false, false);
     proxy::run::heed_panics();
@@ -86,6 +87,7 @@ fn begin() -> Result<Server, String> {
         // A process that reads our standard error to its end must not wait for us.
         silence.replace_stdio().map_err(failed)?;
     }
+    crate::called::show();
     server.obey(channel, inbox).map_err(failed)?;
     Ok(server)
 }
