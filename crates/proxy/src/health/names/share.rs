@@ -53,8 +53,9 @@ fn claim(server: &ServerState, answers: &[Answer]) -> Option<SocketAddr> {
 /// The same for all. States, cookies and stick tables go by the name of a server: it is to be the machine that a state file
 /// has for it. `init-addr last,libc` sends spare servers to one of those machines too: they give way.
 pub(super) fn claims(servers: &[Arc<ServerState>], answers: &[Answer]) -> Vec<Option<SocketAddr>> {
-    let all: Vec<_> =
-        servers.iter().map(|it| (claim(it, answers), it.former.get().copied())).collect();
+    // The machine of an SRV record is known by its host: its address may be that of another one by now.
+    let saved = |it: &ServerState| it.former.get().copied().filter(|_| lock(&it.target).is_none());
+    let all: Vec<_> = servers.iter().map(|it| (claim(it, answers), saved(it))).collect();
     let places = all.iter().map(|&(at, former)| match at {
         Some(_) if at != former && all.contains(&(at, at)) => None,
         Some(_) => at,
