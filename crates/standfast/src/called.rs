@@ -14,11 +14,12 @@ pub(crate) fn show() {
     sys::process::set_name(&name());
 }
 
-/// Takes it from a process of a service that has failed. `killall -0 haproxy` must find a proxy that restarts, but not
-/// one that tries in vain again and again.
-pub(crate) fn hide_after_failure() {
-    if crate::systemd::has_failed_before() {
-        sys::process::set_name("standfast");
+/// Names a process of the proxy that does not serve yet. `killall -0 haproxy` must find one that restarts, but not one
+/// that tries in vain again and again.
+pub(crate) fn show_unless_failing() {
+    match crate::systemd::has_failed_before() {
+        true => sys::process::set_name("standfast"),
+        false => show(),
     }
 }
 

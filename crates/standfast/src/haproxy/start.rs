@@ -191,9 +191,9 @@ pub(super) fn run(mut options: Options) -> u8 {
     allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
     let mut predecessor = Predecessor::take();
-    crate::called::show();
-    if predecessor.is_none() {
-        crate::called::hide_after_failure();
+    match predecessor {
+        Some(_) => crate::called::show(),
+        None => crate::called::show_unless_failing(),
     }
     if let Some(predecessor) = &predecessor {
         // Without it only relative paths go astray, and the errors will name them.

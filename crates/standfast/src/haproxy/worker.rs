@@ -30,8 +30,7 @@ const MOST_STATES: u64 = 1 << 28;
 
 /// Serves; returns the exit status.
 pub(crate) fn run() -> u8 {
-    crate::called::show();
-    crate::called::hide_after_failure();
+    crate::called::show_unless_failing();
     start::allow_descriptors();
     say::start(false, false);
     proxy::run::heed_panics();
