@@ -38,7 +38,8 @@ pub(crate) fn has_hint(response: &Head) -> bool {
 
 /// By method and status a cache may keep this response. With `public` it may keep any: a redirection too.
 pub(crate) fn is_usually_kept(request: &Head, response: &Head) -> bool {
-    matches!(request.method(), b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE")
+    // Caches in front of us know nothing of `set-method`.
+    matches!(request.asked_method(), b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE")
         && is_lasting(response.status())
 }
 
