@@ -15,14 +15,21 @@ pub(super) fn digest(parts: &[&[u8]]) -> Key {
 
 /// The key of a request: its URL, or what `Host` and the target make together.
 pub(super) fn key(request: &Head) -> Key {
+    let host = request.get(b"host").unwrap_or_default();
     let url = match request.target() {
-        path if path.starts_with(b"/") => {
-            digest(&[b"https://", request.get(b"host").unwrap_or_default(), path])
-        }
-        url => digest(&[url]),
+        path if path.starts_with(b"/") => digest(&[b"https://", host, path]),
+        url if is_url_of(host, url) => digest(&[url]),
+        // Where a rule has taken a path's first slash, the client can make the rest look like the URL of another site.
+        other => digest(&[b"\n", host, b"\n", other]),
     };
     // A server may go by a `Host` that a rule has added.
     request.all(b"host").skip(1).fold(url, |key, host| digest(&[&key[..], b"\n", host]))
+}
+
+/// The target is a whole URL of this very host.
+fn is_url_of(host: &[u8], target: &[u8]) -> bool {
+    let rest = target.strip_prefix(b"https://").or_else(|| target.strip_prefix(b"http://"));
+    rest.and_then(|it| it.strip_prefix(host)).is_some_and(|path| path.starts_with(b"/"))
 }
 
 /// What a request means for a cache.
@@ -216,6 +223,17 @@ mod tests {
             assert_eq!(kept(&[("cache-control", "max-age=10"), ("age", age)]), kept_as, "{age}");
         }
         assert_eq!(life(&Head::response(404, b"", Version::Http11), 60, NOW, false), None);
+    }
+
+    #[test]
+    fn no_target_has_the_key_of_another_host() {
+        let of = |host: &str, target: &str| {
+            key(&with(Head::request(b"GET", target.as_bytes(), Version::Http11), &[("host", host)]))
+        };
+        assert_eq!(of("a.b", "https://a.b/x"), of("a.b", "/x"));
+        for target in ["https://a.b/x", "x"] {
+            assert_ne!(of("a", target), of("a.b", target), "{target}");
+        }
     }
 
     #[test]

@@ -32,7 +32,7 @@ impl Way {
     }
 }
 
-/// Behind a guard: a digest of `Host` and SNI. Servers may go by them, and the key of a whole URL holds neither.
+/// Behind a guard: a digest of `Host` and SNI. Servers may go by them, and no key holds SNI.
 pub(super) fn site(txn: &Transaction) -> Option<Key> {
     guards(txn)?;
     let host = txn.request.get(b"host").unwrap_or_default();
