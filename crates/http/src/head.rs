@@ -339,7 +339,8 @@ impl Head {
 
     /// What follows the first `?`; `None` without one.
     pub fn query(&self) -> Option<&[u8]> {
-        let all = self.path_and_query();
+        // Also a path that a rule has left without its first slash has its query.
+        let all = self.target();
         all.iter().position(|&b| b == b'?').map(|at| &all[at + 1..])
     }
 

@@ -107,14 +107,22 @@ pub fn with_path_and_query(request: &Head, new: &[u8]) -> Vec<u8> {
 
 /// The target with another path or another query; the other part stays.
 pub fn with_path(request: &Head, path: Option<&[u8]>, query: Option<&[u8]>) -> Vec<u8> {
+    let old = request.target();
+    // A rule has left the path without its first slash.
+    let is_bare = scheme_end(old).is_none() && crate::h1::has_formless_target(request);
+    let old_path = if is_bare {
+        old.split(|&byte| byte == b'?').next().unwrap_or_default()
+    } else {
+        request.path()
+    };
     // The old path must not stay: a rule that takes paths from a map would let all others through.
-    let is_emptied = path.is_some_and(<[u8]>::is_empty) && request.target().starts_with(b"/");
+    let is_emptied = path.unwrap_or(old_path).is_empty() && (is_bare || old.starts_with(b"/"));
     let path = if is_emptied { Some(&b"/"[..]) } else { path };
     let mut target = authority(request);
-    target.extend_from_slice(path.unwrap_or_else(|| request.path()));
+    target.extend_from_slice(path.unwrap_or(old_path));
     if target.is_empty() {
         // `*` and `host:port` have no query.
-        return request.target().to_vec();
+        return old.to_vec();
     }
     let before = request.query();
     if let Some(query) = query.or(before).filter(|it| before.is_some() || !it.is_empty()) {
@@ -290,7 +298,9 @@ mod tests {
         for (target, with_query) in
             [("/a?b", "/a?c"), ("http://h", "http://h?c"), ("*", "*"), ("h:443", "h:443")]
         {
-            let request = Head::request(b"GET", target.as_bytes(), crate::Version::Http11);
+            let method = if target == "h:443" { "CONNECT" } else { "GET" };
+            let request =
+                Head::request(method.as_bytes(), target.as_bytes(), crate::Version::Http11);
             assert_eq!(with_path(&request, None, Some(b"c")), with_query.as_bytes());
         }
     }

@@ -581,7 +581,9 @@ fn parameters<'a>(
     args: &'a [Arg],
 ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let delimiter = args.text(1).first().copied().unwrap_or(b'?');
-    let target = inputs.request.map(Head::path_and_query).unwrap_or_default();
+    let path = inputs.request.map(Head::path_and_query).filter(|path| !path.is_empty());
+    // A rule may have left the path without its first slash.
+    let target = path.or_else(|| inputs.request.map(Head::target)).unwrap_or_default();
     let start = target.iter().position(|&byte| byte == delimiter).map_or(target.len(), |at| at + 1);
     parameter(&target[start..], args.text(0), delimiter, args.int(2).is_some())
 }
