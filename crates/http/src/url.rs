@@ -1,5 +1,7 @@
 //! A request's target and its parts, parameters of a query, and the normalizers of `http-request normalize-uri`.
 
+use std::borrow::Cow;
+
 use crate::Head;
 
 /// Where the `://` of a whole URL stands. One in a path or a query begins no host, also if a rule has taken the first slash.
@@ -19,14 +21,20 @@ pub fn path_and_query(target: &[u8]) -> &[u8] {
 }
 
 /// The target without scheme and host, for a server that gets them in another way.
-pub(crate) fn without_host(request: &Head) -> &[u8] {
+pub(crate) fn without_host(request: &Head) -> Cow<'_, [u8]> {
     let target = request.target();
-    match request.path_and_query() {
+    let rest: &[u8] = match request.path_and_query() {
         // `*`, or a path that a rule has left without its first slash. `/` in its place would name another resource.
         b"" if !target.is_empty() && scheme_end(target).is_none() => target,
         b"" if request.method() == b"OPTIONS" => b"*",
         b"" => b"/",
         path => path,
+    };
+    // A query alone is no target.
+    if rest.starts_with(b"?") {
+        Cow::Owned([&b"/"[..], rest].concat())
+    } else {
+        Cow::Borrowed(rest)
     }
 }
 

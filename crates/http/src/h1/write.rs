@@ -1,5 +1,7 @@
 //! Writes heads and the sizes of chunks.
 
+use std::borrow::Cow;
+
 use crate::{Head, Version};
 
 /// Writes a head with the names of its fields in lower case.
@@ -24,7 +26,7 @@ impl Writer<'_> {
         if head.status() == 0 {
             out.extend_from_slice(head.method());
             out.push(b' ');
-            out.extend_from_slice(target(head));
+            out.extend_from_slice(&target(head));
             out.push(b' ');
             out.extend_from_slice(version);
         } else {
@@ -56,11 +58,11 @@ pub(crate) fn status_digits(status: u16) -> [u8; 3] {
 }
 
 /// The target of a request. Those of HTTP/2 have scheme and host, which servers of HTTP/1 find in `Host`.
-fn target(head: &Head) -> &[u8] {
+fn target(head: &Head) -> Cow<'_, [u8]> {
     let target = head.target();
     let is_literal = head.version() != Version::Http2 || head.has_whole_target();
     if is_literal || head.method() == b"CONNECT" {
-        return target;
+        return Cow::Borrowed(target);
     }
     crate::url::without_host(head)
 }

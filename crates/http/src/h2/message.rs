@@ -319,7 +319,7 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     put(b":method", method);
     if !tunnel {
         put(b":scheme", scheme);
-        put(b":path", crate::url::without_host(head));
+        put(b":path", &crate::url::without_host(head));
     }
     // As in HAProxy, `Host` stays a field where the client has named a path alone: servers may look for it, and another
     // proxy would show its rules a whole URL in the place of that path.
