@@ -75,7 +75,7 @@ impl Session {
         let coding = compress::coding(&self.txn.front.config, &back.config, &mut self.txn.request);
         self.filter_head(false, bodiless).await?;
         if self.txn.is_cached() || self.txn.reporting.is_some() {
-            self.filter_end()?;
+            self.filter_end(&[])?;
         }
         let asked = match self.report(rest).or_else(|| self.recall(rest)) {
             Some(own) => own,

@@ -483,9 +483,9 @@ impl Session {
             }
             self.answer_here();
             let input = self.client.input.bytes();
-            let body =
-                headers::is_complete(input, rest.body).then(|| headers::payload(input, rest.body));
-            return service::statistics(proxy, page, &mut self.txn, body.as_deref());
+            let body = headers::is_complete(input, rest.body)
+                .then(|| headers::payload(input, rest.body).into_owned());
+            return Box::pin(self.statistics(proxy, page, body.as_deref())).await;
         }
         for (redirect, when) in &config.redirects {
             if rules::applies(when, &self.txn, Received::default())

@@ -35,29 +35,6 @@ pub(crate) fn page_for<'a>(config: &'a Proxy, request: &Head) -> Option<&'a Stat
     config.stats.as_ref().filter(|settings| stats::is_wanted(settings, request))
 }
 
-/// Answers a request that the rules of that page have let in. `body`: that of the request, if all of it came.
-///
-/// # Errors
-/// The answer is no report.
-pub(crate) fn statistics(
-    proxy: &ProxyState,
-    settings: &Stats,
-    txn: &mut Transaction,
-    body: Option<&[u8]>,
-) -> Result<(), End> {
-    if !is_authorized(settings, txn) {
-        txn.count(Data::ErrorCount, 1);
-        return Err(End::Answer(answer::authenticate(txn, &settings.realm)));
-    }
-    let admin =
-        settings.admin.iter().any(|when| rules::holds(when.as_ref(), txn, Received::default()));
-    if crate::script::take_missed_module(txn) {
-        return Err(End::Answer(answer::error(txn, 500)));
-    }
-    let answer = stats::answer(&txn.world, &proxy.config, &txn.request, body, admin);
-    take(txn, answer.ok_or(End::Close)?)
-}
-
 /// Whether the statistics wait for the body of this request. Who has no password is refused at once.
 pub(crate) fn reads_body(settings: &Stats, txn: &Transaction) -> bool {
     txn.request.method() == b"POST" && is_authorized(settings, txn)
@@ -97,6 +74,36 @@ fn take(txn: &mut Transaction, answer: stats::Answer) -> Result<(), End> {
 }
 
 impl Session {
+    /// Answers a request that the rules of that page have let in. `body`: that of the request, if all of it came.
+    ///
+    /// # Errors
+    /// The answer is no report.
+    pub(crate) async fn statistics(
+        &mut self,
+        proxy: &ProxyState,
+        settings: &Stats,
+        body: Option<&[u8]>,
+    ) -> Result<(), End> {
+        let txn = &mut self.txn;
+        if !is_authorized(settings, txn) {
+            txn.count(Data::ErrorCount, 1);
+            return Err(End::Answer(answer::authenticate(txn, &settings.realm)));
+        }
+        let admin =
+            settings.admin.iter().any(|when| rules::holds(when.as_ref(), txn, Received::default()));
+        if crate::script::take_missed_module(txn) {
+            return Err(End::Answer(answer::error(txn, 500)));
+        }
+        let request = txn.request.clone();
+        // An order is carried out at once. Filters see other requests on the way to their report.
+        if request.method() == b"POST" {
+            self.filter_head(false, body.is_some_and(<[u8]>::is_empty)).await?;
+            self.filter_end(body.unwrap_or_default())?;
+        }
+        let answer = stats::answer(&self.txn.world, &proxy.config, &request, body, admin);
+        take(&mut self.txn, answer.ok_or(End::Close)?)
+    }
+
     /// The report that answers the request, as if a server had given it.
     pub(crate) fn report(&mut self, rest: &mut Rest) -> Option<Asked> {
         let reporting = self.txn.reporting.clone()?;

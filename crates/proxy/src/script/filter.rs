@@ -326,8 +326,13 @@ impl Sieve {
 
     /// There is no body: filters hear that too. `Some`: one of them refuses the message.
     pub(crate) fn nothing(txn: &Transaction, response: bool) -> Option<Box<Self>> {
+        Self::show(txn, response, &[])
+    }
+
+    /// Likewise for a whole body, which they cannot change.
+    pub(crate) fn show(txn: &Transaction, response: bool, body: &[u8]) -> Option<Box<Self>> {
         let mut sieve = Self::new(txn, response, Framing::None)?;
-        sieve.pass(Vec::new(), true).is_none().then_some(sieve)
+        sieve.pass(body.to_vec(), true).is_none().then_some(sieve)
     }
 
     /// Takes what came of the body, and writes what goes on for it. Says how many bytes it took, and how many of
