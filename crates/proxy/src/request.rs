@@ -242,6 +242,7 @@ impl Session {
             self.inspect_request(&front, rest).await?;
         }
         self.count_request();
+        self.unless_filter_refused()?;
         self.monitor(&front)?;
         self.buffer_request(&front, rest).await?;
         self.announce(None, Event::FrontendHttp, Arrived(None, rest.body)).await;
@@ -259,6 +260,7 @@ impl Session {
         let persist = PersistRule::of(&self.txn, &back);
         if !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back);
+            self.unless_filter_refused()?;
             self.buffer_request(&back, rest).await?;
             self.catch_up(&back, Event::ClientSession, Arrived(None, rest.body)).await;
             self.announce(Some(&back), Event::BackendTcp, Arrived(None, rest.body)).await;

@@ -39,6 +39,8 @@ pub(crate) struct Filters {
     known: Variables,
     /// The response has begun.
     responds: bool,
+    /// One of them has refused the request at its start.
+    refusal: Option<Told>,
 }
 
 #[derive(Debug)]
@@ -59,6 +61,8 @@ struct Told {
     value: Option<i64>,
     /// The message must not go on.
     failed: bool,
+    /// The script has said so: that is no error in it.
+    refused: bool,
     /// What `txn:done` answers in its place.
     reply: Option<Datum>,
     /// When it wants to be called again.
@@ -105,7 +109,7 @@ impl Filter {
                     Some(b"fails") => value.text(),
                     Some(b"refuses") => {
                         let reply = Some(value).filter(|it| *it != Datum::Nil);
-                        return Told { failed: true, reply, ..told };
+                        return Told { failed: true, refused: true, reply, ..told };
                     }
                     Some(b"waits") => {
                         let name = &self.name;
@@ -150,6 +154,7 @@ impl Session {
                 txn: None,
                 known: Variables::default(),
                 responds: false,
+                refusal: None,
             }))
         });
         for line in &proxy.config.script_filters {
@@ -158,12 +163,33 @@ impl Session {
             let mut filter = Filter { name, run, kept: None, wants: [false; 2], over: false };
             let http = txn.record.http;
             filter.go(txn, vec![line.number.into(), http.into()]);
-            filter.tell(txn, "start_analyze", false, None, false);
+            let told = filter.tell(txn, "start_analyze", false, None, false);
+            if told.refused {
+                shared.borrow_mut().refusal.get_or_insert(told);
+            }
             if !filter.over {
                 shared.borrow_mut().all.push(filter);
             }
         }
         txn.filters = Some(shared);
+    }
+
+    /// Rules must neither act on a request that is refused already, nor answer it.
+    ///
+    /// # Errors
+    /// A filter has refused it in `start_analyze`.
+    pub(crate) fn unless_filter_refused(&mut self) -> Result<(), End> {
+        let refusal = self.txn.filters.as_ref().and_then(|it| it.borrow_mut().refusal.take());
+        refusal.map_or(Ok(()), |told| Err(self.answer_refusal(told.reply, false)))
+    }
+
+    /// What the client gets when a filter refuses a message.
+    fn answer_refusal(&mut self, reply: Option<Datum>, response: bool) -> End {
+        self.letters(if response { b"PH" } else { b"PR" });
+        match reply {
+            Some(reply) => End::Answer(action::reply(&mut self.txn, &reply)),
+            None => self.error(if response { 502 } else { 400 }),
+        }
     }
 
     /// The response comes.
@@ -191,7 +217,7 @@ impl Session {
                     filter.tell(&mut self.txn, "http_headers", response, None, bodiless)
                 };
                 if told.failed {
-                    self.letters(if response { b"PH" } else { b"PR" });
+                    return Err(self.answer_refusal(told.reply, response));
                     return Err(match told.reply {
                         Some(reply) => End::Answer(action::reply(&mut self.txn, &reply)),
                         None => self.error(if response { 502 } else { 400 }),
