@@ -218,10 +218,6 @@ impl Session {
                 };
                 if told.failed {
                     return Err(self.answer_refusal(told.reply, response));
-                    return Err(match told.reply {
-                        Some(reply) => End::Answer(action::reply(&mut self.txn, &reply)),
-                        None => self.error(if response { 502 } else { 400 }),
-                    });
                 }
                 if told.value != Some(0) {
                     break;
@@ -462,7 +458,7 @@ impl Sieve {
             }
             if ended && self.event == "http_payload" {
                 let told = filter.tell(txn, "http_end", self.response, None, true);
-                // As in HAProxy, that is too late to stop a response.
+                // That is too late to stop a response. HAProxy still stops a short one.
                 if told.failed && !self.response {
                     self.reply = told.reply;
                     return None;

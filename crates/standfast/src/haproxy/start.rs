@@ -277,7 +277,6 @@ pub(super) fn run(mut options: Options) -> u8 {
     let watched = WatchSocket::listen();
     match alone(&options, config, listeners, signals, starting, watched.as_ref()) {
         Ok(server) => {
-            crate::called::show();
             paused.forget();
             server.run(watched)
         }
@@ -345,6 +344,7 @@ fn alone(
     if let Some(listener) = watched.and_then(|it| it.listener.try_clone().ok()) {
         server.be_watched(listener);
     }
+    crate::called::show();
     relieve(options, privileged.as_ref());
     crate::systemd::ready();
     if let Some(starting) = starting {
