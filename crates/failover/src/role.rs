@@ -338,7 +338,7 @@ impl Role {
         self.receive_quiet_sessions();
         if has_reports {
             for report in self.frame.tracker_reports() {
-                // `notify_stop` may end what is tracked, and `notify_fault` must not start it again.
+                // `notify_stop` may end what is tracked, and a FAULT would cut its time short.
                 if self.timers.resign.is_none() {
                     self.tracker_report(&report);
                 }
