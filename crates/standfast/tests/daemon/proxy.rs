@@ -270,9 +270,13 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
 
 /// The proxy of n1 is told to stop while `notify_stop` runs, as at a shutdown: that is no restart.
 fn the_proxy_waits_for_a_daemon_that_stops(play: &mut Play) {
+    // On its node it has another number.
+    let status = std::fs::read_to_string(format!("/proc/{}/status", play.pid("haproxy")));
+    let status = status.expect("it runs");
+    let pid = status.lines().find_map(|it| it.strip_prefix("NSpid:")?.split_whitespace().last());
     let scripts = format!(
         "track_proxy\n notify_master /bin/true\n notify_stop \"/bin/sh -c 'kill {}; sleep 1'\" root\n",
-        play.pid("haproxy")
+        pid.expect("its numbers")
     );
     let config = vrrp(1, 150).replace("track_proxy\n", &scripts);
     let ours = play.cluster.program(1, "keepalived").expect("it runs").subject().clone();
@@ -281,7 +285,7 @@ fn the_proxy_waits_for_a_daemon_that_stops(play: &mut Play) {
     let daemon = play.cluster.program(1, "keepalived").expect("it runs");
     assert!(daemon.wait_line("(WEB) Entering MASTER", since, LIMIT).is_some());
     daemon.signal(Signal::SIGTERM);
-    assert!(daemon.wait_line("handing over first", since, LIMIT).is_some());
+    assert!(daemon.wait_line("handing over first", since, LIMIT).is_some(), "{:?}", daemon.log());
 }
 
 /// One instance is taken over and another is not, as when two nodes hand over to each other.
@@ -471,7 +475,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     let since = play.now();
     send(play.pid("haproxy"), Signal::SIGTERM);
     let daemon = play.cluster.program(1, "keepalived").expect("it runs");
-    assert!(daemon.wait_line("handing over first", since, LIMIT).is_some());
+    assert!(daemon.wait_line("handing over first", since, LIMIT).is_some(), "{:?}", daemon.log());
     daemon.roles().iter().for_each(|role| send(*role, Signal::SIGKILL));
     play.settled(2, since);
     let ended = play.cluster.program(1, "haproxy").expect("it ran").wait_exit(LIMIT);
