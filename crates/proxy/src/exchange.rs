@@ -105,8 +105,10 @@ impl Session {
         let said_chunked =
             framing == Framing::Chunked && self.txn.response.has(b"transfer-encoding");
         let mut coming = Coming { server: &mut link.side, up: &mut up, framing };
-        self.begin_filtered_response();
-        let mut passed = self.response_rules(back, slot.is_some(), &mut coming).await;
+        let mut passed = self.begin_filtered_response();
+        if passed.is_ok() {
+            passed = self.response_rules(back, slot.is_some(), &mut coming).await;
+        }
         if passed.is_ok() {
             let bodiless = matches!(parsed.framing, Framing::None | Framing::Length(0));
             passed = self.filter_head(true, bodiless).await;

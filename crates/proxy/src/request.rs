@@ -235,14 +235,13 @@ impl Session {
         }
         let inspected = std::mem::take(&mut self.txn.inspected);
         if !inspected {
-            self.begin_filters(&front);
+            self.begin_filters(&front)?;
             for event in [Event::ClientSession, Event::FrontendTcp] {
                 self.announce(None, event, Arrived(None, rest.body)).await;
             }
             self.inspect_request(&front, rest).await?;
         }
         self.count_request();
-        self.unless_filter_refused()?;
         self.monitor(&front)?;
         self.buffer_request(&front, rest).await?;
         self.announce(None, Event::FrontendHttp, Arrived(None, rest.body)).await;
@@ -259,8 +258,7 @@ impl Session {
         // As in HAProxy, before the backend's rules rewrite the path or remove a field.
         let persist = PersistRule::of(&self.txn, &back);
         if !Arc::ptr_eq(&front, &back) {
-            self.begin_filters(&back);
-            self.unless_filter_refused()?;
+            self.begin_filters(&back)?;
             self.buffer_request(&back, rest).await?;
             self.catch_up(&back, Event::ClientSession, Arrived(None, rest.body)).await;
             self.announce(Some(&back), Event::BackendTcp, Arrived(None, rest.body)).await;

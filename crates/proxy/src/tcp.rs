@@ -127,7 +127,7 @@ impl Session {
         }
         self.txn.payload.clear();
         self.txn.request = Head::default();
-        self.begin_filtered_response();
+        self.begin_filtered_response()?;
         for event in [Event::ServerSession, Event::TcpResponse] {
             let body = Arrived(Some(&link.side), Framing::None);
             self.announce(Some(&back), event, body).await;
@@ -243,7 +243,7 @@ impl Session {
 
     async fn find_backend(&mut self) -> Result<Option<Arc<ProxyState>>, End> {
         let front = Arc::clone(&self.txn.front);
-        self.begin_filters(&front);
+        self.begin_filters(&front)?;
         for event in [Event::ClientSession, Event::FrontendTcp] {
             self.announce(None, event, Arrived(None, Framing::None)).await;
         }
@@ -255,7 +255,7 @@ impl Session {
         self.end_inspection();
         let back = self.choose_backend()?;
         if back.config.mode != Mode::Http && !Arc::ptr_eq(&front, &back) {
-            self.begin_filters(&back);
+            self.begin_filters(&back)?;
             self.catch_up(&back, Event::ClientSession, Arrived(None, Framing::None)).await;
             self.announce(Some(&back), Event::BackendTcp, Arrived(None, Framing::None)).await;
         }

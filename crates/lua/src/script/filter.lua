@@ -86,12 +86,8 @@ function inner.filter(number, is_http)
     local own = wanted
     if not class.new then return end
     local how, self = at_once(class.new, class)
-    local value, sent, left, refusal
-    if how == "fails" then
-        self, value, refusal = {}, self, {}
-    elseif how ~= "ends" then
-        return how, self
-    end
+    local value, sent, left
+    if how ~= "ends" then return how, self end
     if type(self) ~= "table" then return end
     local channels = { [false] = txn.req, [true] = txn.res }
     local messages = { [false] = message { channel = txn.req }, [true] = message { channel = txn.res } }
@@ -103,18 +99,12 @@ function inner.filter(number, is_http)
         channel.window, wanted = window, own
         how, value, sent, left = "ends", nil, nil, nil
         local func = self[event]
-        if refusal and event ~= "end_analyze" then
-            how, value = "refuses", refusal.reply
-        elseif func then
+        if func then
             local about = event:find("http", 1, true) == 1 and messages[response] or channel
             how, value = at_once(func, self, txn, about)
         end
         -- `filter.ERROR`; a script may have a global of that name itself.
         if how == "ends" and tonumber(value) == -1 then how, value = "refuses", nil end
-        -- Nothing goes on at this moment: the head or the data that come next are refused.
-        if (how == "refuses" or how == "fails") and event == "start_analyze" then
-            refusal, own[false], own[true] = { reply = how == "refuses" and value or nil }, true, true
-        end
         if text then
             left = window.text
             local length = how == "ends" and math.tointeger(value) or #left

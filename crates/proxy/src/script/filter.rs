@@ -39,8 +39,6 @@ pub(crate) struct Filters {
     known: Variables,
     /// The response has begun.
     responds: bool,
-    /// One of them has refused the request at its start.
-    refusal: Option<Told>,
 }
 
 #[derive(Debug)]
@@ -141,12 +139,15 @@ impl Filter {
 
 impl Session {
     /// The filters of this proxy begin.
-    pub(crate) fn begin_filters(&mut self, proxy: &ProxyState) {
+    ///
+    /// # Errors
+    /// One of them refuses the request.
+    pub(crate) fn begin_filters(&mut self, proxy: &ProxyState) -> Result<(), End> {
         // Who only tries a configuration has no stream.
         if proxy.config.script_filters.is_empty() || self.txn.leaves_out() {
-            return;
+            return Ok(());
         }
-        let Some(scripts) = self.txn.world.config.global.scripts.clone() else { return };
+        let Some(scripts) = self.txn.world.config.global.scripts.clone() else { return Ok(()) };
         let txn = &mut self.txn;
         let shared = txn.filters.take().unwrap_or_else(|| {
             Rc::new(RefCell::new(Filters {
@@ -154,33 +155,26 @@ impl Session {
                 txn: None,
                 known: Variables::default(),
                 responds: false,
-                refusal: None,
             }))
         });
+        txn.filters = Some(Rc::clone(&shared));
         for line in &proxy.config.script_filters {
             let Some(run) = scripts.filter(line, here()) else { continue };
             let name = Arc::clone(&line.name);
             let mut filter = Filter { name, run, kept: None, wants: [false; 2], over: false };
             let http = txn.record.http;
-            filter.go(txn, vec![line.number.into(), http.into()]);
-            let told = filter.tell(txn, "start_analyze", false, None, false);
-            if told.refused {
-                shared.borrow_mut().refusal.get_or_insert(told);
+            if filter.go(txn, vec![line.number.into(), http.into()]).failed {
+                return Err(self.answer_refusal(None, false));
             }
+            let told = filter.tell(txn, "start_analyze", false, None, false);
             if !filter.over {
                 shared.borrow_mut().all.push(filter);
             }
+            if told.failed {
+                return Err(self.answer_refusal(told.reply, false));
+            }
         }
-        txn.filters = Some(shared);
-    }
-
-    /// Rules must neither act on a request that is refused already, nor answer it.
-    ///
-    /// # Errors
-    /// A filter has refused it in `start_analyze`.
-    pub(crate) fn unless_filter_refused(&mut self) -> Result<(), End> {
-        let refusal = self.txn.filters.as_ref().and_then(|it| it.borrow_mut().refusal.take());
-        refusal.map_or(Ok(()), |told| Err(self.answer_refusal(told.reply, false)))
+        Ok(())
     }
 
     /// What the client gets when a filter refuses a message.
@@ -193,14 +187,21 @@ impl Session {
     }
 
     /// The response comes.
-    pub(crate) fn begin_filtered_response(&mut self) {
-        let Some(filters) = self.txn.filters.clone() else { return };
+    ///
+    /// # Errors
+    /// One of them refuses it.
+    pub(crate) fn begin_filtered_response(&mut self) -> Result<(), End> {
+        let Some(filters) = self.txn.filters.clone() else { return Ok(()) };
         let filters = &mut *filters.borrow_mut();
         filters.give_back(&self.txn);
         filters.responds = true;
         for filter in &mut filters.all {
-            filter.tell(&mut self.txn, "start_analyze", true, None, false);
+            let told = filter.tell(&mut self.txn, "start_analyze", true, None, false);
+            if told.failed {
+                return Err(self.answer_refusal(told.reply, true));
+            }
         }
+        Ok(())
     }
 
     /// Shows the head of a message to the filters.
