@@ -169,7 +169,7 @@ impl Session {
         up.body.drop_trailers(back.config.options.drop_request_trailers || self.txn.drops_trailers);
         up.brake = self.txn.brakes[0].take();
         match bodiless {
-            true => self.filter_end(&[])?,
+            true => self.filter_end(false, &[])?,
             false => up.sieve = Sieve::new(&self.txn, false, sent),
         }
         if rest.upgrade && up.sieve.is_some() {
@@ -334,16 +334,6 @@ impl Session {
             self.txn.record.bytes_uploaded += up.data;
             return Err(ended);
         }
-    }
-
-    /// Tells filters of the end of a request of which no body goes on. `body`: what they see of it.
-    ///
-    /// # Errors
-    /// One of them refuses it.
-    pub(crate) fn filter_end(&mut self, body: &[u8]) -> Result<(), End> {
-        let Some(refusal) = Sieve::show(&self.txn, false, body) else { return Ok(()) };
-        let end = self.failed(Halt::BadClient, false, true);
-        Err(refusal.answer(&mut self.txn).unwrap_or(end))
     }
 
     /// No server is asked: the head of the answer stands in [`Transaction::response`], and `side` has its body.

@@ -75,7 +75,7 @@ impl Session {
         let coding = compress::coding(&self.txn.front.config, &back.config, &mut self.txn.request);
         self.filter_head(false, bodiless).await?;
         if self.txn.is_cached() || self.txn.reporting.is_some() {
-            self.filter_end(&[])?;
+            self.filter_end(false, &[])?;
         }
         let asked = match self.report(rest).or_else(|| self.recall(rest)) {
             Some(own) => own,
@@ -109,9 +109,16 @@ impl Session {
         if passed.is_ok() {
             passed = self.response_rules(back, slot.is_some(), &mut coming).await;
         }
+        let bodiless = matches!(parsed.framing, Framing::None | Framing::Length(0));
         if passed.is_ok() {
-            let bodiless = matches!(parsed.framing, Framing::None | Framing::Length(0));
             passed = self.filter_head(true, bodiless).await;
+        }
+        let upgraded = parsed.upgrade;
+        // Rules may have changed method and status, and with them whether the client expects a body.
+        let status = self.txn.response.status();
+        let mute = !upgraded && (rest.head_only || headers::is_bodiless(status));
+        if passed.is_ok() && !upgraded && (bodiless || mute) {
+            passed = self.filter_end(true, &[]);
         }
         if let Err(end) = passed {
             // The client never saw the server's answer: no time belongs to it.
@@ -135,7 +142,6 @@ impl Session {
             }
             return Err(end);
         }
-        let upgraded = parsed.upgrade;
         if let Some(key) = &rest.websocket_key {
             websocket::add_answer(&mut self.txn.response, key);
         }
@@ -148,9 +154,6 @@ impl Session {
             || (parsed.framing == Framing::Chunked
                 && self.txn.response.version() == http::Version::Http10);
         rest.keep_alive = rest.keep_alive && !close && !upgraded && self.may_stay();
-        // Rules may have changed method and status, and with them whether the client expects a body.
-        let status = self.txn.response.status();
-        let mute = !upgraded && (rest.head_only || headers::is_bodiless(status));
         let is_http2 = matches!(self.client.stream, Stream::Http2(_));
         let unchunks =
             said_chunked && !mute && !is_http2 && coding.is_none() && refuses_chunks(&self.txn);
@@ -214,11 +217,8 @@ impl Session {
             (false, None) if has_trailers => Framing::Chunked,
             (false, None) => sent,
         };
-        match parsed.framing {
-            _ if upgraded => {}
-            Framing::None | Framing::Length(0) => drop(Sieve::nothing(&self.txn, true)),
-            _ if mute => drop(Sieve::nothing(&self.txn, true)),
-            _ => down.sieve = Sieve::new(&self.txn, true, framing),
+        if !(upgraded || bodiless || mute) {
+            down.sieve = Sieve::new(&self.txn, true, framing);
         }
         self.begin_answer(framing, &mut down.head);
         if self.txn.front.config.options.log_early {

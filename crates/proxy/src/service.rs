@@ -98,7 +98,7 @@ impl Session {
         // An order is carried out at once. Filters see other requests on the way to their report.
         if request.method() == b"POST" {
             self.filter_head(false, body.is_some_and(<[u8]>::is_empty)).await?;
-            self.filter_end(body.unwrap_or_default())?;
+            self.filter_end(false, body.unwrap_or_default())?;
         }
         let answer = stats::answer(&self.txn.world, &proxy.config, &request, body, admin);
         take(&mut self.txn, answer.ok_or(End::Close)?)

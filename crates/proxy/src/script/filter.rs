@@ -16,6 +16,7 @@ use super::{action, complain};
 use crate::cache::Copying;
 use crate::clock::{self, Millis};
 use crate::compress::{BodyCompressor, after_last_chunk};
+use crate::flow::Halt;
 use crate::rules::Received;
 use crate::session::{End, Session};
 use crate::state::ProxyState;
@@ -232,6 +233,21 @@ impl Session {
         }
         Ok(())
     }
+
+    /// Tells filters of the end of a message of which no body goes on. `body`: what they see of it.
+    ///
+    /// # Errors
+    /// One of them refuses it.
+    pub(crate) fn filter_end(&mut self, response: bool, body: &[u8]) -> Result<(), End> {
+        if let Some(mut sieve) = Sieve::new(&self.txn, response, Framing::None)
+            && sieve.pass(body.to_vec(), true).is_none()
+        {
+            let end = self.answer_refusal(sieve.reply.take(), response);
+            self.halted(if response { Halt::BadServer } else { Halt::BadClient }, b'H');
+            return Err(end);
+        }
+        Ok(())
+    }
 }
 
 impl Filters {
@@ -347,17 +363,6 @@ impl Sieve {
         self.filters.borrow_mut().lend(txn);
     }
 
-    /// There is no body: filters hear that too. `Some`: one of them refuses the message.
-    pub(crate) fn nothing(txn: &Transaction, response: bool) -> Option<Box<Self>> {
-        Self::show(txn, response, &[])
-    }
-
-    /// Likewise for a whole body, which they cannot change.
-    pub(crate) fn show(txn: &Transaction, response: bool, body: &[u8]) -> Option<Box<Self>> {
-        let mut sieve = Self::new(txn, response, Framing::None)?;
-        sieve.pass(body.to_vec(), true).is_none().then_some(sieve)
-    }
-
     /// Takes what came of the body, and writes what goes on for it. Says how many bytes it took, and how many of
     /// them were data. `None`: the body is broken.
     pub(crate) fn take(
@@ -459,8 +464,8 @@ impl Sieve {
             }
             if ended && self.event == "http_payload" {
                 let told = filter.tell(txn, "http_end", self.response, None, true);
-                // That is too late to stop a response. HAProxy still stops a short one.
-                if told.failed && !self.response {
+                // As in HAProxy, an error in the script does not cost a response its end.
+                if told.refused || told.failed && !self.response {
                     self.reply = told.reply;
                     return None;
                 }
