@@ -168,9 +168,10 @@ impl Session {
         let mut up = Flow::message(framing);
         up.body.drop_trailers(back.config.options.drop_request_trailers || self.txn.drops_trailers);
         up.brake = self.txn.brakes[0].take();
-        match bodiless {
-            true => self.filter_end(false, &[])?,
-            false => up.sieve = Sieve::new(&self.txn, false, sent),
+        if unchunked == Some(0) {
+            self.filter_end(false, &[])?;
+        } else if !bodiless {
+            up.sieve = Sieve::new(&self.txn, false, sent);
         }
         if rest.upgrade && up.sieve.is_some() {
             // What a filter makes of the body is not what was found harmless.

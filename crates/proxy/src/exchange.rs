@@ -74,7 +74,7 @@ impl Session {
         let keep_server = !closes_server && !headers::closes(&self.txn.request) && sure;
         let coding = compress::coding(&self.txn.front.config, &back.config, &mut self.txn.request);
         self.filter_head(false, bodiless).await?;
-        if self.txn.is_cached() || self.txn.reporting.is_some() {
+        if bodiless || self.txn.is_cached() || self.txn.reporting.is_some() {
             self.filter_end(false, &[])?;
         }
         let asked = match self.report(rest).or_else(|| self.recall(rest)) {
