@@ -94,13 +94,15 @@ impl Session {
         if crate::script::take_missed_module(txn) {
             return Err(End::Answer(answer::error(txn, 500)));
         }
-        let request = txn.request.clone();
-        // An order is carried out at once. Filters see other requests on the way to their report.
-        if request.method() == b"POST" {
+        // An order is carried out at once, as it came. Filters see other requests on the way to their report.
+        let is_shown = txn.filters.is_some() && txn.request.method() == b"POST";
+        let order = is_shown.then(|| txn.request.clone());
+        if is_shown {
             self.filter_head(false, body.is_some_and(<[u8]>::is_empty)).await?;
             self.filter_end(false, body.unwrap_or_default())?;
         }
-        let answer = stats::answer(&self.txn.world, &proxy.config, &request, body, admin);
+        let request = order.as_ref().unwrap_or(&self.txn.request);
+        let answer = stats::answer(&self.txn.world, &proxy.config, request, body, admin);
         take(&mut self.txn, answer.ok_or(End::Close)?)
     }
 
