@@ -640,6 +640,7 @@ impl Session {
         let limits = self.txn.client_timeout();
         let deadline = clock::now().saturating_add(limits);
         let sent = self.timer.within(deadline, self.client.stream.send(text)).await;
+        self.client.failed |= !matches!(sent, Ok(Ok(())));
         if sent.is_err()
             && let Some(socket) = self.client.stream.options()
         {

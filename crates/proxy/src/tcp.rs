@@ -236,8 +236,9 @@ impl Session {
         if self.client.input.is_empty() && needs.intersects(Needs::PAYLOAD | Needs::HEAD) {
             let Self { client, timer, .. } = self;
             let opening = client.input.fill(&mut client.stream);
-            // Silence and ends are seen by who reads next.
-            let _ = timer.within(clock::now() + OPENING, opening).await;
+            // Silence and proper ends are seen by who reads next.
+            let read = timer.within(clock::now() + OPENING, opening).await;
+            client.failed |= matches!(read, Ok(Err(_)));
         }
     }
 
