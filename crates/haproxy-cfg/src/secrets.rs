@@ -127,9 +127,6 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
                     false => hidden.push(value),
                 }
             }
-            "reqadd" if name.split_once(':').is_some_and(|(field, _)| takes_secret(field)) => {
-                hidden.extend(behind(line, next(1), ':'));
-            }
             "replace-header" | "replace-value" if names_secret(name) => hidden.push(next(3)),
             // In `global`: `set-var proc.token str(TOKEN)`
             action @ ("set-var" | "set-var-fmt") if names_secret(name) => {
@@ -144,6 +141,11 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
             }
             // The same without its backslash.
             "send" | "send-lf" if name.eq_ignore_ascii_case("auth") => hidden.push(next(2)),
+            "reqadd" | "send" | "send-lf"
+                if name.split_once(':').is_some_and(|(field, _)| takes_secret(field)) =>
+            {
+                hidden.extend(behind(line, next(1), ':'));
+            }
             // `acl ok req.hdr(X-Api-Key) -m str KEY`
             text if fetches_secret(text) => hidden.extend(patterns(line, &words[place + 1..])),
             // `option httpchk GET / HTTP/1.1\r\nAuthorization:\ Basic\ …`
@@ -152,6 +154,7 @@ fn of_line(line: &str, words: &[Range<usize>]) -> Vec<Range<usize>> {
                     hidden.extend(behind(line, word.start + at..word.end, ':'));
                 }
                 let within = keys(text).chain(parameters(text)).chain(password_of_url(text));
+                let within = within.chain(members(text)).chain(elements(text));
                 hidden.extend(within.map(|it| word.start + it.start..word.start + it.end));
             }
         }
@@ -279,12 +282,38 @@ fn parameters(word: &str) -> impl Iterator<Item = Range<usize>> {
     let first =
         bare.trim_start_matches(is_name).starts_with('=').then_some(word.len() - bare.len());
     let others = word.match_indices(['?', '&']).map(|(at, _)| at + 1);
-    first.into_iter().chain(others).filter_map(|start| {
+    let body = word.match_indices(r"\r\n\r\n").map(|(at, gap)| at + gap.len());
+    first.into_iter().chain(others).chain(body).filter_map(|start| {
         let rest = &word[start..];
         let parameter = &rest[..rest.find(['&', '"', '\'', '\\', ' ']).unwrap_or(rest.len())];
         let (name, value) = parameter.split_once('=')?;
         let end = start + parameter.len();
         (names_secret(name) && !value.starts_with("%[")).then(|| end - value.len()..end)
+    })
+}
+
+/// The strings of secret members of JSON in a word: `'{"password":"X"}'`, `{\"password\":\ \"X\"}`.
+fn members(word: &str) -> impl Iterator<Item = Range<usize>> {
+    word.match_indices(':').filter_map(|(at, _)| {
+        let before = word[..at].trim_end_matches([' ', '\\']).strip_suffix('"')?;
+        let (_, name) = before.rsplit_once('"')?;
+        let rest = word[at + 1..].trim_start_matches([' ', '\\']).strip_prefix('"')?;
+        // A quote within the string has more backslashes than that of the name.
+        let escapes = |text: &str| text.len() - text.trim_end_matches('\\').len();
+        let mut quotes = rest.match_indices('"').map(|(end, _)| end);
+        let end = quotes.find(|end| escapes(&rest[..*end]) == escapes(name));
+        let start = word.len() - rest.len();
+        let end = start + end.map_or(rest.len(), |end| end - escapes(name));
+        (names_secret(name) && !rest.starts_with("%[")).then_some(start..end)
+    })
+}
+
+/// The texts of secret elements of XML in a word: `<password>X</password>`.
+fn elements(word: &str) -> impl Iterator<Item = Range<usize>> {
+    word.match_indices("</").filter_map(|(end, _)| {
+        let (name, _) = word[end..].split_once('>')?;
+        let text = behind(word, word[..end].rfind('<')?..end, '>')?;
+        (names_secret(name) && !word[text.clone()].starts_with("%[")).then_some(text)
     })
 }
 
@@ -424,6 +453,15 @@ mod tests {
             ("# command a -token xyz -v", "# command a -token *** -v"),
             ("command sh -c 'curl -u me:xyz a'", "command sh -c 'curl -u me:*** a'"),
             ("set-query apikey=xyz&%[query]", "set-query apikey=***&%[query]"),
+            (r#"body '{"a":"b","password" : "x\"z"}'"#, r#"body '{"a":"b","password" : "****"}'"#),
+            (r#"body {\"apiKey\":\ \"xyz\",\"a\":1}"#, r#"body {\"apiKey\":\ \"***\",\"a\":1}"#),
+            (r#"log-format '{"key":"%[src]"}'"#, r#"log-format '{"key":"%[src]"}'"#),
+            (
+                "body <a>b</a><n:Password>xyz</n:Password>",
+                "body <a>b</a><n:Password>***</n:Password>",
+            ),
+            (r"HTTP/1.0\r\n\r\npassword=xyz&a=b", r"HTTP/1.0\r\n\r\npassword=***&a=b"),
+            (r"tcp-check send X-Api-Key:\ xyz", "tcp-check send X-Api-Key:*****"),
             ("set-query key=%[src]", "set-query key=%[src]"),
             (
                 "replace-header Authorization .* xyz if a",
