@@ -303,11 +303,15 @@ async fn register(shared: &SharedContext) -> TcpStream {
 /// Returns only if the event loop ends.
 async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
     let mut socket = register(shared).await;
+    let mut is_short = false;
     loop {
         for _ in 0..64 {
             let ready = socket.ready(Interest::READABLE).await?;
             let has_waited = room(shared).await;
-            match socket.try_io(Interest::READABLE, || sys::accept::accept(&socket)) {
+            let take = || socket.try_io(Interest::READABLE, || sys::accept::accept(&socket));
+            let taken = if is_short { crate::reserve::sparing(take) } else { take() };
+            is_short = taken.as_ref().is_err_and(is_exhausted);
+            match taken {
                 Ok((client, address)) => {
                     if let Err(error) = deal(&current(shared), client, address.as_socket()) {
                         log::debug!("a connection was lost: {error}");

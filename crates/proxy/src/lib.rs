@@ -76,6 +76,7 @@ pub mod proxy_protocol;
 mod quic;
 mod request;
 mod request_body;
+mod reserve;
 mod resolve;
 mod response;
 mod restore;

@@ -2,12 +2,10 @@
 //! serve: they are told which parts of it can, and waited for before it stops. On the same socket others
 //! ask for its state, or see requests as they pass. The messages are in `status::proxy`.
 
-use std::cell::RefCell;
 use std::convert::Infallible;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::UnixListener as StdListener;
-use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -38,7 +36,7 @@ use crate::stats::object::{Kind, Object, Selection, objects};
 use crate::stats::view::HealthView;
 use crate::tail::Reader;
 use crate::worker::here;
-use crate::{background, clock};
+use crate::{background, clock, reserve};
 
 /// A thread that has had no turn while a client asked so many times, once a second, stands still.
 const STANDSTILL: u8 = 4;
@@ -139,26 +137,26 @@ async fn accept_on_latest(
 async fn accept(socket: StdListener, proxy: &Arc<dyn Running>) -> Infallible {
     let place = Endpoint::Unix(status::proxy::DIRECTORY.into());
     let listener = persist(&place, move || UnixListener::from_std(socket.try_clone()?)).await;
-    // People ask when the process is out of descriptors: one is kept for them.
-    let spare = Rc::new(RefCell::new(sys::null::open().ok()));
     loop {
-        let Ok((mut client, _)) = listener.accept().await else {
+        reserve::fill();
+        let accepted = match listener.accept().await {
             // That fails also when nobody calls, and the proxy's clients take any descriptor that stays free.
-            if !is_readable(&listener) || spare.take().is_none() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
+            Err(_) if is_readable(&listener) => {
+                reserve::accept(&listener).and_then(|it| UnixStream::from_std(it.into()))
             }
+            accepted => accepted.map(|(client, _)| client),
+        };
+        let Ok(mut client) = accepted else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (proxy, spare) = (Arc::clone(proxy), Rc::clone(&spare));
+        let proxy = Arc::clone(proxy);
         tokio::task::spawn_local(async move {
             // A client that has gone needs no answer.
             let _ = talk(&mut client, &*proxy).await;
-            if spare.borrow().is_none()
-                && let Ok(client) = client.into_std()
-            {
-                // Its own descriptor is kept, and so is never free.
+            if let Ok(client) = client.into_std() {
                 let _ = client.shutdown(Shutdown::Both);
-                spare.replace(Some(client.into()));
+                reserve::give(client.into());
             }
         });
     }
