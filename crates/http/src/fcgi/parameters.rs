@@ -121,13 +121,11 @@ impl Told<'_> {
         split: impl Fn(&[u8]) -> Option<Script>,
         to: &mut Writer<'_>,
     ) -> Result<(), Refused> {
+        let short =
+            (request.version() == Version::Http2).then(|| crate::url::without_host(request));
+        let target = short.as_deref().unwrap_or(request.target());
         // A rule has taken all of the path from the URL of HTTP/2.
-        let is_root = request.version() == Version::Http2 && crate::url::implies_root(request);
-        let top = is_root.then_some(&b"/"[..]);
-        let target = match request.version() {
-            Version::Http2 => top.unwrap_or(request.path_and_query()),
-            _ => request.target(),
-        };
+        let top = short.as_deref().filter(|_| request.path().is_empty());
         let uri;
         let request = match to.own("REQUEST_URI").or(top) {
             // Script and query are then those of this address.
@@ -343,6 +341,9 @@ mod tests {
         let ask = |target: &[u8]| write(&Head::request(b"GET", target, Version::Http2), &told());
         let found = ask(b"https://h").unwrap();
         assert_eq!([&found["REQUEST_URI"], &found["SCRIPT_NAME"]], ["/", "/index.php"]);
+        let found = ask(b"https://h?a").unwrap();
+        assert_eq!([&found["REQUEST_URI"], &found["SCRIPT_NAME"]], ["/?a", "/index.php"]);
+        assert_eq!(found["QUERY_STRING"], "a");
         assert_eq!(ask(b"items/7"), Err(Refused::NoPath));
     }
 
