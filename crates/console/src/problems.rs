@@ -398,20 +398,18 @@ fn proxy(proxy: &ProxyStatus, now: Timestamp, found: &mut Vec<Problem>) {
 
 /// What failed so many seconds ago fails now.
 const NOW: u32 = 60;
-/// Fewer failures are accidents.
-const MANY: u64 = 3;
 
 /// Sessions that fail.
 fn failing(subject: &str, failures: &[Failures], now: Timestamp, found: &mut Vec<Problem>) {
-    for it in failures.iter().filter(|it| it.last < NOW && it.count >= MANY) {
-        let code = if it.ended.is_empty() { String::new() } else { format!(" ({}--)", it.ended) };
+    for it in failures {
+        let Some(weight) = it.weight() else { continue };
         let since = now.micros.saturating_sub(u64::from(it.first) * 1_000_000);
         found.push(Problem {
-            why: format!("{} times{code}", it.count),
+            why: it.how_often(),
             remedy: it.next().to_owned(),
             command: format!("standfast explain {subject}"),
             since: Some(Timestamp::from_micros(since)),
-            ..problem(Weight::Outage, subject, it.what())
+            ..problem(weight, subject, it.what())
         });
     }
 }

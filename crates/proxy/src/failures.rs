@@ -3,14 +3,17 @@
 
 use std::io::ErrorKind;
 use std::sync::Mutex;
+use std::sync::atomic::Ordering::Relaxed;
 
 use status::proxy;
 
 use crate::clock::{self, Millis};
-use crate::state::lock;
+use crate::state::{Counters, World, lock};
 
 /// After this pause earlier failures are forgotten.
 const PAUSE: Millis = 600_000;
+/// Failures are compared with the traffic of the present period and the one before it.
+pub(crate) const PERIOD: Millis = 60_000;
 /// Between two complaints in the log.
 const QUIET: Millis = 1000;
 /// Maximum number of kinds.
@@ -23,6 +26,8 @@ pub(crate) struct Failures(Mutex<Known>);
 #[derive(Debug, Default)]
 struct Known {
     kinds: Vec<Kind>,
+    /// At the start of the period before, and of the present one.
+    marks: [Totals; 2],
     /// Why the last connection to the server was not made.
     refusal: String,
     /// When the log may next be told that a connection could not be begun.
@@ -33,9 +38,44 @@ struct Known {
 struct Kind {
     ended: [u8; 2],
     reason: String,
+    stray: bool,
     count: u64,
+    /// In the period before, and in the present one.
+    recent: [u64; 2],
     first: Millis,
     last: Millis,
+}
+
+/// What failures are compared with.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    /// Requests, and sessions in mode tcp, however they ended.
+    requests: u64,
+    /// Handshakes that succeeded.
+    handshakes: u64,
+}
+
+impl Totals {
+    pub(crate) fn of(counters: &Counters, is_server: bool) -> Self {
+        let sessions = counters.sessions_total.load(Relaxed);
+        let requests = if is_server {
+            // For a server each try is a session.
+            sessions.saturating_sub(counters.retries.load(Relaxed))
+        } else {
+            sessions.max(counters.requests_total.load(Relaxed))
+        };
+        Self { requests, handshakes: counters.tls[0].load(Relaxed) }
+    }
+}
+
+/// Begins the next [`PERIOD`].
+pub(crate) fn next_period(world: &World) {
+    for proxy in &world.proxies {
+        let servers = proxy.servers.iter().map(|server| (&server.counters, true));
+        for (counters, is_server) in servers.chain([(&proxy.front, false), (&proxy.back, false)]) {
+            counters.failures.next_period(Totals::of(counters, is_server));
+        }
+    }
 }
 
 /// A handshake that failed has no letters.
@@ -43,17 +83,27 @@ const HANDSHAKE: [u8; 2] = *b"  ";
 
 impl Failures {
     /// A session ended with these letters. Those of clients who left, and of rules that did their work, are
-    /// none.
-    pub(crate) fn ended(&self, letters: [u8; 2]) {
+    /// none. `stray`: it had no backend.
+    pub(crate) fn ended(&self, letters: [u8; 2], stray: bool) {
         if matches!(letters[0], b'S' | b's' | b'R' | b'I') || matches!(&letters, b"PC" | b"PH") {
-            self.note(letters, String::new());
+            self.note(letters, String::new(), stray);
         }
     }
 
     /// A client's handshake failed. One that has just left is none: health checks of TCP do so all day.
     pub(crate) fn handshake(&self, error: &std::io::Error) {
         if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
-            self.note(HANDSHAKE, crate::tls::complaint(error));
+            let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+            // One side has judged the other. Some clients do not encrypt their alert.
+            let is_judged = matches!(
+                inner,
+                Some(
+                    rustls::Error::AlertReceived(_)
+                        | rustls::Error::InvalidCertificate(_)
+                        | rustls::Error::DecryptError
+                )
+            );
+            self.note(HANDSHAKE, crate::tls::complaint(error), !is_judged);
         }
     }
 
@@ -72,7 +122,15 @@ impl Failures {
         may
     }
 
-    fn note(&self, ended: [u8; 2], reason: String) {
+    fn next_period(&self, totals: Totals) {
+        let known = &mut *lock(&self.0);
+        known.marks = [known.marks[1], totals];
+        for kind in &mut known.kinds {
+            kind.recent = [kind.recent[1], 0];
+        }
+    }
+
+    fn note(&self, ended: [u8; 2], reason: String, stray: bool) {
         let now = clock::now();
         let known = &mut *lock(&self.0);
         known.kinds.retain(|kind| now.saturating_sub(kind.last) < PAUSE);
@@ -80,16 +138,24 @@ impl Failures {
         if let Some(place) = known.kinds.iter().position(is_it) {
             let kind = &mut known.kinds[place];
             (kind.count, kind.last) = (kind.count + 1, now);
+            kind.recent[1] += 1;
         } else if known.kinds.len() < KINDS {
-            known.kinds.push(Kind { ended, reason, count: 1, first: now, last: now });
+            let kind =
+                Kind { ended, reason, stray, count: 1, recent: [0, 1], first: now, last: now };
+            known.kinds.push(kind);
         }
     }
 
     /// Those that count now, the most frequent first.
-    pub(crate) fn now(&self) -> Vec<proxy::Failures> {
+    pub(crate) fn now(&self, totals: Totals) -> Vec<proxy::Failures> {
         let now = clock::now();
         let ago = |at: Millis| (now.saturating_sub(at) / 1000) as u32;
         let known = lock(&self.0);
+        // Counters may have been cleared.
+        let since = |total: u64, mark: u64| total.checked_sub(mark).unwrap_or(total);
+        let requests = since(totals.requests, known.marks[0].requests);
+        let handshakes = since(totals.handshakes, known.marks[0].handshakes);
+        let failed = |kind: &Kind| kind.recent[0] + kind.recent[1];
         let recent = known.kinds.iter().filter(|kind| now.saturating_sub(kind.last) < PAUSE);
         let mut all: Vec<_> = recent
             .map(|kind| proxy::Failures {
@@ -98,7 +164,14 @@ impl Failures {
                     [b'S', b'C'] => known.refusal.clone(),
                     _ => kind.reason.clone(),
                 },
+                stray: kind.stray,
                 count: kind.count,
+                recent: failed(kind),
+                among: match kind.ended {
+                    HANDSHAKE => handshakes + failed(kind),
+                    // They may have begun earlier.
+                    _ => requests.max(failed(kind)),
+                },
                 first: ago(kind.first),
                 last: ago(kind.last),
             })
@@ -116,13 +189,30 @@ mod tests {
     fn what_fails_is_counted_by_its_kind_and_what_is_meant_so_is_not() {
         let failures = Failures::default();
         for letters in [b"sH", b"SC", b"sH", b"--", b"CD", b"PR", b"LR"] {
-            failures.ended(*letters);
+            failures.ended(*letters, false);
         }
         failures.handshake(&ErrorKind::UnexpectedEof.into());
         failures.refused(&std::io::Error::other("its certificate has expired"));
-        let told: Vec<_> =
-            failures.now().into_iter().map(|it| (it.ended, it.count, it.reason)).collect();
+        let told: Vec<_> = failures
+            .now(Totals::default())
+            .into_iter()
+            .map(|it| (it.ended, it.count, it.reason))
+            .collect();
         let expired = "its certificate has expired".to_owned();
         assert_eq!(told, [("sH".into(), 2, String::new()), ("SC".into(), 1, expired)]);
+    }
+
+    #[test]
+    fn earlier_traffic_hides_no_outage() {
+        let failures = Failures::default();
+        let totals = |requests| Totals { requests, handshakes: 0 };
+        let share = |requests| failures.now(totals(requests)).pop().map(|it| (it.recent, it.among));
+        failures.ended(*b"SH", false);
+        failures.next_period(totals(1000));
+        assert_eq!(share(1000), Some((1, 1000)));
+        failures.ended(*b"SH", false);
+        failures.next_period(totals(1001));
+        failures.ended(*b"SH", false);
+        assert_eq!(share(1002), Some((2, 2)));
     }
 }

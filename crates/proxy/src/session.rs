@@ -565,7 +565,8 @@ impl Session {
             counters.times.add([record.queue, record.connect, record.response, total]);
         }
         let [cause, phase, ..] = record.termination;
-        server.or(back).unwrap_or(&txn.front.front).failures.ended([cause, phase]);
+        let failures = &server.or(back).unwrap_or(&txn.front.front).failures;
+        failures.ended([cause, phase], back.is_none());
         let spent = spent(record);
         if let Some(back) = back.filter(|_| record.http) {
             back.latency.count(spent.queue + spent.connect + spent.server);

@@ -30,6 +30,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::api::{Running, revocation_lists};
 use crate::events::served;
+use crate::failures::Totals;
 use crate::listen::persist;
 use crate::state::{ServerState, World, lock};
 use crate::stats::object::{Kind, Object, Selection, objects};
@@ -367,7 +368,7 @@ fn status(world: &World) -> ProxyStatus {
             errors += counters.response_errors.load(Relaxed);
         }
         let (name, state) = (object.proxy.config.name.to_string(), object.status().to_owned());
-        let failures = counters.failures.now();
+        let failures = counters.failures.now(Totals::of(counters, object.kind == Kind::Server));
         match object.kind {
             Kind::Frontend => status.frontends.push(Frontend { name, state, sessions, failures }),
             // It comes behind its servers.

@@ -156,6 +156,8 @@ struct Work {
     /// By the number of the socket.
     listening: HashMap<RawFd, (Task, SharedContext)>,
     world: Option<Arc<World>>,
+    /// When the present period of failures began.
+    period: clock::Millis,
 }
 
 /// Accepts connections, and serves those that it is given.
@@ -205,6 +207,10 @@ impl Work {
         spoe::end_former(world);
         if here() == 0 {
             world.process.activity.beat(world);
+            if clock::now() >= self.period + crate::failures::PERIOD {
+                self.period = clock::now();
+                crate::failures::next_period(world);
+            }
         }
         idle::purge();
     }

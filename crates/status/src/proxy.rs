@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::Ask;
 use crate::balancing::ServerPattern;
 use crate::daemon::ConfigurationFile;
+use crate::overview::Weight;
 use crate::requests::{Batch, Choice};
 use crate::{Timestamp, termination};
 
@@ -321,8 +322,17 @@ pub struct Failures {
     /// What was wrong with the last one, if that is known.
     #[serde(default)]
     pub reason: String,
+    /// The clients asked for what is not offered, as scanners do: no TLS, an old version, a name without a backend.
+    #[serde(default)]
+    pub stray: bool,
     /// How many.
     pub count: u64,
+    /// How many in the last one to two minutes.
+    #[serde(default)]
+    pub recent: u64,
+    /// Among how many requests or handshakes of that time.
+    #[serde(default)]
+    pub among: u64,
     /// Seconds since the first one.
     pub first: u32,
     /// Seconds since the last one.
@@ -330,9 +340,50 @@ pub struct Failures {
 }
 
 impl Failures {
+    /// What failed so many seconds ago fails now.
+    const NOW: u32 = 60;
+    /// Fewer failures are accidents.
+    const SEVERAL: u64 = 3;
+    /// With fewer, a share says little.
+    const MANY: u64 = 20;
+
+    /// Whether they go on, and are no accident.
+    pub fn is_current(&self) -> bool {
+        self.last < Self::NOW && self.count >= Self::SEVERAL
+    }
+
+    /// How bad they are. `None`: a healthy site has as many.
+    pub fn weight(&self) -> Option<Weight> {
+        let is_one_in = |part: u64| self.recent.saturating_mul(part) >= self.among;
+        let is_many = self.recent >= Self::MANY;
+        let (is_outage, is_notable) = if self.stray {
+            (is_many && is_one_in(2), is_one_in(2) || is_many && is_one_in(20))
+        } else {
+            let is_several = self.recent >= Self::SEVERAL;
+            (is_one_in(2) || is_several && is_one_in(20), is_many && is_one_in(100))
+        };
+        let weight = if is_outage { Weight::Outage } else { Weight::Degraded };
+        (self.is_current() && (is_outage || is_notable)).then_some(weight)
+    }
+
+    /// How often, in words.
+    pub fn how_often(&self) -> String {
+        let Self { ended, count, recent, among, .. } = self;
+        let code = if ended.is_empty() { String::new() } else { format!(" ({ended}--)") };
+        let share =
+            if recent < among { format!(", lately {recent} of {among}") } else { String::new() };
+        format!("{count} times{code}{share}")
+    }
+
+    /// No backend was chosen: the log has the same letters as for a server that refuses.
+    fn is_unrouted(&self) -> bool {
+        self.stray && self.ended == "SC"
+    }
+
     /// What goes wrong, in words.
     pub fn what(&self) -> String {
         match termination::explain(&self.ended) {
+            Some(_) if self.is_unrouted() => "no backend was chosen".to_owned(),
             Some(_) if !self.reason.is_empty() => {
                 format!("no connection to the server: {}", self.reason)
             }
@@ -344,6 +395,7 @@ impl Failures {
     /// What to check next; may be empty.
     pub fn next(&self) -> &'static str {
         match termination::explain(&self.ended) {
+            Some(_) if self.is_unrouted() => "is a `use_backend` or `default_backend` missing?",
             Some(_) if self.reason.contains("certificate") => {
                 "who issues the certificate, and is it renewed? `ca-file`, `verifyhost` and `sni` say what is \
                  expected of a server"
@@ -422,6 +474,27 @@ mod tests {
         assert!(is_socket_name(&socket_name(17)));
         for other in ["proxy-.sock", "proxy-x.sock", "failover.sock", ".proxy-17.sock"] {
             assert!(!is_socket_name(other), "{other}");
+        }
+    }
+
+    #[test]
+    fn failures_weigh_by_their_share() {
+        let (outage, degraded) = (Some(Weight::Outage), Some(Weight::Degraded));
+        for (stray, recent, among, weight) in [
+            (true, 3, 203, None),
+            (true, 3, 3, degraded),
+            (true, 30, 300, degraded),
+            (true, 30, 40, outage),
+            (false, 3, 203, None),
+            (false, 30, 1000, degraded),
+            (false, 3, 30, outage),
+            (false, 1, 1, outage),
+            // A proxy of an earlier version tells no share.
+            (false, 0, 0, outage),
+        ] {
+            let failures = Failures { stray, count: 50, recent, among, ..Failures::default() };
+            assert_eq!(failures.weight(), weight, "{failures:?}");
+            assert_eq!(Failures { last: 60, ..failures }.weight(), None);
         }
     }
 }

@@ -13,6 +13,7 @@ use status::proxy::ServedCertificate;
 use status::{Record, Severity, Timestamp};
 
 use super::{backend_event, event};
+use crate::failures::Totals;
 use crate::health::with_tracked;
 use crate::state::{ProxyState, ServerState, World, lock};
 
@@ -204,7 +205,11 @@ fn told(proxy: &ProxyState, news: &News, now: Timestamp) -> Record {
 fn reason(proxy: &ProxyState) -> Option<(String, &'static str)> {
     let of_servers = proxy.servers.iter().map(|it| (&*it.config.name, &it.counters));
     let all = of_servers.flat_map(|(name, counters)| {
-        counters.failures.now().into_iter().map(move |failures| (name, failures))
+        counters
+            .failures
+            .now(Totals::of(counters, true))
+            .into_iter()
+            .map(move |failures| (name, failures))
     });
     let lately = all.filter(|(_, failures)| failures.last < LATELY);
     let (server, most) = lately.max_by_key(|(_, failures)| failures.count)?;

@@ -3,7 +3,7 @@
 use status::Timestamp;
 use status::daemon::Status;
 use status::overview::{Problem, Weight};
-use status::proxy::{Backend, ProxyStatus, Server};
+use status::proxy::{Backend, Failures, ProxyStatus, Server};
 use status::text::{sentence, what_to_do, wrap};
 
 /// Explains a frontend, a backend, or a server (`app/web1`, `web1` or its address, with or without the port). `None`: no proxy has it.
@@ -19,6 +19,7 @@ pub(super) fn explain(
     for proxy in proxies.iter().filter(|it| !is_replaced(it)) {
         let only = Status { proxies: vec![proxy.clone()], ..Status::default() };
         let problems = console::problems::of(&only, now);
+        let rare = rare_failures(proxy);
         // Of what is wrong with the whole proxy, everybody is told.
         let mut tell = |head: String, names: &[String]| {
             out.push_str(&head);
@@ -30,6 +31,9 @@ pub(super) fn explain(
             for problem in problems.iter().filter(is_wrong) {
                 wrap(&mut out, "attention", &sentence(problem, &names[0], now));
                 what_to_do(&mut out, problem);
+            }
+            for (subject, it) in rare.iter().filter(|(subject, _)| names.contains(subject)) {
+                wrap(&mut out, "a few", &format!("{subject}: {}; {}", it.what(), it.how_often()));
             }
         };
         for frontend in proxy.frontends.iter().filter(|it| it.name == name) {
@@ -71,6 +75,25 @@ pub(super) fn explain(
         }
     }
     (!out.is_empty()).then_some(out)
+}
+
+/// Failures that are too few to be a problem, each with its subject. Who asks may be after just these.
+fn rare_failures(proxy: &ProxyStatus) -> Vec<(String, Failures)> {
+    let mut found = Vec::new();
+    let mut add = |subject: &str, all: &[Failures]| {
+        let rare = all.iter().filter(|it| it.is_current() && it.weight().is_none());
+        found.extend(rare.map(|it| (subject.to_owned(), it.clone())));
+    };
+    for frontend in &proxy.frontends {
+        add(&frontend.name, &frontend.failures);
+    }
+    for backend in &proxy.backends {
+        add(&backend.name, &backend.failures);
+        for server in &backend.servers {
+            add(&format!("{}/{}", backend.name, server.name), &server.failures);
+        }
+    }
+    found
 }
 
 fn about(server: &Server) -> String {
@@ -115,5 +138,20 @@ mod tests {
             let told = explain(&proxies, asked, Timestamp::default(), &|_| String::new());
             assert_eq!(told.as_deref().and_then(|it| it.split(' ').next()), found, "{asked}");
         }
+    }
+
+    #[test]
+    fn rare_failures_are_told_and_need_no_attention() {
+        let failures = vec![Failures {
+            ended: "sQ".into(),
+            count: 3,
+            recent: 3,
+            among: 203,
+            ..Failures::default()
+        }];
+        let backends = vec![Backend { name: "app".into(), failures, ..Backend::default() }];
+        let proxies = [ProxyStatus { backends, ..ProxyStatus::default() }];
+        let told = explain(&proxies, "app", Timestamp::default(), &|_| String::new()).unwrap();
+        assert!(told.contains("203") && !told.contains("attention"), "{told}");
     }
 }
