@@ -139,7 +139,10 @@ impl Failures {
             let kind = &mut known.kinds[place];
             (kind.count, kind.last) = (kind.count + 1, now);
             kind.recent[1] += 1;
-        } else if known.kinds.len() < KINDS {
+        } else {
+            // Clients can make up kinds at will: they must not keep out the one that matters.
+            known.kinds.sort_by_key(|kind| std::cmp::Reverse(kind.last));
+            known.kinds.truncate(KINDS - 1);
             let kind =
                 Kind { ended, reason, stray, count: 1, recent: [0, 1], first: now, last: now };
             known.kinds.push(kind);
@@ -214,5 +217,16 @@ mod tests {
         failures.next_period(totals(1001));
         failures.ended(*b"SH", false);
         assert_eq!(share(1002), Some((2, 2)));
+    }
+
+    #[test]
+    fn noise_leaves_room_for_a_new_kind() {
+        let failures = Failures::default();
+        for number in 0..=KINDS {
+            failures.handshake(&std::io::Error::other(number.to_string()));
+        }
+        let told = failures.now(Totals::default());
+        assert_eq!(told.len(), KINDS);
+        assert!(told.iter().any(|it| it.reason == KINDS.to_string()));
     }
 }
