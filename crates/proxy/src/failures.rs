@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 
+use sample::record::Record;
 use status::proxy;
 
 use crate::clock::{self, Millis};
@@ -76,6 +77,12 @@ pub(crate) fn next_period(world: &World) {
             counters.failures.next_period(Totals::of(counters, is_server));
         }
     }
+}
+
+/// Whether a tunnel timed out after its server had answered: the usual end of a connection that nobody needs.
+pub(crate) fn is_idle_tunnel(record: &Record) -> bool {
+    record.termination.starts_with(b"sD")
+        && if record.http { record.status == 101 } else { record.bytes_read > 0 }
 }
 
 /// A handshake that failed has no letters.
@@ -228,5 +235,15 @@ mod tests {
         let told = failures.now(Totals::default());
         assert_eq!(told.len(), KINDS);
         assert!(told.iter().any(|it| it.reason == KINDS.to_string()));
+    }
+
+    #[test]
+    fn an_idle_tunnel_has_not_failed_unless_its_server_never_answered() {
+        let is_idle = |http, status, bytes_read| {
+            let new = Record::new("web".into(), std::time::UNIX_EPOCH, http);
+            is_idle_tunnel(&Record { termination: *b"sD--", status, bytes_read, ..new })
+        };
+        assert!(is_idle(true, 101, 80) && is_idle(false, 0, 80));
+        assert!(!is_idle(true, 200, 80) && !is_idle(false, 0, 0));
     }
 }
