@@ -40,8 +40,9 @@ impl Role {
         let mut worker_config = plan.worker.clone();
         sys::fsafe::set_umask(model.global.umask);
         self.tuning.apply(&model.global);
-        self.trackers.follow_renamed([&self.plan.worker, &plan.worker], [&self.model, &model]);
-        self.trackers.forget_reversed_files([&self.model, &model]);
+        let (workers, models) = ([&self.plan.worker, &plan.worker], [&self.model, &model]);
+        self.trackers.follow_renamed(workers, models);
+        worker_config.forgotten = self.trackers.forget_redefined(workers, models);
         worker_config.succeeded = self.trackers.succeeded_scripts();
         self.model = model;
         self.notifications.keep_scripts(&self.plan);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
-use keepalived_conf::model::{Model, TrackProcess, Tracks};
+use keepalived_conf::model::{Model, TrackProcess, Tracked, Tracks};
 use notify::event::{KnownTrackers, TrackerId};
 use notify::settings::{ScriptCommand, ScriptTrackerConfig, WorkerConfig};
 use serde::{Deserialize, Serialize};
@@ -128,21 +128,36 @@ impl Trackers {
         self.inherit(TrackKind::Process, [&old.processes, &new.processes], |it| &it.name, is_same);
     }
 
-    /// At a reload: the value of a file stands in for that at its new path, until that is read. Not if `reverse` has
-    /// changed too: it would mean the opposite.
-    pub(crate) fn forget_reversed_files(&mut self, [old, new]: [&Model; 2]) {
-        for file in &new.track_files {
-            let name = &file.name.text;
-            if old.track_files.iter().any(|it| it.name.text == *name && it.path != file.path)
-                && let (Some(before), Some(now)) = (is_reversed(old, name), is_reversed(new, name))
-                && before != now
-                && let Some(fact) = self.facts.get_mut(&(TrackKind::File, name.clone()))
-            {
+    /// At a reload: the state of a script, file or process stands in for that of its new definition, until that has a
+    /// result. Not if it would mean something else now: then the object is like one that is added.
+    /// Returns the names of such scripts, whose states the worker must forget too.
+    pub(crate) fn forget_redefined(
+        &mut self,
+        [old, new]: [&WorkerConfig; 2],
+        models: [&Model; 2],
+    ) -> HashSet<String> {
+        let scripts = (new.scripts.iter())
+            .filter(|now| {
+                old.scripts.iter().any(|it| it.name == now.name && it.command != now.command)
+            })
+            .filter(|it| !means_the_same(models, &it.name, |tracks| &tracks.scripts))
+            .map(|it| (TrackKind::Script, it.name.clone()));
+        let files = (new.files.iter())
+            .filter(|now| old.files.iter().any(|it| it.name == now.name && it.path != now.path))
+            .filter(|it| !means_the_same(models, &it.name.text, |tracks| &tracks.files))
+            .map(|it| (TrackKind::File, it.name.text.clone()));
+        let processes = (new.processes.iter())
+            .filter(|now| old.processes.iter().any(|it| it.name == now.name && it != *now))
+            .filter(|it| !means_the_same(models, &it.name.text, |tracks| &tracks.processes))
+            .map(|it| (TrackKind::Process, it.name.text.clone()));
+        for key in scripts.clone().chain(files).chain(processes) {
+            if let Some(fact) = self.facts.get_mut(&key) {
                 fact.state = TrackerState::Unknown;
                 fact.detail.clear();
                 self.unsaved = true;
             }
         }
+        scripts.map(|(_, name)| name).collect()
     }
 
     /// As another user, or with more time, a command may have another result: that it is the same says too little. A
@@ -240,15 +255,15 @@ impl Trackers {
     }
 }
 
-/// Whether a file is tracked with `reverse`. `None`: in both ways, or not at all.
-fn is_reversed(model: &Model, file: &str) -> Option<bool> {
-    let mut all = model
-        .tracks()
-        .flat_map(|tracks| &tracks.files)
-        .filter(|it| it.name.text == file)
-        .map(|it| it.weight.reverse);
-    let first = all.next()?;
-    all.all(|it| it == first).then_some(first)
+/// Whether somebody judges an object as before: neither the other way round, nor with FAULT in place of a weight.
+fn means_the_same(models: [&Model; 2], name: &str, list: fn(&Tracks) -> &[Tracked]) -> bool {
+    let [old, new] = models.map(|model| {
+        let lines = model.tracks().flat_map(list).filter(|it| it.name.text == name);
+        lines.map(|it| it.weight).collect::<HashSet<_>>()
+    });
+    new.iter().any(|now| {
+        old.iter().any(|it| it.reverse == now.reverse && (it.value == 0 || now.value != 0))
+    })
 }
 
 /// Who tracks scripts, by what makes it the same after a reload.
@@ -316,7 +331,12 @@ mod tests {
         ] {
             let mut trackers = Trackers::default();
             trackers.set(TrackKind::File, "f", known, String::new(), now);
-            trackers.forget_reversed_files([&model("/run/a", ""), &model(path, rule)]);
+            let models = [&model("/run/a", ""), &model(path, rule)];
+            let workers = models.map(|it| WorkerConfig {
+                files: it.track_files.clone(),
+                ..WorkerConfig::default()
+            });
+            trackers.forget_redefined(workers.each_ref(), models);
             assert_eq!(trackers.get(TrackKind::File, "f").unwrap().state, expected);
         }
     }

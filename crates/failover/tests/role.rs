@@ -59,6 +59,7 @@ fn main() -> ExitCode {
         ("a_session_for_checkers_is_no_fault", reload::a_session_for_checkers_is_no_fault),
         ("a_script_follows_its_predecessor", reload::a_script_follows_its_predecessor),
         ("a_renamed_script_may_get_more_time", reload::a_renamed_script_may_get_more_time),
+        ("a_redefined_tracker_is_no_fault", reload::a_redefined_tracker_is_no_fault),
         ("an_address_that_is_set_anew_is_told", reload::an_address_that_is_set_anew_is_told),
         ("states_are_repeated_after_a_crash", reload::states_are_repeated_after_a_crash),
         ("a_vmac_is_back_with_the_name_below", reload::a_vmac_is_back_with_the_name_below),

@@ -23,6 +23,8 @@ pub struct WorkerConfig {
     pub scripts: Vec<ScriptTrackerConfig>,
     /// At a reload: the scripts that count as succeeded, also those that have this from a former name.
     pub succeeded: HashSet<String>,
+    /// At a reload: the changed scripts that do not keep their state. Their first result counts.
+    pub forgotten: HashSet<String>,
     /// `track_file` blocks, without weights.
     pub files: Vec<TrackFile>,
     /// `vrrp_track_process` blocks, without weights.

@@ -133,6 +133,31 @@ pub(crate) fn a_renamed_script_may_get_more_time() {
     assert!(!told.lines().any(|line| line.contains("\"A\"") && line.ends_with("200")), "{told}");
 }
 
+/// What the old definitions have found would be a FAULT by the new rules.
+pub(crate) fn a_redefined_tracker_is_no_fault() {
+    let fifo = Fifo::new();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("one"), "1").unwrap();
+    let text = |script: &str, file: &str, quorum: &str, weight: i32| {
+        let setting = fifo.setting.replace('}', " vrrp_notify_priority_changes true\n}");
+        let lists = ["script", "file", "process"]
+            .map(|kind| format!(" track_{kind} {{\n it weight {weight}\n }}\n"));
+        let start = format!("{{\n{}", lists.concat());
+        format!(
+            "{setting}vrrp_script it {{\n script \"{script}\"\n timeout 50\n}}
+track_file it {{\n file {}\n}}\nvrrp_track_process it {{\n process no-such-one\n {quorum}\n}}\n{}",
+            directory.path().join(file).display(),
+            instance("A", 51, "198.51.100.100/24").replacen("{\n", &start, 1),
+        )
+    };
+    let node = Node::start(&text("/bin/false", "one", "quorum 1", -10));
+    fifo.told_until(&["\"A\" MASTER ", "170"]);
+    let next = text("/bin/sleep 60", "none", "quorum_max 0", 0);
+    reload(&node, &(next + &instance("last", 52, "198.51.100.101/24")));
+    let told = fifo.told_until(&["\"last\" MASTER"]);
+    assert!(!told.contains("FAULT"), "{told}");
+}
+
 /// The reader that the next process starts knows no state.
 pub(crate) fn states_are_repeated_after_a_crash() {
     let fifo = Fifo::new();

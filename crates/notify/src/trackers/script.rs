@@ -306,7 +306,8 @@ impl ScriptTrackers {
                     if let Some(state) = known_of(earlier, TrackKind::Script, &config.name) {
                         tracker.recall(state == TrackerState::Up);
                     }
-                    let carried = known.as_ref().and_then(|old| tracker.carry_over(&old.tracker));
+                    let kept = known.as_ref().filter(|_| !worker.forgotten.contains(&config.name));
+                    let carried = kept.and_then(|old| tracker.carry_over(&old.tracker));
                     if let Some(report) = carried.or_else(|| tracker.initial_report()) {
                         outbox.put(Report::Tracker(report));
                     }
