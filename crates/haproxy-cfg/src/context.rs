@@ -66,7 +66,7 @@ pub(crate) struct Context<'a> {
     /// Kind and name of the section that is read.
     pub(crate) section: String,
     pub(crate) name: String,
-    /// It is a proxy that does not run: hosts, tables and servers that it names may be gone.
+    /// It is a proxy that does not run, or `defaults` that nobody uses: hosts, tables and servers that it names may be gone.
     pub(crate) is_disabled: bool,
     /// The list of rules that is read, as a bit of [`list`].
     pub(crate) list: u8,
@@ -274,6 +274,9 @@ impl<'a> Context<'a> {
     /// The answers of an `http-errors` section.
     pub(crate) fn http_errors(&self, word: &Word) -> Result<Vec<Answer>, Fault> {
         let found = self.http_errors.iter().find(|(name, _)| *name == word.text);
+        if found.is_none() && self.is_disabled {
+            return Ok(Vec::new());
+        }
         found.map(|(_, answers)| answers.clone()).ok_or_else(|| {
             let message = format!("unknown http-errors section '{}'", word.text);
             let known = self.http_errors.iter().map(|(name, _)| name.as_str());

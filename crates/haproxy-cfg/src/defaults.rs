@@ -4,10 +4,10 @@ use findings::source::Span;
 use sample::Mention;
 
 use crate::diagnostics::{Consistency, Finding};
-use crate::lexer::Word;
 use crate::model::action::{Action, Rule};
 use crate::model::proxy::Kind;
 use crate::proxy::Draft;
+use crate::reader::Section;
 
 /// A `defaults` section.
 pub(crate) struct Defaults {
@@ -18,8 +18,6 @@ pub(crate) struct Defaults {
     pub(crate) draft: Draft,
     /// Who is made of it, as bits.
     pub(crate) users: u8,
-    /// The tables that its rules name. They need to exist only when it is used.
-    pub(crate) tables: Vec<Word>,
 }
 
 const FRONTEND: u8 = 1;
@@ -27,6 +25,22 @@ const BACKEND: u8 = 2;
 /// A section that names it, one that does not.
 const NAMED: u8 = 4;
 const UNNAMED: u8 = 8;
+
+/// Whether none of the `later` sections can be made of the `defaults` with this name. The heads are read as
+/// `sections::one` reads them.
+pub(crate) fn is_unused(name: &str, later: &[Section]) -> bool {
+    let mut is_last = true;
+    !later.iter().any(|section| {
+        let words = &section.head.words;
+        let kind = words[0].text.as_str();
+        let is_proxy = matches!(kind, "frontend" | "backend" | "listen");
+        is_last &= kind != "defaults";
+        // A proxy may have the name "from".
+        let rest = words.iter().skip(1 + usize::from(is_proxy));
+        let from = rest.skip_while(|word| word.text != "from").nth(1);
+        from.map_or(is_proxy && is_last, |from| from.text == name)
+    })
+}
 
 impl Defaults {
     /// A section at `place` is made of it (`None`: another `defaults`). Returns what is wrong with that.

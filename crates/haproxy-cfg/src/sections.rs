@@ -8,7 +8,7 @@ use findings::source::{SourceMap, Span};
 
 use crate::arguments::Args;
 use crate::context::{Context, ExpressionFiles};
-use crate::defaults::Defaults;
+use crate::defaults::{Defaults, is_unused};
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{SectionInfo, apply, place};
 use crate::lexer::Word;
@@ -102,8 +102,9 @@ pub(crate) fn configuration(
     let mut drafts = Vec::new();
     let mut defaults = Vec::new();
     let mut names = Names::default();
-    for section in entered() {
-        if let Some(draft) = one(section, &mut context, &mut defaults, &mut names) {
+    for (place, section) in entered().enumerate() {
+        let later = &sections[place + 1..];
+        if let Some(draft) = one(section, later, &mut context, &mut defaults, &mut names) {
             // Each has kilobytes: a list of them would be copied whenever it grows.
             drafts.push(Box::new(draft));
         }
@@ -276,6 +277,7 @@ fn small(section: &Section, later: &[Section], context: &mut Context<'_>, config
 /// `defaults` and proxies. The last of `defaults` counts where none is named.
 fn one(
     section: &Section,
+    later: &[Section],
     context: &mut Context<'_>,
     defaults: &mut Vec<Defaults>,
     names: &mut Names,
@@ -332,7 +334,6 @@ fn one(
     let inherited = found.map(|found| {
         if found.users == 0 {
             context.findings.extend(found.lacks_table());
-            context.tables.append(&mut found.tables);
         }
         context.findings.extend(found.used_by(kind, from.is_some(), place_of_head));
         found.draft.clone()
@@ -372,7 +373,8 @@ fn one(
         context.findings.push(Finding::warning(Usage::Arguments, message).at(first.place, ""));
     }
     let site = SectionInfo { place, section: &word.text, name: text };
-    let (mentioned, tables_before) = (context.mentions.len(), context.tables.len());
+    let mentioned = context.mentions.len();
+    let is_idle = kind.is_none() && is_unused(text, later);
     let mut lines = acls::together(&section.lines, context);
     lines.sort_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     for line in lines {
@@ -383,7 +385,7 @@ fn one(
             context.findings.push(finding.help("give the section a name: 'defaults <name>'"));
             continue;
         }
-        context.is_disabled = kind.is_some() && draft.proxy.disabled;
+        context.is_disabled = is_idle || (kind.is_some() && draft.proxy.disabled);
         context.compiler.set_disabled(context.is_disabled);
         apply(PROXY, site, context, &mut draft, line);
     }
@@ -397,9 +399,7 @@ fn one(
         return Some(draft);
     }
     let place = draft.proxy.place;
-    let tables = context.tables.split_off(tables_before);
-    let mut made =
-        Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0, tables };
+    let mut made = Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0 };
     made.note_groups(&context.mentions[mentioned..]);
     defaults.push(made);
     None

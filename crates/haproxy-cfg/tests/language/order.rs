@@ -106,3 +106,26 @@ fn only_defaults_that_are_used_need_their_tables() {
         }
     }
 }
+
+#[test]
+fn what_unused_defaults_name_may_be_gone() {
+    for line in [
+        "http-request deny if { nbsrv(gone) 0 }",
+        "http-request deny if { src_conn_cnt(gone) 0 }",
+        "http-request deny if { http_auth(gone) }",
+        "http-request cache-use gone",
+        "errorfiles gone",
+    ] {
+        for (later, is_good) in [
+            ("defaults\nbackend c", true),
+            ("backend c from a", true),
+            ("backend c", false),
+            ("backend from", false),
+            ("defaults\nbackend c from b", false),
+            ("defaults from b\nbackend c", false),
+        ] {
+            let text = format!("defaults a\ndefaults b\n mode http\n {line}\n{later}");
+            assert_eq!(read(&text).config.is_some(), is_good, "{text}");
+        }
+    }
+}
