@@ -171,9 +171,14 @@ impl<'a> ConnectSpec<'a> {
             Protocol::Agreed(_) => subject.world.config.global.written_for.is_at_least("3.2"),
             _ => !http,
         };
-        let as_traffic = check.alpn.is_empty() && speaks_them;
-        let inherited = server.tls.as_ref().filter(|_| as_traffic).map(|tls| tls.alpn.as_slice());
-        let alpn = line.map(|line| line.alpn.as_slice()).filter(|it| !it.is_empty()).or(inherited);
+        let of_traffic =
+            server.tls.iter().filter(|_| check.alpn.is_empty()).flat_map(|tls| &tls.alpn);
+        let inherited: Vec<Vec<u8>> = of_traffic
+            .filter(|name| speaks_them || name.starts_with(b"http/1."))
+            .cloned()
+            .collect();
+        let alpn = line.map(|line| line.alpn.as_slice()).filter(|it| !it.is_empty());
+        let alpn = alpn.or(Some(inherited.as_slice()));
         let name = check.sni.as_deref().filter(|_| default);
         let tls = match tls {
             true => Some(Tls {
