@@ -23,6 +23,14 @@ impl Session {
         self.txn.body = headers::payload(self.client.input.bytes(), framing).into_owned();
     }
 
+    /// The same with what has come since the head was read, as far as a buffer holds it. It does not wait.
+    pub(crate) fn show_latest_body(&mut self, framing: Framing) {
+        let most = self.limits().head;
+        self.client.read_for_rules();
+        self.client.has_all_of(framing, most);
+        self.show_body(framing);
+    }
+
     /// Waits for the body of the request: until it is complete, has `least` bytes, fills the buffer, or
     /// time is up.
     ///

@@ -173,6 +173,16 @@ pub(crate) enum News<'a> {
     Group(&'a str),
 }
 
+impl News<'_> {
+    /// Whether this is an occasion for a message. In a group its event does not count.
+    fn concerns(self, message: &Message) -> bool {
+        match self {
+            Self::Event(now) => message.event.as_ref().is_some_and(|(event, _)| *event == now),
+            Self::Group(_) => true,
+        }
+    }
+}
+
 /// The bytes that came of a body: from whom (`None`: the client), and how it is marked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrived<'a>(pub Option<&'a Side>, pub Framing);
@@ -313,6 +323,14 @@ impl Session {
     /// The messages that are to be sent now. `None`: there are none.
     fn payload(&mut self, engine: &Engine, news: News<'_>, body: Arrived<'_>) -> Option<Vec<u8>> {
         let Arrived(side, framing) = body;
+        let messages = match news {
+            News::Event(_) => &engine.messages,
+            News::Group(name) => &engine.groups.iter().find(|(group, _)| **group == *name)?.1,
+        };
+        let messages = messages.iter().filter(|message| news.concerns(message));
+        if side.is_none() && framing != Framing::None && messages.clone().any(tells_of_body) {
+            self.show_latest_body(framing);
+        }
         let input = side.unwrap_or(&self.client).input.bytes();
         let data = headers::payload(input, framing);
         let head = if side.is_some() { &self.txn.response } else { &self.txn.request };
@@ -327,21 +345,16 @@ impl Session {
             body: Bytes { data: &data[..data.len().min(room)], complete },
         };
         let wanted = |message: &&Message| match (news, &message.event) {
-            (News::Group(_), _) => true,
-            (News::Event(now), Some((event, condition))) => {
-                *event == now && rules::holds(condition.as_ref(), &self.txn, received)
+            (News::Event(_), Some((_, condition))) => {
+                rules::holds(condition.as_ref(), &self.txn, received)
             }
-            (News::Event(_), None) => false,
-        };
-        let messages = match news {
-            News::Event(_) => &engine.messages,
-            News::Group(name) => &engine.groups.iter().find(|(group, _)| **group == *name)?.1,
+            _ => true,
         };
         let inputs = received.inputs(&self.txn);
         let mut payload = Vec::new();
         let mut has_body = false;
-        for message in messages.iter().filter(wanted) {
-            has_body |= message.arguments.iter().any(|(_, it)| it.needs().contains(Needs::BODY));
+        for message in messages.filter(wanted) {
+            has_body |= tells_of_body(message);
             let arguments = message.arguments.iter().map(|(name, expression)| {
                 let value = match expression.eval(&inputs) {
                     Found::Value(value) => Some(value),
@@ -421,6 +434,11 @@ impl Session {
         let level = if status == Code(0) { level::NOTICE } else { level::WARNING };
         self.txn.world.logger().event(&config.logs, level, &line);
     }
+}
+
+/// One of its arguments looks at a body.
+fn tells_of_body(message: &Message) -> bool {
+    message.arguments.iter().any(|(_, it)| it.needs().contains(Needs::BODY))
 }
 
 /// How much of a body agents get: what HAProxy's buffer holds beside the head and its reserve. With more, a message that
