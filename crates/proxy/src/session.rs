@@ -422,6 +422,9 @@ impl Session {
                     }
                 }
                 Verdict::SendGroup(engine, group) => {
+                    if self.txn.opening == Opening::Unread {
+                        self.show_opening();
+                    }
                     self.send_group(proxy, engine, group, Arrived(None, framing)).await;
                 }
                 Verdict::Resolve(action, name) => {

@@ -214,7 +214,7 @@ impl Session {
         self.txn.opening = if may_follow { Opening::Partial } else { Opening::Settled };
     }
 
-    /// Shows scripts the request, if its head has come. Nobody knows whether they ask for it, so it is not waited for,
+    /// Shows scripts and agents the request, if its head has come. Nobody knows whether they ask for it, so it is not waited for,
     /// and a rule that does ask has it read again.
     pub(crate) fn show_opening(&mut self) {
         self.look_ahead(true);
