@@ -6,12 +6,13 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::ops::{Deref, DerefMut};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::thread::LocalKey;
 
 use tokio::io::{AsyncRead as _, ReadBuf};
+use tokio::task::coop::unconstrained;
 
 use crate::stream::Stream;
 
@@ -205,6 +206,13 @@ impl Buffer {
         }
         ready!(read)?;
         Poll::Ready(Ok(length))
+    }
+
+    /// As [`Self::poll_fill`], for callers that do not wait. `Pending`: nothing has come. There it may also mean that
+    /// the task has used up its turn.
+    pub(crate) fn fill_now(&mut self, stream: &mut Stream) -> Poll<io::Result<usize>> {
+        let reading = pin!(unconstrained(poll_fn(|context| self.poll_fill(context, stream))));
+        reading.poll(&mut Context::from_waker(Waker::noop()))
     }
 
     /// See [`Self::poll_fill`].

@@ -318,7 +318,7 @@ impl Session {
         rest.unread = up.is_cut() || !upgraded && !up.is_whole();
         // A request that was sent ahead, and that nobody will read, must not cost the end of this answer.
         if !rest.keep_alive && !is_http2 && ended.is_ok() {
-            rest.unread |= self.client.has_said_more().await;
+            rest.unread |= self.client.has_said_more();
         }
         drop(session);
         self.responded();

@@ -11,7 +11,6 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Once};
-use std::task::{Context, Waker};
 
 use haproxy_cfg::model::proxy::{Mode, Reuse};
 use haproxy_cfg::model::server::Source;
@@ -233,9 +232,8 @@ impl Link {
 
     /// The server has neither closed it nor said anything unasked.
     pub(crate) fn is_alive(&mut self) -> bool {
-        let mut context = Context::from_waker(Waker::noop());
         let silent = self.side.input.is_empty()
-            && self.side.input.poll_fill(&mut context, &mut self.side.stream).is_pending();
+            && self.side.input.fill_now(&mut self.side.stream).is_pending();
         if !silent {
             self.side.input.clear();
         }
@@ -628,6 +626,16 @@ mod tests {
         drop(link);
         SockRef::from(&server).detach_filter().unwrap();
         assert_eq!(std::io::copy(&mut server, &mut std::io::sink()).unwrap(), 4);
+    }
+
+    #[tokio::test]
+    async fn a_closed_connection_is_noticed_after_any_number_of_reads_in_one_turn() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let ours = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        drop(listener.accept().unwrap());
+        ours.readable().await.unwrap();
+        let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
+        assert_eq!((0..1000).position(|_| link.is_alive()), None);
     }
 
     #[test]

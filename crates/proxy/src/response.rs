@@ -388,7 +388,7 @@ impl Session {
             rest.keep_alive = false;
         } else if is_corked {
             self.client.stream.uncork();
-            rest.unread |= self.client.has_said_more().await;
+            rest.unread |= self.client.has_said_more();
         }
         self.conclude(0, counted);
     }

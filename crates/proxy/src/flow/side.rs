@@ -1,6 +1,5 @@
 //! One end of an exchange: a connection, what came over it, and since when it is silent.
 
-use std::future::poll_fn;
 use std::task::{Context, Poll, Waker, ready};
 
 use http::h1::Framing;
@@ -80,12 +79,11 @@ impl Side {
     }
 
     /// Something came that was not used. It does not wait, and does not ask the system if the event loop knows of no news.
-    pub(crate) async fn has_said_more(&mut self) -> bool {
+    pub(crate) fn has_said_more(&mut self) -> bool {
         if self.stream.is_fresh() {
             return !self.input.is_empty() || self.stream.has_unread();
         }
-        let _ =
-            poll_fn(|context| Poll::Ready(self.input.poll_fill(context, &mut self.stream))).await;
+        let _ = self.input.fill_now(&mut self.stream);
         !self.input.is_empty()
     }
 
@@ -104,14 +102,10 @@ impl Side {
 
     /// Whether all of a body has come. It does not wait, and reads no more when `most` bytes are there.
     pub(crate) fn has_all_of(&mut self, body: Framing, most: usize) -> bool {
-        let mut context = Context::from_waker(Waker::noop());
         while !headers::is_complete(self.input.bytes(), body) {
             // An end or a failure is met again by the next read.
             if self.input.has_enough(most)
-                || !matches!(
-                    self.input.poll_fill(&mut context, &mut self.stream),
-                    Poll::Ready(Ok(1..))
-                )
+                || !matches!(self.input.fill_now(&mut self.stream), Poll::Ready(Ok(1..)))
             {
                 return false;
             }

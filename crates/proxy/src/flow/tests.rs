@@ -27,7 +27,7 @@ async fn a_connection_with_one_request_stays_out_of_the_event_loop() {
     assert!(client.stream.cork());
     client.stream.send(b"answer").await.unwrap();
     client.stream.uncork();
-    assert!(!client.has_said_more().await);
+    assert!(!client.has_said_more());
     assert!(client.stream.is_fresh());
     assert_eq!(std::io::read_to_string(&mut user).unwrap(), "answer");
 }

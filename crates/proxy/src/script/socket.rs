@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use lua::{Datum, Handle, Scripts};
@@ -211,8 +211,7 @@ impl Connection {
         }
         let mut side = lock(&self.side);
         side.as_mut().filter(|side| *has_read && side.input.is_empty()).is_some_and(|side| {
-            let context = &mut Context::from_waker(Waker::noop());
-            matches!(side.input.poll_fill(context, &mut side.stream), Poll::Ready(Ok(0) | Err(_)))
+            matches!(side.input.fill_now(&mut side.stream), Poll::Ready(Ok(0) | Err(_)))
         })
     }
 
