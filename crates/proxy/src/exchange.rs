@@ -211,7 +211,8 @@ impl Session {
         }
         let framing = match (mute, &down.compressor) {
             // Nobody knows its length: the stream ends when the server has said all, as with HAProxy.
-            (true, _) if sent == Framing::Chunked => Framing::UntilClose,
+            // An early answer would wait for the rest of the request then, which may never come.
+            (true, _) if sent == Framing::Chunked && up.is_done() => Framing::UntilClose,
             (true, _) => Framing::None,
             (false, Some(_)) => Framing::Chunked,
             (false, None) if has_trailers => Framing::Chunked,
