@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use balance::stick::Table;
 use haproxy_cfg::model::{Config, Proxy};
 use http::Head;
+use http::h2::Role;
 use sample::Needs;
 use sample::inputs::{Bytes, Connection, Inputs, Overrides, Tracked};
 use sample::record::{Record, UniqueId};
@@ -29,10 +30,12 @@ use crate::spoe::EngineRun;
 use crate::state::{Counters, ProxyState, ServerState, World, count};
 use crate::trace::Trace;
 
-/// Whether a connection that began `before` has what it would get `now`: its limit for heads of HTTP/2, and what is noted
+/// Whether a connection that began `before` has what it would get `now`: its settings of HTTP/2, and what is noted
 /// only where an expression asks for it.
 fn sets_up_alike(before: &Config, now: &Config) -> bool {
+    let settings = |config: &Config| crate::h2::settings(&config.global.tune, Role::Server);
     before.global.tune.buffer == now.global.tune.buffer
+        && settings(before) == settings(now)
         && before.needs.contains(now.needs & (Needs::SOCKET | Needs::KEYS))
 }
 
