@@ -135,6 +135,8 @@ impl Session {
         let own = if self.txn.first { None } else { times.keep_alive }.or(times.request);
         let until = match own {
             Some(idle) => quiet.saturating_add(clock::span(Some(idle))),
+            // Who was asked to go cannot stay for ever by `PING`.
+            None if stopping => quiet.saturating_add(client),
             // Without a time-out for waiting a client may say that it is still there.
             None => quiet.max(carrier.last()).saturating_add(client),
         };
