@@ -350,6 +350,15 @@ pub struct ProxyState {
     pub table: Option<Arc<Table>>,
 }
 
+/// Why the address that name servers gave to a server may be the wrong one. The stronger reason comes last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Doubt {
+    /// Its checks fail there. That ends when they pass.
+    Fails,
+    /// Its line prefers others now.
+    PrefersOthers,
+}
+
 /// A server as it runs.
 #[derive(Debug)]
 pub struct ServerState {
@@ -367,7 +376,7 @@ pub struct ServerState {
     /// The address that it had before `set server … addr`: as long as its name leads there, the order stands.
     pub(crate) overruled: Mutex<Option<IpAddr>>,
     /// A reload has left it an address that may be the wrong one: it chooses among the next answers anew.
-    pub(crate) chooses_anew: AtomicBool,
+    pub(crate) chooses_anew: Mutex<Option<Doubt>>,
     /// The host of the SRV record that it has its address from, or had its last one from.
     pub(crate) target: Mutex<Option<Arc<str>>>,
     /// Its health, as checks, agents, traffic and operators say. Locked after the pool, never before.

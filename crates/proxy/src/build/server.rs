@@ -11,7 +11,7 @@ use haproxy_cfg::model::server::{Host, Port, Server};
 
 use super::new_counters;
 use crate::afresh;
-use crate::state::{Entrances, ServerState, lock};
+use crate::state::{Doubt, Entrances, ServerState, lock};
 use crate::transaction::time;
 
 /// Whether a line means the server that had its name until now. Programs that write files use `s1` for one machine after
@@ -62,9 +62,9 @@ pub(super) fn server_state(
     // Who changes the section during an outage, as by a longer `hold`, counts on `init-addr`.
     let is_asked_anew =
         server.resolvers.as_ref().is_some_and(|it| !same_resolvers.contains(&it)) && !is_dealt;
-    let is_doubted = is_reload && !lasts && old.is_some_and(|old| may_be_misled(old, server));
-    let goes_back = is_doubted && !is_dealt && first().is_some();
-    let is_undecided = same_host.is_some_and(|old| old.chooses_anew.load(Ordering::Relaxed));
+    let doubt = old.filter(|_| is_reload && !lasts).and_then(|old| doubt_of(old, server));
+    let goes_back = doubt.is_some() && !is_dealt && first().is_some();
+    let undecided = same_host.and_then(|old| *lock(&old.chooses_anew));
     let address = match old.filter(|old| is_there(old, server, dealt)) {
         Some(old) if old.config.resolvers == server.resolvers && !goes_back => {
             old.address().or_else(|| first().filter(|_| is_asked_anew))
@@ -98,7 +98,7 @@ pub(super) fn server_state(
         last_port: port.into(),
         former: old.map(|old| old.former.clone()).unwrap_or_default(),
         overruled: Mutex::new(ordered.and_then(|old| *lock(&old.overruled))),
-        chooses_anew: ((is_doubted || is_undecided) && !goes_back).into(),
+        chooses_anew: Mutex::new(doubt.max(undecided).filter(|_| !goes_back)),
         target: Mutex::new(same_host.and_then(|old| lock(&old.target).clone())),
         health,
         counters: old
@@ -122,12 +122,13 @@ pub(super) fn server_state(
 
 /// Whether name servers may have given it the wrong address: its checks fail there, or its line prefers others now. No
 /// answer would take it from one that is still answered.
-fn may_be_misled(old: &ServerState, server: &Server) -> bool {
+fn doubt_of(old: &ServerState, server: &Server) -> Option<Doubt> {
     let health = lock(&old.health);
     let fails = health.is_checked() && !health.check().is_up();
     let prefers_others = old.config.prefer_ipv4 != server.prefer_ipv4
         || old.config.prefer_nets != server.prefer_nets;
-    server.resolvers.is_some() && (fails || prefers_others)
+    let doubt = if prefers_others { Doubt::PrefersOthers } else { Doubt::Fails };
+    (server.resolvers.is_some() && (fails || prefers_others)).then_some(doubt)
 }
 
 /// Whether connections from before a change may serve on. The path of a unix socket may lead to another program by now,

@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use sample::pattern::Net;
 
 use super::Answer;
-use crate::state::{ServerState, lock};
+use crate::state::{Doubt, ServerState, lock};
 
 /// What a server wants of an address.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,7 +26,12 @@ pub(super) struct Wish<'a> {
 impl<'a> Wish<'a> {
     /// For one answer: a server chooses anew only once.
     pub(super) fn take(state: &'a ServerState, both_families: bool) -> Self {
-        let (server, anew) = (&state.config, state.chooses_anew.swap(false, Ordering::Relaxed));
+        let (server, doubt) = (&state.config, lock(&state.chooses_anew).take());
+        let anew = doubt.is_some_and(|doubt| {
+            let health = lock(&state.health);
+            let passes = health.is_checked() && health.check().is_up();
+            doubt == Doubt::PrefersOthers || !passes
+        });
         let ipv4 = both_families.then_some(server.prefer_ipv4);
         Self { record: None, nets: &server.prefer_nets, shares: server.shares_address, ipv4, anew }
     }
