@@ -49,7 +49,7 @@ impl Core {
         if changed {
             self.outputs.push_back(Output::Kernel);
         }
-        self.outputs.append(&mut self.pending);
+        self.outputs.extend(std::mem::take(&mut self.pending));
         if cfg!(debug_assertions) {
             self.check_invariants();
         }

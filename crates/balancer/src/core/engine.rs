@@ -153,6 +153,10 @@ impl Core {
 
     /// The next output.
     pub fn poll_output(&mut self) -> Option<Output> {
+        if self.outputs.is_empty() {
+            // A start has one for each check and each virtual server.
+            self.outputs.shrink_to_fit();
+        }
         self.outputs.pop_front()
     }
 
@@ -620,5 +624,18 @@ impl Core {
         for (key, _) in self.desired.services() {
             assert!(self.owners.contains_key(key), "{key} belongs to nobody");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outputs_that_are_taken_leave_no_memory_behind() {
+        let mut core = Core::new(Plan::default(), &[], Now::default());
+        core.handle(Input::Stop { keep: false }, Now::default());
+        assert_ne!(std::iter::from_fn(|| core.poll_output()).count(), 0);
+        assert_eq!((core.pending.capacity(), core.outputs.capacity()), (0, 0));
     }
 }
