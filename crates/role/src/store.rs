@@ -29,6 +29,8 @@ const VOID: u32 = u32::MAX;
 const WASTE: u64 = 1 << 20;
 /// Block size for writing.
 const CHUNK: usize = 256 * 1024;
+/// Maximum size of the buffer between commits: the first one has all entries, later ones have few.
+const SPARE: usize = 16 * 1024;
 /// Maximum size of a valid log: limits what is read from the file.
 const MOST: u64 = 1 << 30;
 
@@ -160,6 +162,7 @@ impl Store {
     /// Writing failed: out of memory.
     pub fn commit(&mut self) -> io::Result<()> {
         self.write()?;
+        self.pending.shrink_to(SPARE);
         if self.end - self.begin > 2 * self.counting + WASTE {
             self.compact()
         } else {
@@ -251,6 +254,14 @@ mod tests {
         assert_eq!(kept(&file, 0), [b"a"]);
         assert_eq!(kept(&file, 1), [b"c", b"d"]);
         assert_eq!(kept(&file, 2), [b""]);
+    }
+
+    #[test]
+    fn a_large_commit_leaves_no_large_buffer() {
+        let (mut store, _) = opened(&tempfile::tempfile().unwrap());
+        store.put(0, 0, &vec![7; CHUNK]).unwrap();
+        store.commit().unwrap();
+        assert!(store.pending.capacity() <= SPARE);
     }
 
     #[test]
