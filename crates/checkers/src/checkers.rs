@@ -56,7 +56,8 @@ struct Inner {
     /// A weak reference to itself, for tasks.
     this: Weak<RefCell<Inner>>,
     events: UnboundedSender<Event>,
-    checks: FxHashMap<CheckId, Running>,
+    /// Boxed: they are large, and up to half of a table is empty.
+    checks: FxHashMap<CheckId, Box<Running>>,
     /// When each waiting check is probed, and when each connection times out.
     due: BTreeSet<(Instant, CheckId)>,
     /// When the driver wakes by itself; `None`: only when notified.
@@ -286,7 +287,7 @@ impl Inner {
         };
         self.checks.insert(
             spec.id,
-            Running {
+            Box::new(Running {
                 check: spec.check,
                 schedule,
                 probe: None,
@@ -296,7 +297,7 @@ impl Inner {
                 runs: 0,
                 failed: 0,
                 local_failure: 0,
-            },
+            }),
         );
         if is_reported {
             self.apply_last_report(spec.id);
