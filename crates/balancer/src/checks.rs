@@ -13,16 +13,9 @@ use crate::core::{CheckOrder, CheckResult, Input};
 /// All of them.
 pub(crate) struct Checks {
     pub(crate) checkers: Checkers,
-    pub(crate) running: HashMap<CheckId, Running>,
+    /// The core's orders that started them.
+    running: HashMap<CheckId, CheckOrder>,
     events: UnboundedReceiver<checkers::Event>,
-}
-
-/// A check that runs.
-pub(crate) struct Running {
-    /// The core's order that started it.
-    order: CheckOrder,
-    /// Its target as text.
-    pub(crate) target: String,
 }
 
 impl Checks {
@@ -51,12 +44,11 @@ impl Checks {
             Some(up) => Start::Resumed { up },
             None => Start::Fresh,
         };
-        let target = check.kind.target();
         self.checkers.start(CheckSpec { id: order.id, check: Rc::new(check), start });
         if order.suspended {
             self.checkers.suspend(order.id);
         }
-        self.running.insert(order.id, Running { order, target });
+        self.running.insert(order.id, order);
         None
     }
 
@@ -80,7 +72,7 @@ impl Checks {
 
     /// What an event means for the core; `None` if it is only logged.
     pub(crate) fn result(&self, event: checkers::Event) -> Option<Input> {
-        let order = &self.running.get(&event.id)?.order;
+        let order = self.running.get(&event.id)?;
         let of = format_args!("{} VS {}", order.server, order.service);
         let keyword = order.check.keyword();
         let result = match event.change {

@@ -287,8 +287,8 @@ impl Details for CurrentDetails<'_> {
     }
 
     fn check(&mut self, id: CheckId, plan: &CheckPlan, check: &mut out::Check) {
-        if let Some(running) = self.checks.running.get(&id) {
-            check.target.clone_from(&running.target);
+        if let Some(target) = self.checks.checkers.target(id) {
+            check.target = target;
         }
         if self.settings {
             check.settings = settings(&plan.checker, &check.target);

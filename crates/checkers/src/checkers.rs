@@ -211,6 +211,11 @@ impl Checkers {
         shared.processes.all_ended().await;
     }
 
+    /// What a check looks at, as text; `None` if the id is unknown.
+    pub fn target(&self, id: CheckId) -> Option<String> {
+        self.inner.borrow().checks.get(&id).map(|running| running.check.kind.target())
+    }
+
     /// The status of a check; `None` if the id is unknown.
     pub fn status(&self, id: CheckId) -> Option<CheckStatus> {
         let inner = self.inner.borrow();
