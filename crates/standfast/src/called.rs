@@ -9,20 +9,6 @@ pub(crate) fn name() -> String {
     Path::new(&path).file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Gives the process that name.
-pub(crate) fn show() {
-    sys::process::set_name(&name());
-}
-
-/// Names a process of the proxy that does not serve yet. `killall -0 haproxy` must find one that restarts, but not one
-/// that tries in vain again and again.
-pub(crate) fn show_unless_failing() {
-    match crate::systemd::has_failed_before() {
-        true => sys::process::set_name("standfast"),
-        false => show(),
-    }
-}
-
 /// The program that a name stands for: the first one that it mentions.
 pub(crate) fn original(name: &str) -> Option<&'static str> {
     let places = ["haproxy", "keepalived"].map(|it| Some((name.find(it)?, it)));

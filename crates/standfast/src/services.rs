@@ -16,8 +16,6 @@ const UNITS: &str = "/etc/systemd/system";
 const QUOTES: [char; 2] = ['"', '\''];
 const FAILOVER_OPTIONS: &str = "$KEEPALIVED_OPTIONS $DAEMON_ARGS";
 const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
-/// By this line the proxy's unit learns how its last run has ended. It is no setting.
-const LAST_EXIT: &str = "EnvironmentFile=-/run/%N.exit";
 
 /// keepalived.conf
 pub(crate) fn failover() -> PathBuf {
@@ -77,15 +75,14 @@ fn has_systemd() -> bool {
 
 /// The administrator's own unit of a service, as `systemctl edit --full` writes it; mostly there is none.
 pub(crate) fn unit(service: &str) -> String {
-    sys::fsafe::text_or_empty(format!("{UNITS}/{service}.service")).replace(LAST_EXIT, "")
+    sys::fsafe::text_or_empty(format!("{UNITS}/{service}.service"))
 }
 
 /// The unit that a package, or `make install`, has brought.
 fn shipped(service: &str) -> String {
     let read =
         |folder| fs::read_to_string(format!("{folder}/systemd/system/{service}.service")).ok();
-    let unit = ["/usr/local/lib", "/usr/lib", "/lib"].into_iter().find_map(read);
-    unit.unwrap_or_default().replace(LAST_EXIT, "")
+    ["/usr/local/lib", "/usr/lib", "/lib"].into_iter().find_map(read).unwrap_or_default()
 }
 
 /// Whether the administrator has made `name` another name of `service`. Then what is said of one holds for both.
@@ -263,14 +260,6 @@ mod tests {
         };
         let names = ["%N.env", "%%N.env", "*.env", "a.env\nEnvironmentFile="];
         assert_eq!(names.map(read), ["V=2", "", "V=1\nV=2", ""]);
-    }
-
-    #[test]
-    fn our_unit_has_no_file_of_variables_that_passes_for_a_setting() {
-        let unit =
-            include_str!("../../../packaging/standfast-proxy.service").replace(LAST_EXIT, "");
-        let files = unit.lines().filter_map(|it| it.strip_prefix("EnvironmentFile=-"));
-        assert_eq!(files.collect::<Vec<_>>(), ["/etc/default/haproxy", "/etc/sysconfig/haproxy"]);
     }
 
     #[test]

@@ -15,11 +15,6 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// The same for what is not important.
 const NO_PATIENCE: Duration = Duration::from_millis(1);
 
-/// Whether the last run of the proxy's service has ended with an error. Its unit tells that.
-pub(crate) fn has_failed_before() -> bool {
-    std::env::var_os("STANDFAST_LAST_EXIT").is_some_and(|status| status == "1")
-}
-
 /// The daemon works.
 pub(crate) fn ready() {
     tell(&[NotifyState::Ready], PATIENCE);

@@ -566,7 +566,6 @@ impl Master {
                 written => drop(written?),
             }
             self.has_served = true;
-            crate::called::show();
             start::relieve(&self.options, None);
             for former in &self.former {
                 self.dismiss(former);

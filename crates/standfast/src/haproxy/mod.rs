@@ -115,8 +115,6 @@ fn examine(options: &Options) -> Result<ManuallyDrop<start::Read>, String> {
 
 /// `-c`: 0 if the configuration is valid, 1 if not, 2 if it has no listeners.
 fn check(options: &Options) -> u8 {
-    // Many units have it as `ExecStartPre=`.
-    crate::called::show_unless_failing();
     let Ok(read) = examine(options) else { return 1 };
     let text = match read.verdict {
         Verdict::NoListener => {

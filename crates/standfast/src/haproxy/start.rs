@@ -190,11 +190,9 @@ pub(super) fn run(mut options: Options) -> u8 {
     sys::signals::put_off(&[Signal::Reload, Signal::DumpStats]);
     allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
+    // Before the files are read, which may take long: `killall -0 haproxy` must find a proxy that restarts.
+    sys::process::set_name(&crate::called::name());
     let mut predecessor = Predecessor::take();
-    match predecessor {
-        Some(_) => crate::called::show(),
-        None => crate::called::show_unless_failing(),
-    }
     if let Some(predecessor) = &predecessor {
         // Without it only relative paths go astray, and the errors will name them.
         let _ = std::env::set_current_dir(&predecessor.directory);
@@ -344,7 +342,6 @@ fn alone(
     if let Some(listener) = watched.and_then(|it| it.listener.try_clone().ok()) {
         server.be_watched(listener);
     }
-    crate::called::show();
     relieve(options, privileged.as_ref());
     crate::systemd::ready();
     if let Some(starting) = starting {

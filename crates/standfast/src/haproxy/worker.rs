@@ -30,7 +30,7 @@ const MOST_STATES: u64 = 1 << 28;
 
 /// Serves; returns the exit status.
 pub(crate) fn run() -> u8 {
-    crate::called::show_unless_failing();
+    sys::process::set_name(&crate::called::name());
     start::allow_descriptors();
     say::start(false, false);
     proxy::run::heed_panics();
@@ -86,7 +86,6 @@ fn begin() -> Result<Server, String> {
         // A process that reads our standard error to its end must not wait for us.
         silence.replace_stdio().map_err(failed)?;
     }
-    crate::called::show();
     server.obey(channel, inbox).map_err(failed)?;
     Ok(server)
 }
