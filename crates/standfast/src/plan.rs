@@ -50,6 +50,9 @@ const NOT_COMPARED: &str = "not compared: passwords, keys, tokens, paths of webh
 /// whenever there is one would undo these orders for nothing.
 const UNDONE: &str = "any reload of the proxy undoes `add server`, and changes to maps and lists\n    that are not in their files\n";
 
+/// Only the daemon knows the errors of its first configuration.
+const ROLLBACK: &str = "but errors of keepalived.conf that the daemon was started with may come back:\n    put the file in its place and ask `standfast reload --dry-run`\n";
+
 /// What follows if nodes do not agree on how they speak.
 const UNTIL_ALL: &str =
     "until the other nodes have the same, two may be MASTER; reload all of them at once";
@@ -155,6 +158,10 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
     if !errors.is_empty() {
         eprint!("{errors}");
         eprintln!("a reload would be refused; for everything else run `standfast check`");
+        let has_reloaded = running.as_ref().is_ok_and(|it| it.configuration.generation > 1);
+        if has_reloaded && nodes.iter().any(|node| node.failover.is_some()) {
+            eprint!("{ROLLBACK}");
+        }
         return 1;
     }
     let changes = match running {

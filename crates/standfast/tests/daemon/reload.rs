@@ -220,6 +220,9 @@ fn rollback(stage: &mut Stage) {
     }
     stage.wait_no_vip();
     assert!(stage.run("standfast", &["upgrade"]).status.success());
+    stage.write("/run/old.conf", &old);
+    let plan = stage.run("standfast", &["plan", "/run/old.conf"]);
+    assert!(String::from_utf8_lossy(&plan.stderr).contains("may come back"));
     let since = stage.reload(&old);
     assert!(stage.lab.wait_address(1, VIP, true, since, LIMIT).is_some());
 }
