@@ -232,7 +232,9 @@ impl Acceptor {
         let (mut config, clients, signatures) = settings;
         let key = signatures.limit(held(certificate)?);
         let own: Arc<[u8]> = key.cert.first().map_or(&[][..], |der| der).into();
-        let (names, excluded) = served_names(certificate, &own);
+        let (names, mut excluded) = served_names(certificate, &own);
+        // `!` limits only wildcards: a name that the line spells out keeps its settings, such as `verify`.
+        excluded.retain(|name| !names.contains(name));
         config.cert_resolver = Arc::new(Only::new(&key, certificate.response.as_deref()));
         let (config, is_temporary) = (Arc::new(config), certificate.pem.is_empty());
         let name = Some(Arc::from(certificate.path.to_string_lossy()));
