@@ -46,7 +46,7 @@ use std::sync::Arc;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 pub use pattern::Drafts;
@@ -168,16 +168,19 @@ pub async fn serve(
         };
         match accepted {
             Ok(client) => {
-                // Not before: a socket that nobody calls would keep a place from the others.
-                let Ok(permit) = Arc::clone(&clients.0).acquire_owned().await else {
-                    return Ok(());
-                };
-                let awaited = Awaited::begin(&process);
+                let (places, process) = (Arc::clone(&clients.0), Arc::clone(&process));
+                let (admit, admitted) = oneshot::channel();
+                // It waits in a task of its own, which a reload does not end.
                 tokio::spawn(async move {
+                    // Not before: a socket that nobody calls would keep a place from the others.
+                    let Ok(permit) = places.acquire_owned().await else { return };
+                    let awaited = Awaited::begin(&process);
+                    let _ = admit.send(());
                     // A client that has gone needs no answer.
                     let _ = talk::talk(client, awaited, &bind, &*proxy).await;
                     drop(permit);
                 });
+                let _ = admitted.await;
             }
             // Out of descriptors, mostly: the next client may come when one has gone.
             Err(error) => {
