@@ -295,7 +295,7 @@ impl Logger {
             }
             return;
         }
-        let push = |outlet: &Outlet| {
+        let push = |outlet: &Arc<Outlet>| {
             if !outlet.push(line) {
                 crate::state::count(&self.0.dropped);
             }

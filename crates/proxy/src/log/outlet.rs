@@ -1,6 +1,7 @@
 //! One target of log lines: a queue in memory and a thread that empties it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::fs::File;
 use std::io::{self, IoSlice, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -81,6 +82,8 @@ struct Queue {
     busy: bool,
     /// Nobody writes there any more: the thread ends when everything is sent.
     over: bool,
+    /// There was no thread to be had: the next line tries again.
+    lacks_thread: bool,
 }
 
 /// A target.
@@ -89,6 +92,9 @@ pub(super) struct Outlet {
     sink: Sink,
     /// A server of a ring may speak TLS.
     tls: Option<Renewable>,
+    /// The thread holds this lock as long as it runs.
+    way: Mutex<Way>,
+    dropped: Arc<AtomicU64>,
     queue: Mutex<Queue>,
     /// There is something to send.
     filled: Condvar,
@@ -104,24 +110,31 @@ impl Outlet {
         dropped: &Arc<AtomicU64>,
         rings: &Arc<Rings>,
     ) -> Arc<Self> {
+        let tls = tls.map(|tls| Arc::new(Mutex::new(Arc::new(tls.clone()))));
+        let way = Mutex::new(Way::open(&sink, tls.as_ref(), rings));
         let outlet = Arc::new(Self {
             sink,
-            tls: tls.map(|tls| Arc::new(Mutex::new(Arc::new(tls.clone())))),
+            tls,
+            way,
+            dropped: Arc::clone(dropped),
             queue: Mutex::default(),
             filled: Condvar::new(),
             emptied: Condvar::new(),
         });
-        let way = Way::open(&outlet.sink, outlet.tls.as_ref(), rings);
-        let (ours, dropped) = (Arc::clone(&outlet), Arc::clone(dropped));
-        let started =
-            std::thread::Builder::new().name("log".into()).spawn(move || ours.run(way, &dropped));
-        if let Err(error) = started {
+        if let Err(error) = outlet.start() {
             log::error!(
-                "cannot start the thread that sends log lines to {:?}: {error}",
+                "log lines for {:?} wait until a thread can be started: {error}",
                 outlet.sink
             );
         }
         outlet
+    }
+
+    fn start(self: &Arc<Self>) -> io::Result<()> {
+        let ours = Arc::clone(self);
+        let started = std::thread::Builder::new().name("log".into()).spawn(move || ours.run());
+        self.lock().lacks_thread = started.is_err();
+        started.map(drop)
     }
 
     /// Whether it leads there, and in that way.
@@ -147,8 +160,14 @@ impl Outlet {
     }
 
     /// Queues a line. `false`: it did not fit.
-    pub(super) fn push(&self, line: &[u8]) -> bool {
+    pub(super) fn push(self: &Arc<Self>, line: &[u8]) -> bool {
         let mut queue = self.lock();
+        if std::mem::take(&mut queue.lacks_thread) {
+            drop(queue);
+            // The first failure was told.
+            let _ = self.start();
+            queue = self.lock();
+        }
         if queue.batch.bytes.len() + line.len() > queue.room.max(ROOM) {
             return false;
         }
@@ -176,7 +195,8 @@ impl Outlet {
         drop(self.emptied.wait_timeout_while(self.lock(), patience, waiting));
     }
 
-    fn run(&self, mut way: Way, dropped: &AtomicU64) {
+    fn run(&self) {
+        let mut way = lock(&self.way);
         let (mut taken, mut has_told) = (Batch::default(), false);
         loop {
             let mut queue = self.lock();
@@ -204,7 +224,7 @@ impl Outlet {
                 has_told = true;
                 self.tell_loss(&error);
             }
-            dropped.fetch_add(lost, Ordering::Relaxed);
+            self.dropped.fetch_add(lost, Ordering::Relaxed);
             taken.clear();
         }
     }
@@ -228,6 +248,12 @@ enum Way {
     File(Option<Box<dyn io::Write + Send>>),
     Stream(Stream),
     Ring(Arc<Rings>, String),
+}
+
+impl fmt::Debug for Way {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Way").finish_non_exhaustive()
+    }
 }
 
 impl Way {
