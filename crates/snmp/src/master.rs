@@ -1,5 +1,6 @@
 //! The way to the master agent.
 
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -49,7 +50,14 @@ pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, Stri
     }
     let place =
         host_and_port(address(snmp)).ok_or("only unix:PATH and tcp:HOST:PORT can be used")?;
-    match timeout(PATIENCE, TcpStream::connect(place)).await {
+    let connecting = async {
+        let found: Vec<_> = match place.parse::<SocketAddr>() {
+            Ok(address) => vec![address],
+            Err(_) => sys::blocking::call(move || place.to_socket_addrs()).await?.collect(),
+        };
+        TcpStream::connect(found.as_slice()).await
+    };
+    match timeout(PATIENCE, connecting).await {
         Ok(Ok(stream)) => Ok(Box::new(stream)),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err("it does not answer".to_owned()),

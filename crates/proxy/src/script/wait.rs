@@ -153,8 +153,10 @@ pub(super) async fn connect(
             let stream = match (host.parse::<SocketAddr>(), port) {
                 (Ok(whole), None) => TcpStream::connect(whole).await?,
                 _ => {
-                    let parts = host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
-                    TcpStream::connect(parts).await?
+                    let (host, port) =
+                        host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
+                    let found = sys::blocking::look_up(host, port).await?;
+                    TcpStream::connect(found.as_slice()).await?
                 }
             };
             stream.set_nodelay(true)?;
