@@ -28,7 +28,6 @@ use status::journal::{Excerpt, SHARE, Wanted};
 use status::overview::{Node, Router};
 use status::snapshot::{Instance, Peer, State};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -297,7 +296,7 @@ async fn ask<T: DeserializeOwned>(
 ) -> io::Result<T> {
     let time = sys::clock::unix_now().as_secs().to_string();
     let ours = proof(token, &[b"node ", time.as_bytes()]);
-    let mut stream = TcpStream::connect(address).await?;
+    let mut stream = sys::blocking::connect([address]).await?;
     let request = format!(
         "GET {target} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Standfast {time} {ours}\r\n\
          Connection: close\r\n\r\n"

@@ -8,7 +8,6 @@ use keepalived_conf::model::global::Snmp;
 use link::Link;
 use status::control::Question;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Where `snmpd` listens unless it is told otherwise.
@@ -55,7 +54,7 @@ pub(crate) async fn connect(link: &Link, snmp: &Snmp) -> Result<Connection, Stri
             Ok(address) => vec![address],
             Err(_) => sys::blocking::call(move || place.to_socket_addrs()).await?.collect(),
         };
-        TcpStream::connect(found.as_slice()).await
+        sys::blocking::connect(found).await
     };
     match timeout(PATIENCE, connecting).await {
         Ok(Ok(stream)) => Ok(Box::new(stream)),

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};
 
 /// So many calls run at a time, more wait.
@@ -35,4 +36,14 @@ pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
     let name = (host.to_owned(), port);
     call(move || Ok(name.to_socket_addrs()?.collect())).await
+}
+
+/// Connects to the first of these that accepts. It takes no name, which tokio would look up in its pool.
+///
+/// # Errors
+/// That of the last address, or there is none.
+#[expect(clippy::disallowed_methods, reason = "addresses need no look-up")]
+pub async fn connect(addresses: impl AsRef<[SocketAddr]>) -> io::Result<TcpStream> {
+    let addresses: &[SocketAddr] = addresses.as_ref();
+    TcpStream::connect(addresses).await
 }

@@ -676,6 +676,7 @@ fn is_served_after_forgeries(subject: &Subject) {
         while known.len() < 9 {
             let _connecting = endpoint.connect(address, "www.example.test").expect("a name");
             let nobody = nobody.try_clone().expect("a socket");
+            #[expect(clippy::disallowed_methods, reason = "a test may panic")]
             let first = tokio::task::spawn_blocking(move || {
                 let mut room = [0; 2000];
                 let length = nobody.recv(&mut room).expect("a datagram");

@@ -248,6 +248,7 @@ async fn visit(port: u16, number: u64, failures: Failures) {
         .initial_connection_window_size(65_535 + dice.below(1_000_000) as u32)
         .max_frame_size(16_384 + dice.below(100_000) as u32)
         .header_table_size(dice.pick(&[0, 100, 4096, 65_536]));
+    #[expect(clippy::disallowed_methods, reason = "a test may panic")]
     let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the proxy listens");
     let (client, connection) = builder.handshake::<_, Bytes>(socket).await.expect("it speaks");
     tokio::spawn(connection);

@@ -149,7 +149,7 @@ async fn dial(
     };
     let mut why = "its name has no address".to_owned();
     for address in addresses {
-        match tokio::time::timeout(limit, TcpStream::connect(address)).await {
+        match tokio::time::timeout(limit, sys::blocking::connect([address])).await {
             Ok(Ok(stream)) => {
                 sys::closing::by_reset(&stream);
                 return Ok((stream, address));

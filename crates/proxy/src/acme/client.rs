@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,14 +95,16 @@ impl Client {
     async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let is_own = Url::parse(&self.authority.directory).is_some_and(|own| own.host == host);
         if let Some(address) = host.parse().ok().or(self.authority.address.filter(|_| is_own)) {
-            return TcpStream::connect((address, port)).await;
+            return sys::blocking::connect([SocketAddr::new(address, port)]).await;
         }
         let section = &self.authority.resolvers;
         let (mut tried, mut failure) = (BTreeSet::new(), None);
         for ipv4_first in [true, false] {
             let found = names::look_up_host(section, ipv4_first, host).await;
             for address in found.into_iter().filter(|it| tried.insert(*it)) {
-                let connected = timeout(CONNECTING, TcpStream::connect((address, port))).await;
+                let connected =
+                    timeout(CONNECTING, sys::blocking::connect([SocketAddr::new(address, port)]))
+                        .await;
                 match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                     Ok(socket) => return Ok(socket),
                     Err(error) => failure = failure.or(Some(error)),

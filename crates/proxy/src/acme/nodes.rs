@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use http::{Head, Version, h1};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -90,7 +89,7 @@ pub(crate) async fn ask(txn: &Transaction) -> Option<Vec<u8>> {
 }
 
 async fn one(node: SocketAddr, question: Vec<u8>) -> io::Result<Vec<u8>> {
-    let socket = Socket::from(TcpStream::connect(node).await?);
+    let socket = Socket::from(sys::blocking::connect([node]).await?);
     let mut side = Side::new(Stream::Plain(socket));
     side.stream.send(&question).await?;
     let (head, body) = ask::answer(&mut side, b"GET", LONGEST * 2, None).await?;

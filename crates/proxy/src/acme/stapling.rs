@@ -13,7 +13,6 @@ use haproxy_cfg::model::bind::Certificate;
 use haproxy_cfg::model::global::OcspUpdate;
 use http::{Head, Version, h1};
 use sample::{ocsp, sha1, x509};
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -437,7 +436,7 @@ impl Question {
         };
         let mut reached = Err(io::Error::other("its name has no address"));
         for address in addresses {
-            let connected = timeout(CONNECTING, TcpStream::connect(address)).await;
+            let connected = timeout(CONNECTING, sys::blocking::connect([address])).await;
             reached = connected.unwrap_or_else(|late| Err(late.into()));
             if reached.is_ok() {
                 break;

@@ -51,6 +51,7 @@ fn fill(ours: &Tcp) -> usize {
 
 /// All that comes until the end, while the event loop runs.
 async fn all(mut peer: std::net::TcpStream) -> Vec<u8> {
+    #[expect(clippy::disallowed_methods, reason = "a test may panic")]
     let reading = tokio::task::spawn_blocking(move || {
         let mut all = Vec::new();
         peer.read_to_end(&mut all).map(|_| all)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use lua::{Datum, Step};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep_until};
 
 use super::client;
@@ -151,12 +151,12 @@ pub(super) async fn connect(
                 _ => address,
             };
             let stream = match (host.parse::<SocketAddr>(), port) {
-                (Ok(whole), None) => TcpStream::connect(whole).await?,
+                (Ok(whole), None) => sys::blocking::connect([whole]).await?,
                 _ => {
                     let (host, port) =
                         host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
                     let found = sys::blocking::look_up(host, port).await?;
-                    TcpStream::connect(found.as_slice()).await?
+                    sys::blocking::connect(found).await?
                 }
             };
             stream.set_nodelay(true)?;
