@@ -96,15 +96,16 @@ impl FileSystem for RealFiles {
         while pattern.contains("**") {
             pattern = pattern.replace("**", "*");
         }
-        let options = glob::MatchOptions {
-            case_sensitive: true,
-            require_literal_separator: true,
-            require_literal_leading_dot: true,
-        };
-        let mut found: Vec<PathBuf> = match glob::glob_with(&pattern, options) {
-            Ok(paths) => paths.flatten().collect(),
-            Err(_) => Vec::new(),
-        };
+        // Not by the library, which panics in a directory where any name is no UTF-8.
+        let mut found = vec![PathBuf::from(if pattern.starts_with('/') { "/" } else { "" })];
+        for part in pattern.split('/') {
+            found = found.iter().flat_map(|directory| entries(directory, part)).collect();
+        }
+        found.retain(|path| path.symlink_metadata().is_ok());
+        // Paths are passed on as text. One that is none is told as a file that cannot be read.
+        for path in &mut found {
+            *path = PathBuf::from(path.to_string_lossy().into_owned());
+        }
         // By bytes, as the C library does: `a-b/x` comes before `a/x`.
         found.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
         found
@@ -117,6 +118,28 @@ impl FileSystem for RealFiles {
     fn current_dir(&self) -> PathBuf {
         std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"))
     }
+}
+
+/// As the C library's glob matches.
+const MATCHING: glob::MatchOptions = glob::MatchOptions {
+    case_sensitive: true,
+    require_literal_separator: true,
+    require_literal_leading_dot: true,
+};
+
+/// What one part of a pattern stands for in a directory. A plain name stands for itself, even if it is not there.
+fn entries(directory: &Path, part: &str) -> Vec<PathBuf> {
+    if !part.contains(['*', '?', '[']) {
+        return vec![directory.join(part)];
+    }
+    let Ok(pattern) = glob::Pattern::new(part) else { return Vec::new() };
+    let Ok(all) = Path::new(".").join(directory).read_dir() else { return Vec::new() };
+    all.map_while(Result::ok)
+        .map(|entry| entry.file_name())
+        .filter(|name| part.starts_with('.') || !name.as_encoded_bytes().starts_with(b"."))
+        .filter(|name| pattern.matches_with(&name.to_string_lossy(), MATCHING))
+        .map(|name| directory.join(name))
+        .collect()
 }
 
 /// Files in memory, for text that is not in a file and for tests.
@@ -155,12 +178,7 @@ impl FileSystem for MemoryFiles {
 
     fn glob(&self, pattern: &str) -> Vec<PathBuf> {
         let Ok(pattern) = glob::Pattern::new(pattern) else { return Vec::new() };
-        let options = glob::MatchOptions {
-            case_sensitive: true,
-            require_literal_separator: true,
-            require_literal_leading_dot: true,
-        };
-        self.files.keys().filter(|p| pattern.matches_path_with(p, options)).cloned().collect()
+        self.files.keys().filter(|p| pattern.matches_path_with(p, MATCHING)).cloned().collect()
     }
 
     fn variable(&self, name: &str) -> Option<String> {

@@ -485,3 +485,16 @@ fn the_budget_is_enough_for_large_farms() {
     let loaded = load(&files, Path::new("/main"), &options());
     assert_eq!((loaded.tree.items.len(), findings(&loaded)), (80, Vec::new()));
 }
+
+#[test]
+fn a_name_that_is_no_utf8_does_not_disturb_a_pattern() {
+    use std::os::unix::ffi::OsStrExt as _;
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    for name in [&b"a.conf"[..], b".conf", b".b.conf", b"\xe4.txt", b"\xe4.conf"] {
+        std::fs::write(root.join(std::ffi::OsStr::from_bytes(name)), "").unwrap();
+    }
+    let pattern = format!("{}/*.conf", root.display());
+    let found = findings::files::RealFiles.glob(&pattern);
+    assert_eq!(found, [root.join("a.conf"), root.join("\u{fffd}.conf")]);
+}
