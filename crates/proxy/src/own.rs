@@ -2,7 +2,7 @@
 //! `http-reuse never`. They belong to the client's connection, so all its streams see the same ones.
 
 use std::cell::RefCell;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use http::Head;
 
@@ -11,12 +11,40 @@ use crate::link::{Held, Link};
 use crate::state::Process;
 use crate::stream::Stream;
 
+thread_local! {
+    /// The clients of this thread for which something may wait.
+    static OCCUPIED: RefCell<Vec<Weak<RefCell<Kept>>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Closes this thread's connections that their servers closed: a client may stay for hours, and never ask for them
+/// again. To be called once a second.
+pub(crate) fn purge() {
+    OCCUPIED.with_borrow_mut(|clients| {
+        clients.retain(|kept| kept.upgrade().is_some_and(|kept| kept.borrow_mut().purge()));
+    });
+}
+
 /// See the module. Most clients of HTTP/1 have none, and need no memory for that.
 #[derive(Debug, Default)]
 pub(crate) struct OwnLinks(Option<Rc<RefCell<Kept>>>);
 
-/// Those that wait for a request, the oldest first.
-type Kept = Vec<Held>;
+/// Those that wait for a request.
+#[derive(Debug, Default)]
+struct Kept {
+    /// The oldest first.
+    links: Vec<Held>,
+    /// It is in [`OCCUPIED`].
+    is_listed: bool,
+}
+
+impl Kept {
+    /// [`purge`] for this client. `true`: some still wait.
+    fn purge(&mut self) -> bool {
+        self.links.retain_mut(|link| link.is_alive());
+        self.is_listed = !self.links.is_empty();
+        self.is_listed
+    }
+}
 
 impl OwnLinks {
     /// The same ones, for a stream.
@@ -26,30 +54,34 @@ impl OwnLinks {
 
     /// None waits.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.as_ref().is_none_or(|kept| kept.borrow().is_empty())
+        self.0.as_ref().is_none_or(|kept| kept.borrow().links.is_empty())
     }
 
     /// The first result of `look`, which begins with the one that was used last.
     pub(crate) fn find_latest<T>(&self, look: impl FnMut(&Held) -> Option<T>) -> Option<T> {
-        self.0.as_ref()?.borrow().iter().rev().find_map(look)
+        self.0.as_ref()?.borrow().links.iter().rev().find_map(look)
     }
 
     /// The one that was used last of those that were made in this way.
     pub(crate) fn take(&self, spec: &ConnectSpec) -> Option<Held> {
-        let mut links = self.0.as_ref()?.borrow_mut();
-        let at = links.iter().rposition(|link| link.spec == *spec)?;
-        Some(links.remove(at))
+        let mut kept = self.0.as_ref()?.borrow_mut();
+        let at = kept.links.iter().rposition(|link| link.spec == *spec)?;
+        Some(kept.links.remove(at))
     }
 
     /// Closes those from before a reload, which may be made to free the workers of a server. Logins stay.
     pub(crate) fn close_former(&self, process: &Process) {
-        let Some(links) = &self.0 else { return };
-        links.borrow_mut().retain(|link| !link.is_former(process));
+        let Some(kept) = &self.0 else { return };
+        kept.borrow_mut().links.retain(|link| !link.is_former(process));
     }
 
     /// Keeps one, and no more than `most` in all.
     pub(crate) fn keep(&mut self, link: Held, most: usize) {
-        let mut links = self.0.get_or_insert_default().borrow_mut();
+        let kept = &*self.0.get_or_insert_default();
+        let Kept { links, is_listed } = &mut *kept.borrow_mut();
+        if !std::mem::replace(is_listed, true) {
+            OCCUPIED.with_borrow_mut(|clients| clients.push(Rc::downgrade(kept)));
+        }
         links.push(link);
         let more = links.len().saturating_sub(most);
         links.drain(..more);

@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 use crate::accept::{self, Admitted, Arrival, ListenerContext, SharedContext};
 use crate::session::BindState;
 use crate::state::{Listening, ProxyState, World};
-use crate::{background, clock, datagrams, idle, outbox, profile, script, spoe};
+use crate::{background, clock, datagrams, idle, outbox, own, profile, script, spoe};
 
 /// A thread as others see it.
 #[derive(Debug)]
@@ -213,6 +213,7 @@ impl Work {
             }
         }
         idle::purge();
+        own::purge();
     }
 
     /// Listens on these sockets, and on no others. Who accepts on one of them already goes on.
