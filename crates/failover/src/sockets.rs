@@ -39,7 +39,7 @@ pub(crate) struct ReceiverSettings {
     /// Virtual router ids. On a VMAC others are ignored: all VMACs of an interface receive the same
     /// multicast, which must not count twice.
     pub(crate) vrids: BTreeSet<u8>,
-    /// Size of the receive buffer, if not the system's default.
+    /// Size of the receive buffer, if one is configured.
     pub(crate) buffer: Option<usize>,
 }
 

@@ -19,6 +19,9 @@ pub use crate::mmsg::{Received, RecvBatch, SendFailure};
 const PRIORITY: i32 = 6;
 /// Size of the send buffer in bytes: a thousand adverts.
 const SEND_BUFFER: usize = 4 << 20;
+/// Least size of the receive buffer in bytes. The adverts of up to 255 routers come at once, and a driver may charge each
+/// with a page. With the usual size the same ones would be lost each time, and their backups would take over.
+const RECEIVE_BUFFER: usize = 1 << 20;
 
 /// Settings of a [`Receiver`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +32,7 @@ pub struct ReceiverConfig {
     pub protocol: u8,
     /// Receive only packets from this interface.
     pub ifindex: Option<u32>,
-    /// See [`Receiver::reserve`]; `None`: the system's default.
+    /// See [`Receiver::reserve`]; there is room for an advert of each router of a link in any case.
     pub buffer: Option<usize>,
 }
 
@@ -71,9 +74,7 @@ impl Receiver {
             }
         }
         let receiver = Self { fd, family };
-        if let Some(bytes) = config.buffer {
-            receiver.reserve(bytes)?;
-        }
+        receiver.reserve(config.buffer.unwrap_or(0).max(RECEIVE_BUFFER))?;
         Ok(receiver)
     }
 

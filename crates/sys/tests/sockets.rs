@@ -340,9 +340,11 @@ fn v4_unicast_is_heard_on_any_interface() {
     let source = Ipv4Addr::new(198, 51, 100, 3);
     let mut bytes = v4_packet(wire::vrrp::PROTOCOL, destination, 5);
     bytes[12..16].copy_from_slice(&source.octets());
-    let failed = sender.send(&[packet(None, source.into(), destination.into(), &bytes); 20]);
+    // More than the usual buffer of a socket holds.
+    let burst = vec![packet(None, source.into(), destination.into(), &bytes); 400];
+    let failed = sender.send(&burst);
     assert!(failed.is_empty(), "{failed:?}");
-    let heard = hear(&receiver, 20).remove(0);
+    let heard = hear(&receiver, burst.len()).remove(0);
     assert_eq!((heard.source, heard.destination), (source.into(), destination.into()));
 }
 

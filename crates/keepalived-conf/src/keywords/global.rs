@@ -463,7 +463,7 @@ const VRRP: &[Keyword] = &[
     vrrp(
         "vrrp_rx_bufs_policy",
         special("MTU | ADVERT | BYTES", "ADVERT", "HUGE"),
-        "the kernel's",
+        "a megabyte",
         "Receive buffer of advert sockets.",
     )
     .global(|g| &mut g.vrrp.rx_bufs_policy)

@@ -367,7 +367,7 @@ const ROUTER: &[Keyword] = &[
     kw(
         "kernel_rx_buf_size",
         count(1, I32, "bytes"),
-        "the kernel's",
+        "a megabyte",
         "Receive buffer of its socket.",
     ).zero(Zero::Default)
     .instance(|i| &mut i.rx_buffer)
