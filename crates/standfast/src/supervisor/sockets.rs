@@ -137,6 +137,12 @@ impl Listener {
     /// Lets only root and the members of a group connect to a unix socket.
     fn admit(&self, group: Option<u32>) -> io::Result<()> {
         let Some(File { path, .. }) = &self.file else { return Ok(()) };
+        // A look needs no descriptor: the socket must not be lost while there is none.
+        let found = fs::symlink_metadata(path)?;
+        let mode = if group.is_some() { 0o660 } else { 0o600 };
+        if found.mode() & 0o777 == mode && group.is_none_or(|it| it == found.gid()) {
+            return Ok(());
+        }
         sys::fsafe::set_socket_access(path, Some(0o600), None, None)?;
         if group.is_some() {
             // One after the other: the mode is for that group alone.

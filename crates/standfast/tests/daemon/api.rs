@@ -53,7 +53,7 @@ virtual_server 198.51.100.100 80 {
 }
 ";
 
-fn connect(stage: &Stage) -> UnixStream {
+pub(crate) fn connect(stage: &Stage) -> UnixStream {
     let stream = UnixStream::connect(stage.lab.node(1).outside(SOCKET)).expect("the API");
     stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
     stream

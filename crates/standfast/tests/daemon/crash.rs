@@ -21,6 +21,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_role_that_is_dead_at_a_reload_leaves_nothing_behind", dead_at_a_reload),
     ("a_role_that_dies_again_and_again_lets_go", often),
     ("without_room_for_a_role_its_address_goes_until_there_is_some", no_room),
+    ("the_api_outlasts_a_lack_of_descriptors", no_room_for_the_api),
     ("a_supervisor_that_dies_takes_its_role_along", supervisor),
     ("started_again_at_once_it_can_be_asked", at_once),
     ("started_again_at_once_it_waits_for_the_role_before", after_the_orphan),
@@ -223,21 +224,33 @@ fn no_room(stage: &mut Stage) {
     let role = stage.wait_role(None);
     let supervisor = stage.wait_pid("/run/keepalived.pid");
     let open = std::fs::read_dir(format!("/proc/{supervisor}/fd")).unwrap().count();
-    let limit = |files: usize| {
-        let (pid, files) = (format!("--pid={supervisor}"), format!("--nofile={files}:"));
-        let status = std::process::Command::new("prlimit").args([pid, files]).status();
-        assert!(status.unwrap().success());
-    };
-    limit(open + 1);
+    limit_files(supervisor, open + 1);
     send(role, Signal::SIGKILL);
     stage.wait_line("the failover role cannot be started");
     stage.wait_no_vip();
     let since = stage.lab.now();
-    limit(1024);
+    limit_files(supervisor, 1024);
     stage.wait_role(Some(role));
     // It does not go on as the MASTER that it was.
     stage.wait_line_since("(A) Entering BACKUP STATE (init)", since);
     assert_eq!(stage.stop(), 0);
+}
+
+fn no_room_for_the_api(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let supervisor = stage.wait_pid("/run/keepalived.pid");
+    limit_files(supervisor, 3);
+    let _client = crate::api::connect(stage);
+    stage.wait_line("the console role is started again in 1 s");
+    limit_files(supervisor, 1024);
+    assert_eq!(crate::api::ask(stage, "GET", "/v1/node", "").0, 200);
+    assert_eq!(stage.stop(), 0);
+}
+
+fn limit_files(pid: impl std::fmt::Display, files: usize) {
+    let (pid, files) = (format!("--pid={pid}"), format!("--nofile={files}:"));
+    let status = std::process::Command::new("prlimit").args([pid, files]).status();
+    assert!(status.unwrap().success());
 }
 
 fn supervisor(stage: &mut Stage) {
