@@ -40,6 +40,8 @@ impl Session {
         let mut respite = 0;
         // Its time is over, and it was asked to go.
         let mut is_expired = false;
+        // When it was asked to go, for whatever reason.
+        let mut asked = None;
         loop {
             let news = poll_fn(|context| {
                 while streams.poll_ended(context) == Poll::Ready(true) {
@@ -70,8 +72,9 @@ impl Session {
                 if stuck.is_some() {
                     quiet = clock::now();
                 }
+                asked = (stopping || is_expired).then(|| asked.unwrap_or_else(clock::now));
                 let deadline = farewell.unwrap_or_else(|| {
-                    let until = self.patience_with(&carrier, quiet, stuck, stopping || is_expired);
+                    let until = self.patience_with(&carrier, quiet, stuck, asked);
                     until.max(respite).max(carrier.notice_ends().unwrap_or(0))
                 });
                 self.timer.poll(context, deadline).map(|_| None)
@@ -122,7 +125,7 @@ impl Session {
         carrier: &Carrier,
         quiet: Millis,
         stuck: Option<Millis>,
-        stopping: bool,
+        asked: Option<Millis>,
     ) -> Millis {
         let times = &self.txn.front.config.timeouts;
         let client = clock::span(times.client);
@@ -133,14 +136,14 @@ impl Session {
             return clock::NEVER;
         }
         let own = if self.txn.first { None } else { times.keep_alive }.or(times.request);
+        // Who was asked to go cannot stay for ever by `PING`.
+        let heard = carrier.last().min(asked.unwrap_or(clock::NEVER));
         let until = match own {
             Some(idle) => quiet.saturating_add(clock::span(Some(idle))),
-            // Who was asked to go cannot stay for ever by `PING`.
-            None if stopping => quiet.saturating_add(client),
             // Without a time-out for waiting a client may say that it is still there.
-            None => quiet.max(carrier.last()).saturating_add(client),
+            None => quiet.max(heard).saturating_add(client),
         };
-        until.min(if stopping {
+        until.min(if asked.is_some() {
             quiet.max(carrier.last()).saturating_add(PARTING)
         } else {
             clock::NEVER
