@@ -27,6 +27,9 @@ use crate::worker::here;
 const AGAIN: Millis = 1000;
 /// A filter may keep back so many times `tune.bufsize`. In HAProxy a stream stalls at one.
 const MOST_HELD: usize = 16;
+/// How often a filter is called again at once although what it keeps back has not become less. Its thread serves
+/// nobody else meanwhile.
+const MOST_REPEATS: usize = 1000;
 
 /// The filters of a stream.
 pub(crate) type Shared = Rc<RefCell<Filters>>;
@@ -437,6 +440,7 @@ impl Sieve {
             if text.is_empty() && self.event == "tcp_payload" {
                 continue;
             }
+            let mut repeats = 0;
             loop {
                 let told = filter.tell(txn, self.event, self.response, Some(&text), ended);
                 if told.failed {
@@ -447,7 +451,12 @@ impl Sieve {
                     data.append(&mut text);
                     break;
                 };
-                let stays = sent.is_empty() && left.len() >= text.len();
+                let is_no_less = left.len() >= text.len();
+                repeats += usize::from(is_no_less);
+                if repeats > MOST_REPEATS {
+                    return None;
+                }
+                let stays = sent.is_empty() && is_no_less;
                 data.extend_from_slice(&sent);
                 text = left;
                 if text.is_empty() {
