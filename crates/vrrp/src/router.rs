@@ -251,6 +251,8 @@ impl Router {
         self.best = self.handed_over.then(|| BestPriorities::after(before, from, theirs, ours));
         let preempts = theirs < ours
             && self.config.preempt
+            // After a reload: the first result may be a FAULT.
+            && self.waiting_for.is_empty()
             && self.best.is_none_or(|best| best.has_master_failed(theirs, ours));
         let fell_from = self.best.map(|best| best.theirs);
         preempts.then_some(Cause::Preempted { from, theirs, ours, fell_from })

@@ -77,6 +77,27 @@ fn a_failure_without_weight_is_a_fault_and_resigns() {
 }
 
 #[test]
+fn a_backup_that_awaits_a_first_result_replaces_only_a_dead_master() {
+    let succeeds: fn(&mut Lan) = |lan| lan.track(0, 2, TrackerState::Up);
+    let master_dies: fn(&mut Lan) = |lan| lan.kill(1);
+    for then in [succeeds, master_dies] {
+        let mut first = router(V, 0, Version::V2, Family::V4, 110);
+        first.tracks = vec![script(1, Some(-20))];
+        let mut lan = settled(lan(vec![first, router(V, 1, Version::V2, Family::V4, 100)]));
+        tracker(&mut lan, 0, 1, TrackerState::Down);
+        lan.run(ms(6000));
+        let mut config = lan.nodes[0].config.clone();
+        config.routers[0].tracks = vec![script(2, None)];
+        lan.input(0, Input::Reload(Box::new(config)));
+        lan.run(ms(10_000));
+        assert_eq!(states(&lan), [Backup, Master]);
+        then(&mut lan);
+        lan.run(ms(6000));
+        assert_eq!(lan.state(0, V), Master);
+    }
+}
+
+#[test]
 fn after_a_wait_unicast_peers_learn_the_source_address() {
     let announced = |tracks: Vec<Track>| {
         let mut first = router(V, 0, Version::V2, Family::V4, 150);
