@@ -208,8 +208,8 @@ impl Buffer {
         Poll::Ready(Ok(length))
     }
 
-    /// As [`Self::poll_fill`], for callers that do not wait. `Pending`: nothing has come. There it may also mean that
-    /// the task has used up its turn.
+    /// As [`Self::poll_fill`], for callers that do not wait. `Pending` always means that nothing has come:
+    /// tokio's budget of operations for a task, which also yields `Pending`, does not apply.
     pub(crate) fn fill_now(&mut self, stream: &mut Stream) -> Poll<io::Result<usize>> {
         let reading = pin!(unconstrained(poll_fn(|context| self.poll_fill(context, stream))));
         reading.poll(&mut Context::from_waker(Waker::noop()))

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 
 use sample::record::Record;
-use status::proxy;
+use status::proxy::{self, Nature};
 
 use crate::clock::{self, Millis};
 use crate::state::{Counters, World, lock};
@@ -39,7 +39,7 @@ struct Known {
 struct Kind {
     ended: [u8; 2],
     reason: String,
-    stray: bool,
+    nature: Nature,
     count: u64,
     /// In the period before, and in the present one.
     recent: [u64; 2],
@@ -79,10 +79,16 @@ pub(crate) fn next_period(world: &World) {
     }
 }
 
-/// Whether a tunnel timed out after its server had answered: the usual end of a connection that nobody needs.
-pub(crate) fn is_idle_tunnel(record: &Record) -> bool {
-    record.termination.starts_with(b"sD")
-        && if record.http { record.status == 101 } else { record.bytes_read > 0 }
+/// What it would mean if this session has failed.
+pub(crate) fn nature(record: &Record, has_backend: bool) -> Nature {
+    let is_tunnel = if record.http { record.status == 101 } else { record.bytes_read > 0 };
+    if !has_backend {
+        Nature::Stray
+    } else if is_tunnel && record.termination.starts_with(b"sD") {
+        Nature::Idle
+    } else {
+        Nature::Fault
+    }
 }
 
 /// A handshake that failed has no letters.
@@ -90,10 +96,10 @@ const HANDSHAKE: [u8; 2] = *b"  ";
 
 impl Failures {
     /// A session ended with these letters. Those of clients who left, and of rules that did their work, are
-    /// none. `stray`: it had no backend.
-    pub(crate) fn ended(&self, letters: [u8; 2], stray: bool) {
+    /// none.
+    pub(crate) fn ended(&self, letters: [u8; 2], nature: Nature) {
         if matches!(letters[0], b'S' | b's' | b'R' | b'I') || matches!(&letters, b"PC" | b"PH") {
-            self.note(letters, String::new(), stray);
+            self.note(letters, String::new(), nature);
         }
     }
 
@@ -110,7 +116,8 @@ impl Failures {
                         | rustls::Error::DecryptError
                 )
             );
-            self.note(HANDSHAKE, crate::tls::complaint(error), !is_judged);
+            let nature = if is_judged { Nature::Fault } else { Nature::Stray };
+            self.note(HANDSHAKE, crate::tls::complaint(error), nature);
         }
     }
 
@@ -137,11 +144,12 @@ impl Failures {
         }
     }
 
-    fn note(&self, ended: [u8; 2], reason: String, stray: bool) {
+    fn note(&self, ended: [u8; 2], reason: String, nature: Nature) {
         let now = clock::now();
         let known = &mut *lock(&self.0);
         known.kinds.retain(|kind| now.saturating_sub(kind.last) < PAUSE);
-        let is_it = |kind: &Kind| (kind.ended, &kind.reason) == (ended, &reason);
+        let is_it =
+            |kind: &Kind| (kind.ended, kind.nature, &kind.reason) == (ended, nature, &reason);
         if let Some(place) = known.kinds.iter().position(is_it) {
             let kind = &mut known.kinds[place];
             (kind.count, kind.last) = (kind.count + 1, now);
@@ -151,7 +159,7 @@ impl Failures {
             known.kinds.sort_by_key(|kind| std::cmp::Reverse(kind.last));
             known.kinds.truncate(KINDS - 1);
             let kind =
-                Kind { ended, reason, stray, count: 1, recent: [0, 1], first: now, last: now };
+                Kind { ended, reason, nature, count: 1, recent: [0, 1], first: now, last: now };
             known.kinds.push(kind);
         }
     }
@@ -174,7 +182,7 @@ impl Failures {
                     [b'S', b'C'] => known.refusal.clone(),
                     _ => kind.reason.clone(),
                 },
-                stray: kind.stray,
+                nature: kind.nature,
                 count: kind.count,
                 recent: failed(kind),
                 among: match kind.ended {
@@ -199,7 +207,7 @@ mod tests {
     fn what_fails_is_counted_by_its_kind_and_what_is_meant_so_is_not() {
         let failures = Failures::default();
         for letters in [b"sH", b"SC", b"sH", b"--", b"CD", b"PR", b"LR"] {
-            failures.ended(*letters, false);
+            failures.ended(*letters, Nature::Fault);
         }
         failures.handshake(&ErrorKind::UnexpectedEof.into());
         failures.refused(&std::io::Error::other("its certificate has expired"));
@@ -217,12 +225,12 @@ mod tests {
         let failures = Failures::default();
         let totals = |requests| Totals { requests, handshakes: 0 };
         let share = |requests| failures.now(totals(requests)).pop().map(|it| (it.recent, it.among));
-        failures.ended(*b"SH", false);
+        failures.ended(*b"SH", Nature::Fault);
         failures.next_period(totals(1000));
         assert_eq!(share(1000), Some((1, 1000)));
-        failures.ended(*b"SH", false);
+        failures.ended(*b"SH", Nature::Fault);
         failures.next_period(totals(1001));
-        failures.ended(*b"SH", false);
+        failures.ended(*b"SH", Nature::Fault);
         assert_eq!(share(1002), Some((2, 2)));
     }
 
@@ -241,7 +249,8 @@ mod tests {
     fn an_idle_tunnel_has_not_failed_unless_its_server_never_answered() {
         let is_idle = |http, status, bytes_read| {
             let new = Record::new("web".into(), std::time::UNIX_EPOCH, http);
-            is_idle_tunnel(&Record { termination: *b"sD--", status, bytes_read, ..new })
+            nature(&Record { termination: *b"sD--", status, bytes_read, ..new }, true)
+                == Nature::Idle
         };
         assert!(is_idle(true, 101, 80) && is_idle(false, 0, 80));
         assert!(!is_idle(true, 200, 80) && !is_idle(false, 0, 0));

@@ -569,9 +569,7 @@ impl Session {
         }
         let [cause, phase, ..] = record.termination;
         let failures = &server.or(back).unwrap_or(&txn.front.front).failures;
-        if !crate::failures::is_idle_tunnel(record) {
-            failures.ended([cause, phase], back.is_none());
-        }
+        failures.ended([cause, phase], crate::failures::nature(record, back.is_some()));
         let spent = spent(record);
         if let Some(back) = back.filter(|_| record.http) {
             back.latency.count(spent.queue + spent.connect + spent.server);

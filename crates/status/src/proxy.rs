@@ -313,6 +313,19 @@ pub struct Server {
     pub failures: Vec<Failures>,
 }
 
+/// What failures say about the service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Nature {
+    /// A server has failed, or a certificate was refused.
+    #[default]
+    Fault,
+    /// The clients asked for what is not offered, as scanners do: no TLS, an old version, a name without a backend.
+    Stray,
+    /// Tunnels timed out after their server had answered: the usual end of a connection that nobody needs.
+    Idle,
+}
+
 /// Sessions that failed in the same way, with pauses of less than ten minutes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures {
@@ -322,9 +335,9 @@ pub struct Failures {
     /// What was wrong with the last one, if that is known.
     #[serde(default)]
     pub reason: String,
-    /// The clients asked for what is not offered, as scanners do: no TLS, an old version, a name without a backend.
+    /// What they say about the service.
     #[serde(default)]
-    pub stray: bool,
+    pub nature: Nature,
     /// How many.
     pub count: u64,
     /// How many in the last one to two minutes.
@@ -356,11 +369,13 @@ impl Failures {
     pub fn weight(&self) -> Option<Weight> {
         let is_one_in = |part: u64| self.recent.saturating_mul(part) >= self.among;
         let is_many = self.recent >= Self::MANY;
-        let (is_outage, is_notable) = if self.stray {
-            (is_many && is_one_in(2), is_one_in(2) || is_many && is_one_in(20))
-        } else {
-            let is_several = self.recent >= Self::SEVERAL;
-            (is_one_in(2) || is_several && is_one_in(20), is_many && is_one_in(100))
+        let is_several = self.recent >= Self::SEVERAL;
+        let (is_outage, is_notable) = match self.nature {
+            Nature::Fault => {
+                (is_one_in(2) || is_several && is_one_in(20), is_many && is_one_in(100))
+            }
+            Nature::Stray => (is_many && is_one_in(2), is_one_in(2) || is_many && is_one_in(20)),
+            Nature::Idle => return None,
         };
         let weight = if is_outage { Weight::Outage } else { Weight::Degraded };
         (self.is_current() && (is_outage || is_notable)).then_some(weight)
@@ -377,7 +392,7 @@ impl Failures {
 
     /// No backend was chosen: the log has the same letters as for a server that refuses.
     fn is_unrouted(&self) -> bool {
-        self.stray && self.ended == "SC"
+        self.nature == Nature::Stray && self.ended == "SC"
     }
 
     /// What goes wrong, in words.
@@ -480,19 +495,20 @@ mod tests {
     #[test]
     fn failures_weigh_by_their_share() {
         let (outage, degraded) = (Some(Weight::Outage), Some(Weight::Degraded));
-        for (stray, recent, among, weight) in [
-            (true, 3, 203, None),
-            (true, 3, 3, degraded),
-            (true, 30, 300, degraded),
-            (true, 30, 40, outage),
-            (false, 3, 203, None),
-            (false, 30, 1000, degraded),
-            (false, 3, 30, outage),
-            (false, 1, 1, outage),
+        for (nature, recent, among, weight) in [
+            (Nature::Stray, 3, 203, None),
+            (Nature::Stray, 3, 3, degraded),
+            (Nature::Stray, 30, 300, degraded),
+            (Nature::Stray, 30, 40, outage),
+            (Nature::Fault, 3, 203, None),
+            (Nature::Fault, 30, 1000, degraded),
+            (Nature::Fault, 3, 30, outage),
+            (Nature::Fault, 1, 1, outage),
+            (Nature::Idle, 30, 30, None),
             // A proxy of an earlier version tells no share.
-            (false, 0, 0, outage),
+            (Nature::Fault, 0, 0, outage),
         ] {
-            let failures = Failures { stray, count: 50, recent, among, ..Failures::default() };
+            let failures = Failures { nature, count: 50, recent, among, ..Failures::default() };
             assert_eq!(failures.weight(), weight, "{failures:?}");
             assert_eq!(Failures { last: 60, ..failures }.weight(), None);
         }

@@ -19,7 +19,7 @@ pub(super) fn explain(
     for proxy in proxies.iter().filter(|it| !is_replaced(it)) {
         let only = Status { proxies: vec![proxy.clone()], ..Status::default() };
         let problems = console::problems::of(&only, now);
-        let rare = rare_failures(proxy);
+        let usual = usual_failures(proxy);
         // Of what is wrong with the whole proxy, everybody is told.
         let mut tell = |head: String, names: &[String]| {
             out.push_str(&head);
@@ -32,8 +32,8 @@ pub(super) fn explain(
                 wrap(&mut out, "attention", &sentence(problem, &names[0], now));
                 what_to_do(&mut out, problem);
             }
-            for (subject, it) in rare.iter().filter(|(subject, _)| names.contains(subject)) {
-                wrap(&mut out, "a few", &format!("{subject}: {}; {}", it.what(), it.how_often()));
+            for (subject, it) in usual.iter().filter(|(subject, _)| names.contains(subject)) {
+                wrap(&mut out, "also", &format!("{subject}: {}; {}", it.what(), it.how_often()));
             }
         };
         for frontend in proxy.frontends.iter().filter(|it| it.name == name) {
@@ -77,12 +77,12 @@ pub(super) fn explain(
     (!out.is_empty()).then_some(out)
 }
 
-/// Failures that are too few to be a problem, each with its subject. Who asks may be after just these.
-fn rare_failures(proxy: &ProxyStatus) -> Vec<(String, Failures)> {
+/// Failures that a healthy site has too, each with its subject. Who asks may be after just these.
+fn usual_failures(proxy: &ProxyStatus) -> Vec<(String, Failures)> {
     let mut found = Vec::new();
     let mut add = |subject: &str, all: &[Failures]| {
-        let rare = all.iter().filter(|it| it.is_current() && it.weight().is_none());
-        found.extend(rare.map(|it| (subject.to_owned(), it.clone())));
+        let usual = all.iter().filter(|it| it.is_current() && it.weight().is_none());
+        found.extend(usual.map(|it| (subject.to_owned(), it.clone())));
     };
     for frontend in &proxy.frontends {
         add(&frontend.name, &frontend.failures);
