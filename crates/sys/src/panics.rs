@@ -1,10 +1,30 @@
 //! Makes a panic in any thread or task end the process.
 //!
 //! Otherwise only that thread or task would end, and its work would stop unnoticed. A process that
-//! exits is restarted with its saved state.
+//! exits is restarted with its saved state. Work that may simply fail is [`contained`].
+
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Exit status after a panic: the same as for a panic in Rust's main thread.
 pub const STATUS: i32 = 101;
+
+thread_local! {
+    /// Whether this thread is within [`contained`].
+    static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Does work whose panic is only an error. It must leave nothing half changed: reading a
+/// configuration is such work. Threads that it starts are not covered.
+///
+/// # Errors
+/// It panicked. The sentence lacks the panic's message, which may quote a secret.
+pub fn contained<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    let before = IS_CONTAINED.replace(true);
+    let done = catch_unwind(AssertUnwindSafe(work));
+    IS_CONTAINED.set(before);
+    done.map_err(|_| "a bug in Standfast (a panic; see its standard error)".to_owned())
+}
 
 /// From now on a panic is logged and ends the process at once, without unwinding and core dump:
 /// both would delay the restart, and a core dump contains passwords.
@@ -18,14 +38,15 @@ pub fn end_the_process_unless(is_alone: fn() -> bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
-        let is_alone = is_alone();
+        let part =
+            if IS_CONTAINED.get() { Some("attempt") } else { is_alone().then_some("connection") };
         log::error!(
             "a bug ends this {}: thread {} panicked at {place}: {}",
-            if is_alone { "connection" } else { "process" },
+            part.unwrap_or("process"),
             thread.name().unwrap_or("?"),
             panic.payload_as_str().unwrap_or("no message"),
         );
-        if is_alone {
+        if part.is_some() {
             return;
         }
         log::logger().flush();

@@ -42,6 +42,18 @@ fn in_a_thread() {
 }
 
 #[test]
+fn only_after_contained_work() {
+    ends("only_after_contained_work", || {
+        let outer = panics::contained::<()>(|| {
+            assert_eq!(panics::contained(|| 1), Ok(1));
+            panic!("a secret");
+        });
+        assert!(outer.is_err_and(|told| !told.contains("secret")));
+        panic!("the reason");
+    });
+}
+
+#[test]
 fn in_a_task() {
     ends("in_a_task", || {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();

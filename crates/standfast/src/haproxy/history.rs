@@ -122,7 +122,8 @@ impl History {
     /// The worker is told to go over to another configuration than the one with the text `before`.
     pub(super) fn reloads(&mut self, options: &Options, before: &str, after: &Record) {
         let after = after.text(&options.files);
-        self.changes = changes(&difference::<HaProxy>(before, &after));
+        let compare = || changes(&difference::<HaProxy>(before, &after));
+        self.changes = sys::panics::contained(compare).unwrap_or_default();
         self.call_webhooks(options);
     }
 

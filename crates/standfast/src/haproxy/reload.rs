@@ -247,8 +247,9 @@ pub(super) fn prepare(
     recorder: Recorder<impl Environment>,
     held: &Listeners,
 ) -> Result<Prepared, String> {
-    let read =
-        start::read(options, &recorder).map_err(|error| format!("Loading failure! {error}"))?;
+    let read = sys::panics::contained(|| start::read(options, &recorder))
+        .unwrap_or_else(Err)
+        .map_err(|error| format!("Loading failure! {error}"))?;
     // Such a file is more likely cut off than meant.
     if !read.config.listens() && held.iter().next().is_some() {
         return Err("Loading failure! There is nothing to listen on".to_owned());

@@ -38,7 +38,8 @@ impl VirtualIps {
 
     /// Whether this missing address is a virtual IP. Logs this once.
     pub(crate) fn expect(&self, address: IpAddr) -> bool {
-        let is_ours = self.all.get_or_init(|| read(&self.path)).contains(&address);
+        let all = || sys::panics::contained(|| read(&self.path)).unwrap_or_default();
+        let is_ours = self.all.get_or_init(all).contains(&address);
         if is_ours && self.told.borrow_mut().insert(address) {
             log::info!(
                 "{address} is not on this machine now; it is a virtual IP of {}: listening on it \
@@ -83,7 +84,7 @@ fn model(path: &Path) -> Result<Model, ReadError> {
 
 /// The webhooks of this machine, which the same file has.
 pub(super) fn webhooks(options: &Options) -> Option<WebhookConfig> {
-    let model = model(&VirtualIps::new(options).path).ok()?;
+    let model = sys::panics::contained(|| model(&VirtualIps::new(options).path)).ok()?.ok()?;
     WebhookConfig::of(&model.global.webhooks)
 }
 

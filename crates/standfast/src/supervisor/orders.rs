@@ -279,24 +279,27 @@ impl Supervisor {
     /// Answers a dry run.
     fn answer_dry_run(&mut self, asker: Asker) {
         let mut verdict = Verdict { generation: self.generation, ..Verdict::default() };
-        match reading::read(&self.options.config, &self.options) {
-            Err(error) => verdict.refused = Some(error),
-            Ok(read) => {
-                verdict.difference = self.orders.difference_to(&read.sources);
-                verdict.refused = self.objection(&read);
-                if verdict.refused.is_none() {
-                    if !verdict.difference.is_empty()
-                        && let Some(running) =
-                            reading::read_again(self.orders.running.clone(), &self.options)
-                    {
-                        verdict.settings = plan::settings(&running.model, &read.model);
-                    }
-                    return self.dry_run_on_machine(&read.model, asker, verdict);
-                }
-            }
+        match sys::panics::contained(|| self.dry_run_on_text(&mut verdict)) {
+            Err(error) | Ok(Err(error)) => verdict.refused = Some(error),
+            Ok(Ok(read)) => return self.dry_run_on_machine(&read.model, asker, verdict),
         }
         sys::memory::give_back();
         self.answer(asker, &verdict);
+    }
+
+    /// The new configuration, or why its text would be refused. The verdict gets what differs.
+    fn dry_run_on_text(&self, verdict: &mut Verdict) -> Result<Read, String> {
+        let read = reading::read(&self.options.config, &self.options)?;
+        verdict.difference = self.orders.difference_to(&read.sources);
+        if let Some(reason) = self.objection(&read) {
+            return Err(reason);
+        }
+        if !verdict.difference.is_empty()
+            && let Some(running) = reading::read_again(self.orders.running.clone(), &self.options)
+        {
+            verdict.settings = plan::settings(&running.model, &read.model);
+        }
+        Ok(read)
     }
 }
 

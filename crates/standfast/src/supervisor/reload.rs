@@ -117,19 +117,23 @@ impl Supervisor {
         self.orders.begin();
         crate::systemd::reloading();
         self.touch_reload_file(true);
-        let refused = match reading::read(&self.options.config, &self.options) {
-            Err(error) => Some(error),
-            Ok(read) => {
-                reading::log_findings(&read);
-                self.write_findings(&read);
-                self.orders.compare(&read.sources);
-                self.objection(&read).or_else(|| self.inquire(read))
-            }
+        let refused = match sys::panics::contained(|| self.read_and_check()) {
+            Err(error) | Ok(Err(error)) => Some(error),
+            Ok(Ok(read)) => self.inquire(read),
         };
         sys::memory::give_back();
         if let Some(reason) = refused {
             self.refuse(&reason);
         }
+    }
+
+    /// The new configuration, or why its text is refused. Nothing that runs is changed.
+    fn read_and_check(&mut self) -> Result<Read, String> {
+        let read = reading::read(&self.options.config, &self.options)?;
+        reading::log_findings(&read);
+        self.write_findings(&read);
+        self.orders.compare(&read.sources);
+        self.objection(&read).map_or(Ok(read), Err)
     }
 
     /// Reports why a reload was refused.

@@ -247,7 +247,7 @@ impl Supervisor {
             return Err("another upgrade is under way".to_owned());
         }
         // The installed program is tried with the text of the files, and will run the one in force.
-        let read = reading::read(&self.options.config, &self.options)?;
+        let read = sys::panics::contained(|| reading::read(&self.options.config, &self.options))??;
         if !self.orders.has_text_of(&read.sources) {
             return Err("the configuration has changed since the last reload; run \
                         `standfast reload` first"
