@@ -22,6 +22,8 @@ const PRIORITY: i32 = 6;
 /// Size of the send buffer in bytes. Packets to a neighbour that is switched off stay in it for seconds, while the kernel
 /// asks for its hardware address: with the usual size a hundred of them would silence all other sessions.
 const SEND_BUFFER: usize = 4 << 20;
+/// Size of the receive buffer in bytes. All sessions share it, and the usual size holds 256 packets at best.
+const RECEIVE_BUFFER: usize = 1 << 20;
 
 /// Receives the packets of one port.
 #[derive(Debug)]
@@ -45,6 +47,7 @@ impl Receiver {
                 ffi::set_option(socket, libc::IPPROTO_IPV6, libc::IPV6_RECVHOPLIMIT, 1)?;
             }
         }
+        ffi::set_buffer(socket, libc::SO_RCVBUFFORCE, libc::SO_RCVBUF, RECEIVE_BUFFER)?;
         // Without it a packet counts as having come when it is read.
         let _ = ffi::set_option(socket, libc::SOL_SOCKET, libc::SO_TIMESTAMPNS, 1);
         ffi::bind(socket, &Address::socket(any(family, port), 0))?;

@@ -32,7 +32,7 @@ fn main() -> ExitCode {
         eprintln!("NOT TESTED: this machine permits no network namespaces: {error}");
         return ExitCode::SUCCESS;
     }
-    let tests: [(&str, fn()); 14] = [
+    let tests: [(&str, fn()); 15] = [
         ("v4_multicast_reaches_members_only", v4_multicast_reaches_members_only),
         (
             "v4_adverts_of_many_interfaces_leave_together",
@@ -47,6 +47,7 @@ fn main() -> ExitCode {
         ("a_failure_does_not_keep_back_the_rest", a_failure_does_not_keep_back_the_rest),
         ("only_possible_memberships_are_accepted", only_possible_memberships_are_accepted),
         ("a_thousand_frames_leave_in_order", a_thousand_frames_leave_in_order),
+        ("a_burst_of_bfd_is_heard", a_burst_of_bfd_is_heard),
         ("dead_neighbours_leave_room_for_bfd", dead_neighbours_leave_room_for_bfd),
         ("who_has_an_address_says_so", who_has_an_address_says_so),
         ("a_driver_tells_of_its_link", a_driver_tells_of_its_link),
@@ -488,6 +489,27 @@ fn dead_neighbours_leave_room_for_bfd() {
     let packets: Vec<_> = (100..230).flat_map(|host| [to(host); 3]).collect();
     let failed = sys::bfd_socket::Sender::open(Family::V4).unwrap().send(&packets);
     assert_eq!(failed.len(), 0);
+}
+
+fn a_burst_of_bfd_is_heard() {
+    ip("link set lo up");
+    let receiver = sys::bfd_socket::Receiver::open(Family::V4, 3784).unwrap();
+    let packet = sys::bfd_socket::Packet {
+        ifindex: None,
+        source: Ipv4Addr::LOCALHOST.into(),
+        destination: (Ipv4Addr::LOCALHOST, 3784).into(),
+        hop_limit: 255,
+        bytes: &[0; 24],
+    };
+    // More than the usual buffer of a socket holds.
+    let burst = vec![packet; 400];
+    assert_eq!(receiver.send(&burst).len(), 0);
+    let (mut batch, mut heard) = (RecvBatch::new(8, 64), 0);
+    let until = Instant::now() + Duration::from_secs(10);
+    while heard < burst.len() && Instant::now() < until {
+        heard += receiver.receive(&mut batch).unwrap();
+    }
+    assert_eq!(heard, burst.len());
 }
 
 fn who_has_an_address_says_so() {
