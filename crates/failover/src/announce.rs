@@ -92,7 +92,11 @@ impl Announcements {
         self.pacer.take_due(now, &mut due);
         let frames: Vec<_> =
             due.iter().map(|f| sys::arp::Frame { ifindex: f.ifindex, bytes: &f.bytes }).collect();
-        for failure in self.socket.send(&frames).iter().take(3) {
+        let failures = self.socket.send(&frames);
+        for failure in failures.iter().filter(|it| it.is_for_lack_of_room()) {
+            self.pacer.put_back(&due[failure.index], now);
+        }
+        for failure in failures.iter().take(3) {
             log::debug!("announcement not sent: {}", failure.error);
         }
     }
@@ -163,7 +167,7 @@ pub(crate) fn frame(link: &Link, address: IpAddr, forwarding: bool) -> Option<(K
             Kind::Na
         }
     };
-    Some((kind, Frame { ifindex: link.index, address, bytes: bytes.into() }))
+    Some((kind, Frame { ifindex: link.index, address, bytes: bytes.into(), retries: 0 }))
 }
 
 #[cfg(test)]

@@ -26,6 +26,8 @@ pub(crate) struct Frame {
     pub(crate) address: IpAddr,
     /// The whole frame, link header included; shared by the repetitions.
     pub(crate) bytes: Rc<[u8]>,
+    /// How often it may still be [put back](Pacer::put_back); set by [`Pacer::push`].
+    pub(crate) retries: u8,
 }
 
 /// The intervals between frames of an interface or a group of interfaces.
@@ -60,6 +62,8 @@ struct Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
     queues: HashMap<(Lane, Kind), Queue>,
+    /// Frames for which the kernel had no room.
+    refused: Queue,
 }
 
 /// Maximum number of times that a frame is still to be sent.
@@ -67,6 +71,11 @@ const MOST_REPETITIONS: u32 = 1000;
 
 /// Maximum number of frames per call, so that timers are not delayed.
 pub(crate) const MOST_AT_ONCE: usize = 1024;
+
+/// Time for the full queue of an interface to drain.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// Limited, because an interface that drops everything gives the same error.
+const RETRIES: u8 = 20;
 
 impl Pacer {
     /// Queues a frame to be sent `repeat` times, and sets the queue's interval.
@@ -79,7 +88,13 @@ impl Pacer {
             Kind::Garp => gaps.garp,
             Kind::Na => gaps.na,
         };
+        // Retries would not keep the gap.
+        let frame = Frame { retries: if queue.gap.is_zero() { RETRIES } else { 0 }, ..frame };
         let key = (frame.ifindex, frame.address);
+        // The hardware address may have changed.
+        if let Some((older, _)) = self.refused.waiting.get_mut(&key) {
+            older.clone_from(&frame);
+        }
         let left = match queue.waiting.get(&key) {
             Some((_, left)) if queue.gap.is_zero() => repeat.saturating_add(*left),
             // More may be asked for than the pace allows: it must not pile up.
@@ -92,9 +107,21 @@ impl Pacer {
         queue.waiting.insert(key, (frame, left.min(MOST_REPETITIONS)));
     }
 
+    /// Queues a frame again for which the kernel had no room; once, however many of its repetitions were refused.
+    pub(crate) fn put_back(&mut self, frame: &Frame, now: Time) {
+        let Some(retries) = frame.retries.checked_sub(1) else { return };
+        let (queue, key) = (&mut self.refused, (frame.ifindex, frame.address));
+        if queue.waiting.insert(key, (Frame { retries, ..frame.clone() }, 1)).is_none() {
+            queue.turns.push_back(key);
+        }
+        if queue.next <= now {
+            queue.next = now + RETRY_AFTER;
+        }
+    }
+
     /// Drops queued frames that `wrong` selects, because their address was removed.
     pub(crate) fn retract(&mut self, mut wrong: impl FnMut(&Frame) -> bool) {
-        for Queue { turns, waiting, .. } in self.queues.values_mut() {
+        for Queue { turns, waiting, .. } in self.queues.values_mut().chain([&mut self.refused]) {
             waiting.retain(|_, (frame, _)| !wrong(frame));
             turns.retain(|key| waiting.contains_key(key));
         }
@@ -102,7 +129,7 @@ impl Pacer {
 
     /// Moves due frames to `out`, in order, at most [`MOST_AT_ONCE`].
     pub(crate) fn take_due(&mut self, now: Time, out: &mut Vec<Frame>) {
-        for queue in self.queues.values_mut() {
+        for queue in self.queues.values_mut().chain([&mut self.refused]) {
             while out.len() < MOST_AT_ONCE
                 && queue.next <= now
                 && let Some(key) = queue.turns.pop_front()
@@ -123,7 +150,8 @@ impl Pacer {
 
     /// When the next frame is due; `None` if the queues are empty.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.queues.values().filter(|queue| !queue.turns.is_empty()).map(|queue| queue.next).min()
+        let queues = self.queues.values().chain([&self.refused]);
+        queues.filter(|queue| !queue.turns.is_empty()).map(|queue| queue.next).min()
     }
 }
 
@@ -132,7 +160,7 @@ mod tests {
     use super::*;
 
     fn frame(ifindex: u32, mark: u8) -> Frame {
-        Frame { ifindex, address: [198, 51, 100, mark].into(), bytes: Rc::new([mark]) }
+        Frame { ifindex, address: [198, 51, 100, mark].into(), bytes: Rc::new([mark]), retries: 0 }
     }
 
     fn due(pacer: &mut Pacer, millis: u64) -> Vec<u8> {
@@ -190,6 +218,42 @@ mod tests {
         }
         let sent: Vec<u8> = (0..9).flat_map(|turn| due(&mut pacer, turn * 10)).collect();
         assert_eq!(sent, [1, 2, 1, 2]);
+    }
+
+    /// Puts back all that is due; returns how many frames that were.
+    fn refuse(pacer: &mut Pacer, millis: u64) -> usize {
+        let (mut out, now) = (Vec::new(), Time::from_millis(millis));
+        pacer.take_due(now, &mut out);
+        for frame in &out {
+            pacer.put_back(frame, now);
+        }
+        out.len()
+    }
+
+    #[test]
+    fn refused_frames_leave_later_unless_they_are_outdated() {
+        let mut pacer = Pacer::default();
+        for mark in 0..3 {
+            pacer.push(Lane::Interface(1), Gaps::default(), Kind::Garp, frame(1, mark), 5);
+        }
+        assert_eq!(refuse(&mut pacer, 0), 15);
+        assert_eq!(pacer.poll_timeout(), Some(Time::from_millis(50)));
+        pacer.retract(|frame| frame.bytes[0] == 1);
+        let newer = Frame { bytes: Rc::new([9]), ..frame(1, 2) };
+        pacer.push(Lane::Interface(1), Gaps::default(), Kind::Garp, newer, 1);
+        assert_eq!(due(&mut pacer, 49), [9]);
+        assert_eq!(due(&mut pacer, 50), [0, 9]);
+        assert_eq!(pacer.poll_timeout(), None);
+    }
+
+    #[test]
+    fn retries_end_and_break_no_gap() {
+        for (gaps, retries) in [(Gaps::default(), RETRIES), (EVERY_10_MS, 0)] {
+            let mut pacer = Pacer::default();
+            pacer.push(Lane::Interface(1), gaps, Kind::Garp, frame(1, 1), 1);
+            let tries: usize = (0..100).map(|turn| refuse(&mut pacer, turn * 50)).sum();
+            assert_eq!(tries, 1 + usize::from(retries));
+        }
     }
 
     #[test]

@@ -176,6 +176,15 @@ pub struct SendFailure {
     pub error: io::Error,
 }
 
+impl SendFailure {
+    /// Whether the socket's buffer or the interface's queue was full.
+    #[must_use]
+    pub fn is_for_lack_of_room(&self) -> bool {
+        self.error.kind() == io::ErrorKind::WouldBlock
+            || self.error.raw_os_error() == Some(libc::ENOBUFS)
+    }
+}
+
 /// Sends all datagrams in order, `CHUNK` per call. A failure does not stop the others, except for a
 /// full buffer.
 pub(crate) fn send_all(fd: BorrowedFd<'_>, messages: &[Outgoing<'_>]) -> Vec<SendFailure> {
