@@ -2,11 +2,11 @@
 //! servers, sessions, servers that track it, and the log follow.
 
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use balance::Time;
-use balance::health::{Cause, Change, Event, Order, Outcome, State, Status, Tail, Verdict};
+use balance::health::{Cause, Change, Event, Health, Order, Outcome, State, Status, Tail, Verdict};
 use balance::select::Usable;
 use haproxy_cfg::model::server::Host;
 
@@ -152,6 +152,25 @@ pub(super) struct Check<'a> {
     pub(super) news: bool,
 }
 
+/// Locks the health of a server for an event. What that tells of a tracked server is read anew: another thread may have
+/// changed that one since, and have told this one already.
+fn lock_for<'a>(
+    world: &World,
+    server: &'a ServerState,
+    event: Event,
+) -> (MutexGuard<'a, Health>, Event) {
+    /// Who reads first tells first. To lock both servers would not do: a reload may reverse who tracks whom.
+    static IN_TURN: Mutex<()> = Mutex::new(());
+    if matches!(event, Event::Tracked(_))
+        && let Some(tracked) = with_tracked(world, server).nth(1)
+    {
+        let _turn = lock(&IN_TURN);
+        let view = lock(&tracked.health).view();
+        return (lock(&server.health), Event::Tracked(view));
+    }
+    (lock(&server.health), event)
+}
+
 pub(super) fn happen(
     world: &World,
     proxy: &ProxyState,
@@ -165,8 +184,8 @@ pub(super) fn happen(
     // Who was waited for by an order is checked soon.
     let ordered = matches!(event, Event::Order(Order::Check(true)));
     let now = Time::from_millis(clock::tick());
-    let (changes, view, down, was_leaving, by_reload) = {
-        let mut health = lock(&server.health);
+    let (changes, view, was_leaving, by_reload) = {
+        let (mut health, event) = lock_for(world, server, event);
         let was_leaving = health.state() == State::Stopping || health.is_drained();
         let is_afresh = health.is_heard_afresh(&event);
         // That first hearing belongs to the new settings, which may correct these.
@@ -179,9 +198,9 @@ pub(super) fn happen(
             health.skip_slow_start(now);
         }
         let down = health.state() == State::Stopped || health.is_maintained();
-        (changes, health.view(), down, was_leaving, by_reload)
+        server.checks.outages.set(down, now);
+        (changes, health.view(), was_leaving, by_reload)
     };
-    server.checks.outages.set(down, now);
     // So is who comes out of maintenance: it gets clients, and its check may wait for `downinter`.
     if ordered || changes.iter().any(|change| matches!(change, Change::Released { .. })) {
         server.checks.soon.notify_one();
@@ -482,4 +501,26 @@ fn checked(proxy: &ProxyState, server: &ServerState, check: &Check<'_>) -> Strin
         "{} check for {mark}server {}/{} {result}, {}, status: {count}/{of} {state}.",
         check.kind, proxy.config.name, server.config.name, check.verdict
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn news_of_a_tracked_server_that_an_order_has_overtaken_does_not_undo_it() {
+        let text = "listen web\n bind :80\n server a 127.0.0.1:9 check\n\
+                    backend near\n server a 127.0.0.1:9 track web/a\n";
+        let path = std::path::PathBuf::from("haproxy.cfg");
+        let here = haproxy_cfg::Memory::new().with(&path, text);
+        let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
+        let world =
+            World::new(config.unwrap().into(), crate::state::Process::new().into(), None, 1);
+        let (web, near) = (&world.proxies[0], &world.proxies[1]);
+        let before = lock(&web.servers[0].health).view();
+        tell(&world, web, &web.servers[0], Event::Order(Order::Maintain), None);
+        assert!(lock(&near.servers[0].health).is_maintained());
+        tell(&world, near, &near.servers[0], Event::Tracked(before), None);
+        assert!(lock(&near.servers[0].health).is_maintained());
+    }
 }
