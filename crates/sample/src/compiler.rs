@@ -87,6 +87,9 @@ pub struct Compiler<'a> {
     lists: Vec<Arc<Reference>>,
     /// Those of them that came from a file, by its path and whether it is a map.
     loaded: BTreeMap<(String, bool), Arc<Reference>>,
+    /// Those in which addresses have replaced the file's names of hosts, by its path. They are only for ACLs of
+    /// addresses: others need the names.
+    resolved: BTreeMap<String, Arc<Reference>>,
     /// Servers that expressions name, with their backends.
     pub(crate) servers: BTreeSet<(Arc<str>, Arc<str>)>,
     pub(crate) variables: HashSet<Name>,
@@ -147,6 +150,7 @@ impl<'a> Compiler<'a> {
             predefined: BTreeMap::new(),
             lists,
             loaded: BTreeMap::new(),
+            resolved: BTreeMap::new(),
             servers,
             variables,
             needs,
@@ -608,7 +612,11 @@ impl<'a> Compiler<'a> {
     /// The same; `resolve`: it has addresses, and names of hosts stand for theirs.
     fn load(&mut self, name: &str, is_map: bool, resolve: bool) -> Result<Arc<Reference>, String> {
         let path = path_in(name);
-        if let Some(list) = self.loaded.get(&(path.to_owned(), is_map)) {
+        let known = self.resolved.get(path).filter(|_| resolve).or_else(|| {
+            let written = self.loaded.get(&(path.to_owned(), is_map));
+            written.filter(|list| !resolve || list.has_only_addresses())
+        });
+        if let Some(list) = known {
             return Ok(Arc::clone(list));
         }
         let text = match self.files.read(path) {
@@ -633,7 +641,8 @@ impl<'a> Compiler<'a> {
         let patterns = lines.clone().map(pattern);
         let mut list = Reference::new(None, file.clone(), about.clone(), is_map, patterns);
         // Few files have names of hosts. The index of all others is made here, and the ACL finds it.
-        if resolve && !list.has_only_addresses() {
+        let has_names = resolve && !list.has_only_addresses();
+        if has_names {
             let mut patterns = Vec::new();
             for line in lines {
                 let wrong =
@@ -644,7 +653,11 @@ impl<'a> Compiler<'a> {
             list = Reference::new(None, file, about, is_map, patterns);
         }
         let list = Arc::new(list);
-        self.loaded.insert((path.to_owned(), is_map), Arc::clone(&list));
+        if has_names {
+            self.resolved.insert(path.to_owned(), Arc::clone(&list));
+        } else {
+            self.loaded.insert((path.to_owned(), is_map), Arc::clone(&list));
+        }
         self.lists.push(Arc::clone(&list));
         Ok(list)
     }
