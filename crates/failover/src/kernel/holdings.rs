@@ -170,15 +170,18 @@ impl KernelState {
             // An address of the machine becomes a virtual one if the router is its owner no more.
             let of_the_machine = slot.holding.of_the_machine;
             let is_settled = |it: &Piece| !it.is_missing() && (of_the_machine || !it.stood_before);
-            let mut places = HashMap::new();
+            let mut places: HashMap<Key, Vec<usize>> = HashMap::new();
             for (index, piece) in old.pieces.iter().enumerate() {
                 if let Some(form) = &piece.form {
-                    places.insert(form.key(), index);
+                    places.entry(form.key()).or_default().push(index);
                 }
             }
             for (index, piece) in slot.pieces.iter_mut().enumerate() {
                 let Some(form) = &piece.form else { continue };
-                let known = places.get(&form.key()).and_then(|&place| old.pieces.get_mut(place));
+                // Routes to one destination share a key, and so do rules of one priority.
+                let alike = places.get(&form.key()).map_or(&[][..], Vec::as_slice);
+                let equal = alike.iter().rfind(|&&place| old.pieces[place].form == piece.form);
+                let known = equal.or(alike.last()).and_then(|&place| old.pieces.get_mut(place));
                 let known = known.and_then(|known| known.form.clone().map(|form| (known, form)));
                 match known {
                     // Objects in both lists stay untouched.

@@ -1,6 +1,7 @@
 //! The kernel state against the in-memory kernel.
 
 mod faults;
+mod reload;
 mod strays;
 
 use std::cell::RefCell;
