@@ -107,7 +107,7 @@ pub struct Instance {
     pub priority: Priority,
     /// Why it is in FAULT; empty otherwise.
     pub faults: Vec<String>,
-    /// What it waits for in INIT; empty otherwise.
+    /// What it waits for in INIT, or as BACKUP before it preempts.
     pub waiting_for: Vec<String>,
     /// The source address of its adverts.
     #[serde(default, skip_serializing_if = "Option::is_none")]

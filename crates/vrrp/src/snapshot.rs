@@ -62,7 +62,7 @@ pub struct RouterSnapshot {
     pub terms: Vec<Term>,
     /// Why it is in FAULT.
     pub faults: Vec<FaultReason>,
-    /// What it waits for in INIT: tracked objects without a result.
+    /// What it waits for in INIT, or as BACKUP before it preempts: tracked objects without a result.
     pub waiting_for: Vec<String>,
     /// Source address of its adverts.
     pub source: Option<IpAddr>,
@@ -190,7 +190,7 @@ impl Engine {
             total_priority: router.total,
             terms: router.terms.clone(),
             faults: router.faults.clone(),
-            waiting_for: if router.state == State::Init {
+            waiting_for: if matches!(router.state, State::Init | State::Backup) {
                 router.waiting_for.clone()
             } else {
                 Vec::new()

@@ -91,6 +91,8 @@ fn a_backup_that_awaits_a_first_result_replaces_only_a_dead_master() {
         lan.input(0, Input::Reload(Box::new(config)));
         lan.run(ms(10_000));
         assert_eq!(states(&lan), [Backup, Master]);
+        let engine = lan.nodes[0].engine.as_ref().unwrap();
+        assert_eq!(engine.router(lan.id(0, V)).unwrap().waiting_for.len(), 1);
         then(&mut lan);
         lan.run(ms(6000));
         assert_eq!(lan.state(0, V), Master);
