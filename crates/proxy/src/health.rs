@@ -31,6 +31,8 @@ mod schedule;
 mod script;
 mod subject;
 pub mod tally;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::rc::Rc;
@@ -78,7 +80,8 @@ impl Checks {
                 while let Ok(later) = received.try_recv() {
                     world = later;
                 }
-                duties.arrange(&world);
+                // An order may have overtaken a reload that tells of its configuration once more.
+                duties.arrange(&world.process.newer(&world).unwrap_or(world));
             }
         };
         Background::start("health", work).map(Self)

@@ -1,0 +1,38 @@
+use haproxy_cfg::model::Config;
+
+use super::*;
+use crate::build::Cause;
+use crate::state::Process;
+
+fn config(server: &str) -> Config {
+    let text =
+        format!("listen web\n bind :80\n balance roundrobin\n server a 127.0.0.1:9 {server}\n");
+    let here = haproxy_cfg::Memory::new().with("/cfg", text);
+    haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here).config.unwrap()
+}
+
+fn world(server: &str) -> Arc<World> {
+    Arc::new(World::new(Arc::new(config(server)), Arc::new(Process::new()), None, 1))
+}
+
+fn until(holds: impl Fn() -> bool) {
+    let began = std::time::Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < Duration::from_secs(20), "it does not happen");
+        std::thread::yield_now();
+    }
+}
+
+fn follow_until(world: &Arc<World>, holds: impl Fn() -> bool) {
+    let checks = Checks::start().unwrap();
+    checks.follow(Arc::clone(world));
+    until(holds);
+}
+
+#[test]
+fn checks_go_by_the_configuration_in_force_whichever_was_told_last() {
+    let old = world("check inter 10ms");
+    let new = Arc::new(old.next(config("check inter 10ms port 7"), Cause::Order, None));
+    new.process.put_in_force(&new);
+    follow_until(&old, || lock(&new.proxies[0].servers[0].checks.check).is_some());
+}
