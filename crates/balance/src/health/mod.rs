@@ -218,6 +218,11 @@ impl Health {
         is_new
     }
 
+    /// It is in maintenance since its name has no address.
+    pub fn is_unresolved(&self) -> bool {
+        self.admin & admin::UNRESOLVED != 0
+    }
+
     /// It was given a chance, and has not been checked since.
     pub fn has_chance(&self) -> bool {
         self.has_chance

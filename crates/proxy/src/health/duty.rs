@@ -94,6 +94,7 @@ impl Duties {
 
     /// Goes over to a configuration.
     pub(super) fn arrange(&mut self, world: &Arc<World>) {
+        release_unfollowed(world);
         follow_tracked(world, |_| true);
         let mut kept = HashMap::with_capacity(self.tasks.len());
         let mut old = std::mem::take(&mut self.tasks);
@@ -203,6 +204,23 @@ impl Duties {
                 }
             });
             self.tasks.insert(about, (by, task));
+        }
+    }
+}
+
+/// Name servers have their say until a reload is over, also on a server that has no `resolvers` from then on. Nobody else
+/// would take back that it has no address.
+fn release_unfollowed(world: &World) {
+    for proxy in &world.proxies {
+        for server in &proxy.servers {
+            let is_unresolved = lock(&server.health).is_unresolved();
+            let has_name = matches!(server.config.address.host, Host::Name(..));
+            if is_unresolved
+                && (!has_name || server.config.resolvers.is_none() && server.address().is_some())
+            {
+                let why = Why { spares: Some(world.generation), by_reload: true, ..Why::default() };
+                happen(world, proxy, server, Event::Resolved(true), &why);
+            }
         }
     }
 }

@@ -36,3 +36,13 @@ fn checks_go_by_the_configuration_in_force_whichever_was_told_last() {
     new.process.put_in_force(&new);
     follow_until(&old, || lock(&new.proxies[0].servers[0].checks.check).is_some());
 }
+
+#[test]
+fn a_name_that_is_lost_during_a_reload_does_not_keep_out_a_server_without_resolvers() {
+    let old = world("");
+    let new = Arc::new(old.next(config(""), Cause::Reload, None));
+    tell(&old, &old.proxies[0], &old.proxies[0].servers[0], Event::Resolved(false), None);
+    let is_out = || lock(&new.proxies[0].servers[0].health).is_maintained();
+    assert!(is_out());
+    follow_until(&new, || !is_out());
+}
