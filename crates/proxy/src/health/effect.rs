@@ -276,8 +276,11 @@ pub(super) fn happen(
         log_check();
     }
     // A check that was only counted takes nothing from a backend that has been empty from the start.
-    if changes != [Change::Counted] && proxy.outages.set(pool.is_empty(), now) && !why.silent {
-        tell_outage(world, proxy, pool.is_empty());
+    if changes != [Change::Counted]
+        && let Some(is_empty) = note_outage(proxy, now)
+        && !why.silent
+    {
+        tell_outage(world, proxy, is_empty);
     } else {
         world.process.watchers.tell();
     }
@@ -294,6 +297,14 @@ pub(super) fn happen(
         }
     }
     changes
+}
+
+/// Records whether a backend is empty, and returns that if it is news. Under the lock of the pool: another thread may
+/// be changing it too.
+fn note_outage(proxy: &ProxyState, now: Time) -> Option<bool> {
+    let pool = lock(&proxy.pool);
+    let is_empty = pool.usable() == (0, 0);
+    proxy.outages.set(is_empty, now).then_some(is_empty)
 }
 
 /// A backend has lost its last server, or has one again.
@@ -429,10 +440,6 @@ pub(crate) fn align_backend(world: &World, proxy: &ProxyState, is_failure: bool)
 }
 
 impl Now {
-    fn is_empty(&self) -> bool {
-        self.active + self.backups == 0
-    }
-
     /// `Server be/s1 is DOWN, reason: …. 1 active and 0 backup servers left. …`
     fn line(
         &self,

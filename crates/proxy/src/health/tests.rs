@@ -1,3 +1,4 @@
+use balance::health::Order;
 use haproxy_cfg::model::Config;
 
 use super::*;
@@ -45,4 +46,21 @@ fn a_name_that_is_lost_during_a_reload_does_not_keep_out_a_server_without_resolv
     let is_out = || lock(&new.proxies[0].servers[0].health).is_maintained();
     assert!(is_out());
     follow_until(&new, || !is_out());
+}
+
+#[test]
+fn no_outage_stays_on_record_that_another_thread_has_ended() {
+    // It takes a while to log.
+    let reason = "x".repeat(1 << 20);
+    for _ in 0..20 {
+        let world = world("");
+        let web = &world.proxies[0];
+        let order = |order, reason| tell(&world, web, &web.servers[0], Event::Order(order), reason);
+        std::thread::scope(|threads| {
+            threads.spawn(|| order(Order::Down, Some(reason.as_str())));
+            until(|| lock(&web.pool).usable() == (0, 0));
+            order(Order::Up, None);
+        });
+        assert!(!web.outages.set(false, crate::transaction::time()));
+    }
 }
