@@ -392,6 +392,7 @@ pub(super) fn align_pool(proxy: &ProxyState) {
         let Some(usable) = pool.who(place).map(|it| lock(&it.health).usable()) else { break };
         proxy.refuse(&pool.set_usable(place, usable));
     }
+    crate::afresh::pools::follow_slow_starts(&mut pool);
     drop(pool);
     proxy.serve_queue();
 }

@@ -64,3 +64,13 @@ fn no_outage_stays_on_record_that_another_thread_has_ended() {
         assert!(!web.outages.set(false, crate::transaction::time()));
     }
 }
+
+#[test]
+fn a_pool_learns_of_a_slow_start_that_has_ended_during_a_reload() {
+    let world = world("maxconn 100 slowstart 1s");
+    let web = &world.proxies[0];
+    lock(&web.pool).set_throttle(0, 50);
+    assert_eq!(lock(&web.pool).limit(0), Some(50));
+    effect::align_pool(web);
+    assert_eq!(lock(&web.pool).limit(0), Some(100));
+}
