@@ -66,6 +66,10 @@ pub type Token = mpsc::Sender<()>;
 pub trait Running: Send + Sync + 'static {
     /// Its present configuration and state.
     fn world(&self) -> Arc<World>;
+    /// The same, when a change that is under way is over. Not for scripts: a reload may be waiting for them.
+    fn settled(&self) -> Arc<World> {
+        self.world()
+    }
     /// Everything that it listens on.
     fn listeners(&self) -> Listeners;
     /// Goes over to a configuration with other servers or other settings of them, if the one with this

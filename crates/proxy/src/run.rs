@@ -537,6 +537,11 @@ impl api::Running for Handle {
         self.0.world()
     }
 
+    fn settled(&self) -> Arc<World> {
+        let _alone = lock(&self.0.changing);
+        self.0.world()
+    }
+
     fn listeners(&self) -> Listeners {
         lock(&self.0.listeners).clone()
     }

@@ -6,6 +6,7 @@ use balance::health::Order;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 
+use super::origin::Origin;
 use super::talk::{Session, Severity};
 use super::{
     Running, acme, backend, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files,
@@ -28,6 +29,15 @@ impl Call<'_> {
     /// The word at a place, or an empty one.
     pub(super) fn word(&self, at: usize) -> &str {
         self.words.get(at).map_or("", String::as_str)
+    }
+
+    /// Lets an operator's command wait for a reload that is under way, and begin anew after it.
+    pub(super) fn await_reload(&self) -> Result<(), String> {
+        let may_wait = self.session.origin == Origin::Operator;
+        match may_wait && self.proxy.settled().loaded != self.world.loaded {
+            true => Err(OVERTAKEN.to_owned()),
+            false => Ok(()),
+        }
     }
 
     /// Goes over to a configuration that was made from [`Self::world`].

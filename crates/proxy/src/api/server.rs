@@ -320,6 +320,8 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
     let Ok(ip) = address(wanted) else {
         return Ok(format!("Invalid addr '{wanted}' by 'stats socket command'\n"));
     };
+    // It may have copied the address already, and would keep only the `state ready` that follows.
+    call.await_reload()?;
     let old_port = it.server.port();
     let mut now = it.server.address.write().unwrap_or_else(PoisonError::into_inner);
     let old_ip = now.map(|now| now.ip());

@@ -6,7 +6,10 @@ use haproxy_cfg::Memory;
 use super::*;
 
 fn start(name: &str) -> Proxy {
-    let text = format!("global\n nbthread 1\nlisten l\n bind abns@{name}-{}\n", std::process::id());
+    let text = format!(
+        "global\n nbthread 1\nlisten l\n bind abns@{name}-{}\n server s 192.0.2.1:80\n",
+        std::process::id()
+    );
     let here = Memory::new().with("/cfg", text);
     let loaded = haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here);
     let config = loaded.config.unwrap();
@@ -60,6 +63,24 @@ fn a_change_that_is_under_way_does_not_undo_a_stop() {
     });
     assert!(lock(&proxy.0.listeners).iter().next().is_none());
     until(&|| proxy.is_idle());
+}
+
+#[test]
+fn an_address_that_is_ordered_during_a_reload_is_set_after_it() {
+    let proxy = start("move");
+    let (mut client, ours) = UnixStream::pair().unwrap();
+    let alone = lock(&proxy.0.changing);
+    proxy.answer(ours);
+    writeln!(client, "set server l/s addr 192.0.2.2").unwrap();
+    let answer = |patience| {
+        client.set_read_timeout(Some(patience)).unwrap();
+        BufReader::new(&client).lines().next().unwrap()
+    };
+    assert!(answer(Duration::from_millis(200)).is_err());
+    let (config, listeners) = ((*proxy.world().config).clone(), lock(&proxy.0.listeners).clone());
+    proxy.0.go_over(config, listeners, Cause::Reload, None).unwrap();
+    drop(alone);
+    assert!(answer(Duration::from_secs(20)).unwrap().contains("IP changed"));
 }
 
 #[test]
