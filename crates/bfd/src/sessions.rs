@@ -23,6 +23,8 @@ pub struct Sessions {
     queue: BTreeSet<(Time, SessionId)>,
     outputs: VecDeque<Output>,
     unsaved: bool,
+    /// See [`Sessions::set_busy`].
+    is_busy: bool,
     random: fastrand::Rng,
 }
 
@@ -35,6 +37,7 @@ impl Sessions {
             queue: BTreeSet::new(),
             outputs: VecDeque::new(),
             unsaved: false,
+            is_busy: false,
             random: fastrand::Rng::with_seed(seed),
         }
     }
@@ -60,7 +63,9 @@ impl Sessions {
         if self.places.contains_key(&saved.key) || self.sessions.contains_key(&saved.session) {
             return self.add(saved.key, settings, now);
         }
-        self.insert(Session::resume(saved, settings, now), now);
+        let mut session = Session::resume(saved, settings, now);
+        session.set_busy(self.is_busy, now);
+        self.insert(session, now);
         saved.session
     }
 
@@ -164,7 +169,9 @@ impl Sessions {
     /// Call it before and after work that may take longer than a detection time. Neighbours are asked to wait
     /// meanwhile, and have a whole detection time afterwards. Not for [sparing](Settings::sparing) sessions.
     /// Without the second call, the usual multiplier is told again after 30 s.
+    /// A session that is [resumed](Sessions::resume) between the calls asks with its first packet.
     pub fn set_busy(&mut self, is_busy: bool, now: Time) {
+        self.is_busy = is_busy;
         for id in self.sessions.keys().copied().collect::<Vec<_>>() {
             self.with(id, now, |session| {
                 session.set_busy(is_busy, now);

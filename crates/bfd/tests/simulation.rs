@@ -261,6 +261,26 @@ fn a_neighbour_waits_for_who_is_busy_and_no_longer() {
 }
 
 #[test]
+fn a_busy_successor_asks_to_wait_with_its_first_packet() {
+    let mut world = World::new(1);
+    (0..2).for_each(|node| world.start(node, fast(5)));
+    world.run(SECOND);
+    let mut successor = Sessions::new(2);
+    successor.set_busy(true, world.now);
+    successor.resume(&world.session(0).save(), fast(5), world.now);
+    world.nodes[0].sessions = successor;
+    world.carry(0);
+    let away = std::mem::replace(&mut world.nodes[0].sessions, Sessions::new(3));
+    world.run(SECOND);
+    world.nodes[0].sessions = away;
+    world.nodes[0].sessions.set_busy(false, world.now);
+    world.carry(0);
+    world.run(SECOND);
+    assert_eq!(world.session(1).detection_time(), Some(50 * MS));
+    assert!((0..2).all(|node| world.session(node).counters().failures == 0));
+}
+
+#[test]
 fn who_is_busy_again_and_again_notices_a_dead_neighbour() {
     let mut world = World::new(1);
     (0..2).for_each(|node| world.start(node, fast(5)));

@@ -67,8 +67,11 @@ impl Role {
         self.frame.start_worker(worker, known, &self.store.kept().fifos)?;
         self.set_up_mail();
         self.frame.listen();
-        self.configure_sessions(!self.frame.launch.goes_on());
-        self.keeping_sessions(Self::set_up_machine);
+        // One packet with the usual multiplier would end the wait that the process before has asked for.
+        self.keeping_sessions(|role| {
+            role.configure_sessions(!role.frame.launch.goes_on());
+            role.set_up_machine();
+        });
         Ok(())
     }
 

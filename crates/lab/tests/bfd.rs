@@ -159,6 +159,18 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     if !asked || last(&lab, 2, |bfd| bfd.state != UP) > Some(upgraded) {
         return Err(format!("the neighbour has not waited\n{}", lab.story()).into());
     }
+    let mut multipliers: Vec<_> = lab.frames().look(|frames| {
+        let sent = frames.iter().filter(|it| it.node == lab.node(1).name() && it.at > upgraded);
+        sent.filter_map(|it| match &it.packet {
+            Packet::Bfd(bfd) => Some(bfd.multiplier),
+            _ => None,
+        })
+        .collect()
+    });
+    multipliers.dedup();
+    if multipliers.windows(3).any(|it| matches!(it, [100, 3, 100])) {
+        return Err(format!("the new process ended the wait early\n{}", lab.story()).into());
+    }
     // After a stop the path has failed for the neighbour, and they find each other again.
     lab.daemon(1).stop(LIMIT).ok_or("it does not end when asked")?;
     if last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN).is_some() {
