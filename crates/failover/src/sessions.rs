@@ -232,8 +232,10 @@ impl Role {
     }
 
     pub(crate) fn receive_sessions(&mut self, token: u64) {
-        // Limited, so that a flood does not delay the timers.
-        for _ in 0..8 {
+        // Limited, so that a flood does not delay the timers. But there is room for four packets of each session: one
+        // whose packets stay unread would expire.
+        let batches = 8 + (4 * self.sessions.bfd.iter().count()).div_ceil(sockets::BATCH);
+        for _ in 0..batches {
             let Now { mono: now, unix } = self.now();
             let (sessions, ids, kernel) = (&mut self.sessions, &mut self.ids, &self.kernel);
             let bfd = &mut sessions.bfd;
@@ -258,11 +260,13 @@ impl Role {
             for (from, reason) in refused {
                 self.session_refuses(from, reason);
             }
-            self.carry_out_sessions();
+            self.carry_out_session_outputs();
             if !more {
                 break;
             }
         }
+        // Only once: it may save all sessions.
+        self.carry_out_sessions();
     }
 
     /// Tells once why a session with a neighbour that is heard does not come up.
@@ -331,7 +335,7 @@ impl Role {
     }
 
     /// Carries out all outputs of the sessions: packets first.
-    pub(crate) fn carry_out_sessions(&mut self) {
+    fn carry_out_session_outputs(&mut self) {
         let (mut packets, mut changes) = (Vec::new(), Vec::new());
         while let Some(output) = self.sessions.bfd.poll_output() {
             match output {
@@ -348,6 +352,11 @@ impl Role {
         for change in changes {
             self.session_changed(&change);
         }
+    }
+
+    /// Carries out all outputs of the sessions, and saves the sessions if one has changed.
+    pub(crate) fn carry_out_sessions(&mut self) {
+        self.carry_out_session_outputs();
         if self.sessions.bfd.unsaved() {
             let name = |key: &Key| self.ids.interface_name(key.interface?).map(str::to_owned);
             let all = self.sessions.bfd.iter().map(|it| (it.save(), name(it.key())));

@@ -50,6 +50,8 @@ fn main() -> ExitCode {
     let ours = standfast.clone();
     trials.push(trial("standstill_costs_a_weight".to_owned(), move || stand_still(&ours)));
     let ours = standfast.clone();
+    trials.push(trial("many_sessions".to_owned(), move || read_many(&ours)));
+    let ours = standfast.clone();
     trials.push(trial("many_addresses".to_owned(), move || take_many(&ours)));
     let ours = standfast.clone();
     trials.push(trial("many_instances".to_owned(), move || change_many(&ours)));
@@ -237,6 +239,49 @@ fn stand_still(ours: &Subject) -> Outcome {
     let yielded = told(2, "Entering BACKUP STATE", stopped)?.at;
     if yielded + Duration::from_secs(1) < back {
         return Err(format!("nobody was MASTER\n{}", lab.story()).into());
+    }
+    Ok(())
+}
+
+/// After a standstill no session expires whose packets wait to be read.
+fn read_many(ours: &Subject) -> Outcome {
+    const HOSTS: usize = 12;
+    let mut lab = Lab::build_for(Plan { nodes: 2, links: 2 }, &[ours, ours])?;
+    let address = |number: usize, host: usize| format!("203.0.113.{}", 100 * number + host);
+    for (number, multiplier) in [(1, 100), (2, 3)] {
+        for host in 0..HOSTS {
+            let address = address(number, host);
+            lab.node(number).command(&format!("ip addr add {address}/24 dev eth1"))?;
+        }
+        let path = |it: usize| {
+            let (from, to) = (address(number, it / HOSTS), address(3 - number, it % HOSTS));
+            format!(
+                "bfd_instance path{it} {{\n  neighbor_ip {to}\n  source_ip {from}\n  \
+                 min_rx 300\n  min_tx 300\n  multiplier {multiplier}\n}}\n"
+            )
+        };
+        lab.start(number, ours, &(0..HOSTS * HOSTS).map(path).collect::<String>())?;
+    }
+    for it in 0..HOSTS * HOSTS {
+        let up = format!("(path{it}) Entering Up state");
+        lab.daemon(1).wait_line(&up, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
+    }
+    let speaks_for_a_second = |number| {
+        let end = lab.now() + Duration::from_secs(1);
+        let packet = || last(&lab, number, |_| true).filter(|at| *at > end);
+        wait_until(LIMIT, packet).ok_or_else(|| lab.story())
+    };
+    let signal_all = |signal| {
+        lab.daemon(1).tree().into_iter().try_for_each(|pid| kill(Pid::from_raw(pid), signal))
+    };
+    let stopped = speaks_for_a_second(2)?;
+    signal_all(Signal::SIGSTOP)?;
+    let spoken = speaks_for_a_second(2);
+    signal_all(Signal::SIGCONT)?;
+    spoken?;
+    speaks_for_a_second(1)?;
+    if last(&lab, 1, |bfd| bfd.state != UP) > Some(stopped) {
+        return Err(format!("sessions have expired\n{}", lab.story()).into());
     }
     Ok(())
 }

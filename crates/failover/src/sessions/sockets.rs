@@ -16,6 +16,8 @@ use super::TOKENS;
 
 /// How soon a port that another program has is tried again.
 const RETRY: Duration = Duration::from_secs(1);
+/// How many packets are read with one system call.
+pub(super) const BATCH: usize = 8;
 
 /// The open sockets.
 #[derive(Debug)]
@@ -38,7 +40,7 @@ impl Default for Sockets {
             receivers: BTreeMap::new(),
             senders: [None, None],
             // What is behind a packet is padding.
-            batch: RecvBatch::new(8, 64),
+            batch: RecvBatch::new(BATCH, 64),
             refused: BTreeMap::new(),
             retry_at: None,
             are_quiet: false,
