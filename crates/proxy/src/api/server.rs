@@ -107,6 +107,8 @@ impl Named {
         if is_news {
             crate::health::align_backend(&call.world, &self.proxy, true);
         }
+        // It may have copied the former weight to a new pool. Last, so that none can begin unnoticed.
+        call.await_reload()?;
         Ok(String::new())
     }
 
@@ -143,6 +145,8 @@ pub(super) fn set_maxconn(call: &mut Call<'_>) -> Answer {
     };
     it.set_in_pool(call, Subject::MaxConnections, |pool, place| pool.set_maxconn(place, maxconn));
     it.proxy.serve_queue();
+    // As for a weight.
+    call.await_reload()?;
     Ok(String::new())
 }
 

@@ -84,6 +84,33 @@ fn an_address_that_is_ordered_during_a_reload_is_set_after_it() {
 }
 
 #[test]
+fn a_weight_or_limit_that_is_ordered_during_a_reload_reaches_a_new_pool() {
+    for (name, order) in [("weight", "set weight"), ("limit", "set maxconn server")] {
+        let (proxy, began) = (start(name), Instant::now());
+        let is_set = || {
+            let member = *lock(&proxy.world().proxies[0].pool).member(0).unwrap();
+            member.weight == 7 || member.maxconn == 7
+        };
+        let (mut client, ours) = UnixStream::pair().unwrap();
+        let alone = lock(&proxy.0.changing);
+        let old = proxy.world();
+        let new =
+            World::new(Arc::clone(&old.config), Arc::clone(&old.process), None, old.generation + 1);
+        proxy.answer(ours);
+        writeln!(client, "{order} l/s 7").unwrap();
+        while !is_set() {
+            assert!(began.elapsed() < Duration::from_secs(20), "it does not happen");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        *proxy.0.world.write().unwrap() = Arc::new(new);
+        drop(alone);
+        client.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        BufReader::new(&client).read_line(&mut String::new()).unwrap();
+        assert!(is_set(), "{order}");
+    }
+}
+
+#[test]
 fn quick_changes_of_what_is_watched_are_no_standstill() {
     let (proxy, folder) = (start("changes"), tempfile::tempdir().unwrap());
     let path = folder.path().join("socket");
