@@ -631,7 +631,7 @@ mod tests {
     #[tokio::test]
     async fn a_closed_connection_is_noticed_after_any_number_of_reads_in_one_turn() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let ours = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let ours = sys::blocking::connect([listener.local_addr().unwrap()]).await.unwrap();
         drop(listener.accept().unwrap());
         ours.readable().await.unwrap();
         let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
