@@ -61,21 +61,7 @@ impl Role {
         if self.routers.ids.len() != count {
             self.record_inputs();
         }
-        let held = |kernel: &KernelState, id| -> Vec<InterfaceAddress> {
-            let held = kernel.held_addresses(Owner::Router(id));
-            held.map(|address| (address.ifindex, address.ip)).collect()
-        };
-        let mut fresh: HashMap<RouterId, Vec<InterfaceAddress>> =
-            old.ids.iter().map(|&id| (id, held(&self.kernel, id))).collect();
-        self.define_holdings();
-        self.kernel.restore_untracked_routes(now.mono);
-        self.configure_anycast();
-        self.hold_announced();
-        for (id, places) in &mut fresh {
-            let before = std::mem::replace(places, held(&self.kernel, *id));
-            places.retain(|place| !before.contains(place));
-        }
-        self.announcements.fresh = fresh;
+        self.redefine_holdings(&old.ids, now.mono);
         self.set_up_mail();
         self.frame.set_up_webhooks(WebhookConfig::of(&self.model.global.webhooks));
         self.sync_daemons.configure(&self.model);
@@ -118,6 +104,28 @@ impl Role {
         }
         self.adverts.retain(|router| self.routers.place(router).is_some());
         Ok(())
+    }
+
+    /// Applies the new addresses, routes and rules. Announcements follow what `routers` gain and lose by that.
+    fn redefine_holdings(&mut self, routers: &[RouterId], now: vrrp::Time) {
+        let held = |kernel: &KernelState, id| -> Vec<InterfaceAddress> {
+            let held = kernel.held_addresses(Owner::Router(id));
+            held.map(|address| (address.ifindex, address.ip)).collect()
+        };
+        let mut fresh: HashMap<RouterId, Vec<InterfaceAddress>> =
+            routers.iter().map(|&id| (id, held(&self.kernel, id))).collect();
+        self.define_holdings();
+        self.kernel.restore_untracked_routes(now);
+        self.configure_anycast();
+        self.hold_announced();
+        let mut gone: Vec<InterfaceAddress> = Vec::new();
+        for (id, places) in &mut fresh {
+            let before = std::mem::replace(places, held(&self.kernel, *id));
+            gone.extend(before.iter().copied().filter(|place| !places.contains(place)));
+            places.retain(|place| !before.contains(place));
+        }
+        self.announcements.retract(gone.into_iter());
+        self.announcements.fresh = fresh;
     }
 
     /// The history of a router follows it to its new name. `names`: those of the `old` routers. `false`: none has one.

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use crate::Scenario;
 use crate::conf::{Conf, VIP};
+use crate::packets::announced;
 use crate::stage::{Stage, ip, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("nothing_changed_nothing_happens", nothing),
     Scenario::new("address_added", added),
     Scenario::new("address_removed", removed),
+    Scenario::new("removed_address_is_announced_no_more", unannounced).standfast_only(),
     Scenario::new("priority_lowered", priority),
     Scenario::new("interval_changed", interval),
     Scenario::new("instance_added_and_removed", instances),
@@ -69,6 +71,25 @@ fn added(stage: &mut Stage) {
     stage.pass(1, 5, high.interval());
     stage.quiet(2, VIP, reloaded);
     no_farewell(stage, 1, reloaded);
+}
+
+/// Announcements that wait for their turn would draw clients from the machine that has the address now.
+fn unannounced(stage: &mut Stage) {
+    const OLD: &str = "198.51.100.101";
+    let conf = Conf::v3()
+        .after("global_defs {\n  vrrp_garp_interval 0.1\n}")
+        .with("garp_master_repeat 100")
+        .vips(&[VIP, OLD]);
+    let started = stage.start(1, &conf);
+    stage.gets(1, OLD, started, conf.down());
+    let conf = conf.vips(&[VIP]);
+    let reloaded = reload(stage, 1, &conf.to_string());
+    stage.loses(1, OLD, reloaded, s(0.5));
+    stage.pass(1, 1, conf.interval());
+    let gone = stage.lab.now();
+    stage.pass(1, 4, conf.interval());
+    assert!(!announced(stage, 1, VIP, gone).is_empty(), "the other one is still announced");
+    assert_eq!(announced(stage, 1, OLD, gone).len(), 0);
 }
 
 fn removed(stage: &mut Stage) {
