@@ -107,7 +107,7 @@ impl Named {
         if is_news {
             crate::health::align_backend(&call.world, &self.proxy, true);
         }
-        // It may have copied the former weight to a new pool. Last, so that none can begin unnoticed.
+        // A reload may have copied the former weight to a new pool. Checked last: a later reload copies the new one.
         call.await_reload()?;
         Ok(String::new())
     }
@@ -324,7 +324,7 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
     let Ok(ip) = address(wanted) else {
         return Ok(format!("Invalid addr '{wanted}' by 'stats socket command'\n"));
     };
-    // It may have copied the address already, and would keep only the `state ready` that follows.
+    // A reload may have copied the address already, and would keep only the `state ready` that follows.
     call.await_reload()?;
     let old_port = it.server.port();
     let mut now = it.server.address.write().unwrap_or_else(PoisonError::into_inner);

@@ -208,8 +208,8 @@ impl Duties {
     }
 }
 
-/// Name servers have their say until a reload is over, also on a server that has no `resolvers` from then on. Nobody else
-/// would take back that it has no address.
+/// Ends `MAINT (resolution)` of servers whose names are no longer resolved. The old configuration's look-ups run until
+/// a reload is over, and may have set it meanwhile.
 fn release_unfollowed(world: &World) {
     for proxy in &world.proxies {
         for server in &proxy.servers {

@@ -159,7 +159,8 @@ fn lock_for<'a>(
     server: &'a ServerState,
     event: Event,
 ) -> (MutexGuard<'a, Health>, Event) {
-    /// Who reads first tells first. To lock both servers would not do: a reload may reverse who tracks whom.
+    /// States are applied in the order in which they were read. Locking both servers could deadlock:
+    /// a reload may reverse who tracks whom.
     static IN_TURN: Mutex<()> = Mutex::new(());
     if matches!(event, Event::Tracked(_))
         && let Some(tracked) = with_tracked(world, server).nth(1)
