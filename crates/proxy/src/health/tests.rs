@@ -1,3 +1,5 @@
+//! Tests of checks, orders and reloads that happen at the same moment.
+
 use balance::health::Order;
 use haproxy_cfg::model::Config;
 
