@@ -253,6 +253,8 @@ impl Farm {
             }
         }
         lines.sort();
+        // As in `table`.
+        lines.dedup();
         Ok(lines)
     }
 

@@ -248,7 +248,8 @@ fn one_change(play: &mut Play) {
     }
     // The kernel adds up its counters every two seconds.
     let connections = |play: &Play| -> Vec<String> {
-        let text = play.run("ipvsadm -Ln --stats --exact");
+        // A list of all services may have it twice: see `Farm::table`.
+        let text = play.run("ipvsadm -Ln -t 198.51.100.100:80 --stats --exact");
         let line = |line: &str| line.split_whitespace().take(3).collect::<Vec<_>>().join(" ");
         text.lines().filter(|it| it.contains(":80")).map(line).collect()
     };
