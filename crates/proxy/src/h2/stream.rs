@@ -248,9 +248,17 @@ impl Stream {
         if let Some((mut head, parsed)) = self.take_head() {
             if parsed.framing == Framing::Chunked {
                 head.set(b"transfer-encoding", b"chunked");
+            } else {
+                // The head may have no length: then only the end of the stream tells that of the body.
+                self.reads = Form::Tunnel;
             }
             h1::write_head(&head, &mut self.early);
         }
+    }
+
+    /// A head was taken that no other will follow.
+    pub(crate) fn is_answered(&self) -> bool {
+        self.is_answered
     }
 
     /// A server that answers a `HEAD` ends its stream when it is done with the request: until then nobody else

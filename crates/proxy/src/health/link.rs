@@ -338,6 +338,8 @@ impl Link {
         self.input.clear();
         let mut rest = bytes;
         if let Stream::Http2(stream) = &mut self.stream {
+            // That was the end of the last answer, and need not be that of the connection.
+            self.ended = false;
             let greeted = poll_fn(|context| stream.poll_greeted(context));
             deadline.wait(Status::L7Timeout, greeted).await?;
             let mut head = Head::default();
@@ -368,7 +370,7 @@ impl Link {
         // Its program hears of the connection only with our next packet, and may have to speak first.
         let _ = self.stream.options().map(|options| options.set_tcp_quickack(true));
         if let Stream::Http2(stream) = &mut self.stream
-            && before == 0
+            && (before == 0 || !stream.is_answered())
         {
             let _ = deadline.wait(late, poll_fn(|context| stream.poll_head(context))).await?;
             stream.spell_head();
