@@ -26,6 +26,8 @@ use crate::state::lock;
 const ROOM: usize = 4 << 20;
 /// Before it takes lines the thread waits this long for more, so that they leave together.
 const GATHER: Duration = Duration::from_millis(5);
+/// A connection without lines is looked at so often: a server that stops may wait until we close it too.
+const LOOK: Duration = Duration::from_secs(1);
 /// So many datagrams go with one system call.
 const TOGETHER: usize = 128;
 /// A receiver that takes nothing for so long loses the rest of the batch.
@@ -205,6 +207,17 @@ impl Outlet {
                 self.emptied.notify_all();
                 queue.idle = true;
                 let empty = |queue: &mut Queue| queue.batch.ends.is_empty() && !queue.over;
+                if let Way::Stream(stream) = &mut *way
+                    && stream.is_open()
+                {
+                    let waited = self.filled.wait_timeout_while(queue, LOOK, empty);
+                    queue = waited.unwrap_or_else(PoisonError::into_inner).0;
+                    if empty(&mut queue) {
+                        drop(queue);
+                        stream.close_if_stale();
+                        continue;
+                    }
+                }
                 queue =
                     self.filled.wait_while(queue, empty).unwrap_or_else(PoisonError::into_inner);
                 queue.idle = false;
@@ -471,6 +484,18 @@ mod tests {
         theirs.set_nonblocking(true).unwrap();
         let writes: Vec<_> = std::iter::from_fn(|| theirs.recv(&mut [0; 10_000]).ok()).collect();
         assert_eq!(writes, [4096, 100, 5000, 30]);
+    }
+
+    #[test]
+    fn a_connection_that_the_server_closes_ends_without_another_line() {
+        let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let sink = Sink::Tcp(server.local_addr().unwrap(), false, None);
+        let outlet = Outlet::open(sink, None, &Arc::default(), &Arc::default());
+        assert!(outlet.push(b"line\n"));
+        let (connection, _) = server.accept().unwrap();
+        connection.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        connection.shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(io::read_to_string(connection).unwrap(), "line\n");
     }
 
     #[test]

@@ -90,6 +90,15 @@ impl Stream {
         Ok(Self { to, counted, tls, open: None, has_complained: false })
     }
 
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Closes a connection that the server has closed, or whose settings of TLS have been replaced.
+    pub(super) fn close_if_stale(&mut self) {
+        self.open.take_if(|open| open.has_ended() || self.tls.as_ref().is_some_and(Secure::is_old));
+    }
+
     /// Returns how many lines were sent. `over`: nobody writes there any more.
     pub(super) fn send<'a>(
         &mut self,
@@ -111,8 +120,7 @@ impl Stream {
             if bytes.len() < PIECE && lines.peek().is_some() {
                 continue;
             }
-            self.open
-                .take_if(|open| open.has_ended() || self.tls.as_ref().is_some_and(Secure::is_old));
+            self.close_if_stale();
             let mut rest = &bytes[..];
             // What was left when it last moved, and when that was.
             let mut moved = (rest.len(), Instant::now());
