@@ -128,6 +128,11 @@ impl Logger {
             }
             stays
         });
+        for name in crate::state::lock(&self.0.ring_servers).keys() {
+            if config.rings.iter().all(|ring| ring.name != *name) {
+                self.0.rings.remove(name);
+            }
+        }
         self.0.seen.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
@@ -389,6 +394,19 @@ mod tests {
         assert!(outlet.push(&vec![b'x'; 6_000_000]));
         let all = std::io::Read::take(server.accept().unwrap().0, 6_000_000);
         assert_eq!(std::io::read_to_string(all).unwrap().len(), 6_000_000);
+    }
+
+    #[test]
+    fn a_ring_that_has_left_the_file_is_forgotten() {
+        let logger = Logger::default();
+        for name in ["old", "new"] {
+            let text = format!("ring {name}\nfrontend f\n bind :80\n log ring@{name} local0\n");
+            let here = Memory::new().with("/cfg", text);
+            let loaded = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here);
+            logger.configure(&loaded.config.unwrap());
+            assert!(logger.ring(name, 0).is_some());
+        }
+        assert!(logger.ring("old", 0).is_none());
     }
 
     #[test]

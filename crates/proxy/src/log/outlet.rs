@@ -428,6 +428,11 @@ impl Rings {
         self.lock().entry(name.to_owned()).or_insert_with(ring);
     }
 
+    pub(super) fn remove(&self, name: &str) {
+        self.lock().remove(name);
+        self.news.notify_waiters();
+    }
+
     pub(super) fn resize(&self, name: &str, size: usize) {
         self.add(name);
         if let Some(ring) = self.lock().get_mut(name) {
