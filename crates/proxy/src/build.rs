@@ -259,6 +259,9 @@ fn state(
         return Arc::clone(same);
     }
     let Heritage { front, back: old, table, forgotten, resolvers, has_other_limit, .. } = *heritage;
+    let latest = old.map_or_else(Arc::default, |old| Arc::clone(&old.latest));
+    // From before anything is copied: see `ProxyState::successor`.
+    let mut building = lock(&latest);
     // Who has a state file wants states to last, whatever a line says. A file that nobody writes is none.
     let lasts = |server: &Server| match reload {
         Some(states) => states.line(&proxy.name, &server.name).is_some(),
@@ -283,7 +286,8 @@ fn state(
     crate::restore::restore_new_health(&proxy.name, &servers, before, reload);
     let (pool, waiters) = pool_of(settings, proxy, old, &servers, &known, is_reload);
     let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
-    Arc::new(ProxyState {
+    let built = Arc::new(ProxyState {
+        latest: Arc::clone(&latest),
         front: Arc::clone(&counters),
         label: Arc::new(Label {
             name: Arc::clone(&proxy.name),
@@ -323,7 +327,9 @@ fn state(
         names: OnceLock::new(),
         active_numbers: demoted::active_numbers(old.map(Arc::as_ref), proxy),
         config: Arc::clone(proxy),
-    })
+    });
+    *building = Arc::downgrade(&built);
+    built
 }
 
 /// The slots and queues of a backend: those that it had, where they still fit.

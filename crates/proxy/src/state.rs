@@ -346,6 +346,8 @@ pub struct ProxyState {
     pub(crate) active_numbers: HashSet<u32>,
     /// `filter spoe`, in their order.
     pub engines: Vec<Arc<EngineState>>,
+    /// The state of this backend that was built last, in force or not. Locked while the next one is built.
+    pub(crate) latest: Arc<Mutex<Weak<Self>>>,
     /// Its own stick table.
     pub table: Option<Arc<Table>>,
 }
@@ -410,6 +412,16 @@ impl ProxyState {
     /// The place of a server in the pool, which must be this proxy's. `None`: it is not in it any more.
     pub(crate) fn place(&self, pool: &Servers, server: &ServerState) -> Option<usize> {
         pool.find(self.server_named(&server.config.name).unwrap_or(0), |it| it.is(server))
+    }
+
+    /// A later state of this backend in which a server goes on, and its place there. That has copies of its weight,
+    /// `maxconn` and address. Change these here first, then ask, and repeat the change there: no reload can lose it then.
+    pub(crate) fn successor(&self, server: &ServerState) -> Option<(Arc<Self>, usize)> {
+        let next =
+            lock(&self.latest).upgrade().filter(|it| !std::ptr::eq(Arc::as_ptr(it), self))?;
+        let place = next.server_named(&server.config.name)?;
+        let goes_on = Arc::ptr_eq(&next.servers[place].health, &server.health);
+        goes_on.then_some((next, place))
     }
 
     /// A server has another address: with `hash-key` that is another place on the ring.

@@ -60,6 +60,13 @@ impl Named {
         Ok(String::new())
     }
 
+    /// Where a change is to be repeated: see [`ProxyState::successor`]. Not for [`Self::change`].
+    fn successor(&self) -> Option<Self> {
+        let (proxy, place) = self.proxy.successor(&self.server)?;
+        let server = Arc::clone(&proxy.servers[place]);
+        Some(Self { at: self.at, proxy, place, server })
+    }
+
     /// Looks at the server in the pool, or changes it there.
     fn in_pool<T>(&self, act: impl FnOnce(&mut Servers, usize) -> T) -> Option<T> {
         let mut pool = lock(&self.proxy.pool);
@@ -81,11 +88,11 @@ impl Named {
             .flatten()
     }
 
-    fn weigh(&self, call: &Call<'_>, weight: &str) -> Answer {
-        if weight.is_empty() {
+    fn weigh(&self, call: &Call<'_>, text: &str) -> Answer {
+        if text.is_empty() {
             return Err("Require <weight> or <weight%>.\n".to_owned());
         }
-        let weight = parse_weight(weight, self.server.config.weight)?;
+        let weight = parse_weight(text, self.server.config.weight)?;
         let usual = self.server.config.weight;
         let mut is_news = false;
         let done = self.set_in_pool(call, Subject::Weight, |pool, place| {
@@ -107,9 +114,17 @@ impl Named {
         if is_news {
             crate::health::align_backend(&call.world, &self.proxy, true);
         }
-        // A reload may have copied the former weight to a new pool. Checked last: a later reload copies the new one.
-        call.await_reload()?;
-        Ok(String::new())
+        self.successor().map_or_else(|| Ok(String::new()), |next| next.weigh(call, text))
+    }
+
+    fn limit(&self, call: &Call<'_>, most: u32) {
+        self.set_in_pool(call, Subject::MaxConnections, |pool, place| {
+            pool.set_maxconn(place, most);
+        });
+        self.proxy.serve_queue();
+        if let Some(next) = self.successor() {
+            next.limit(call, most);
+        }
     }
 
     /// Gives the server other settings, which take the place of those in the file.
@@ -143,10 +158,7 @@ pub(super) fn set_maxconn(call: &mut Call<'_>) -> Answer {
     let Ok(maxconn) = call.word(1).parse() else {
         return Err("maxconn string empty or preceded by garbage\n".to_owned());
     };
-    it.set_in_pool(call, Subject::MaxConnections, |pool, place| pool.set_maxconn(place, maxconn));
-    it.proxy.serve_queue();
-    // As for a weight.
-    call.await_reload()?;
+    it.limit(call, maxconn);
     Ok(String::new())
 }
 
@@ -324,8 +336,13 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
     let Ok(ip) = address(wanted) else {
         return Ok(format!("Invalid addr '{wanted}' by 'stats socket command'\n"));
     };
-    // A reload may have copied the address already, and would keep only the `state ready` that follows.
+    // A reload ends ordered addresses: it would keep only the `state ready` that follows.
     call.await_reload()?;
+    Ok(relocate(&call.world, it, ip, word, port))
+}
+
+/// Carries out [`move_to`], and returns its answer.
+fn relocate(world: &World, it: &Named, ip: IpAddr, word: &str, port: &str) -> String {
     let old_port = it.server.port();
     let mut now = it.server.address.write().unwrap_or_else(PoisonError::into_inner);
     let old_ip = now.map(|now| now.ip());
@@ -360,7 +377,12 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
     drop((overruled, now));
     it.server.idle.empty();
     it.proxy.follow_address(&it.server);
-    let world = &call.world;
     crate::health::tell(world, &it.proxy, &it.server, Event::Resolved(true), None);
-    Ok(format!("{said} by 'stats socket command'\n"))
+    // Another address in the new file has the last word.
+    if let Some(next) = it.successor()
+        && next.server.config.address == it.server.config.address
+    {
+        relocate(world, &next, ip, word, port);
+    }
+    format!("{said} by 'stats socket command'\n")
 }

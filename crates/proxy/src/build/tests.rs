@@ -352,3 +352,16 @@ fn a_backend_that_is_enabled_has_the_weights_of_the_state_file() {
         assert_eq!(lock(&after.proxies[0].pool).ask(&Wish::default(), time()), Answer::Server(1));
     }
 }
+
+#[test]
+fn what_an_agent_tells_during_a_reload_reaches_a_new_pool() {
+    let text = "backend x\n server s 192.0.2.1:80 weight 10 agent-check agent-port 81\n";
+    let before = world(&format!("{text} use-server t if FALSE\n server t 192.0.2.2:80\n"), None);
+    let after = before.next((*world(text, None).config).clone(), Cause::Reload, None);
+    let (old, new) = (&before.proxies[0], &after.proxies[0]);
+    assert!(!Arc::ptr_eq(&old.pool, &new.pool));
+    let report = health::Report::parse(b"70% maxconn:8\n", 10).unwrap();
+    crate::health::tell(&before, old, &old.servers[0], health::Event::Agent(report), None);
+    let told = *lock(&new.pool).member(0).unwrap();
+    assert_eq!((told.weight, told.maxconn), (7, 8));
+}

@@ -377,13 +377,21 @@ fn follow(
         proxy.refuse(&pool.evacuate(place));
     }
     let (active, backups) = pool.usable();
-    Some(Now {
+    let state = Now {
         active,
         backups,
         sessions: server.counters.sessions.load(Ordering::Relaxed),
         requeued: waited.saturating_sub(pool.queued_at(place)),
         queued: pool.queued(),
-    })
+    };
+    drop(pool);
+    if changes.iter().any(|it| matches!(it, Change::Weight(_) | Change::MaxConnections(_)))
+        && let Some((next, place)) = proxy.successor(server)
+    {
+        follow(world, &next, &next.servers[place], changes, now);
+        next.serve_queue();
+    }
+    Some(state)
 }
 
 /// Gives a pool the health of its servers. A new one misses what happens to them until its configuration is in force.

@@ -5,14 +5,22 @@ use haproxy_cfg::Memory;
 
 use super::*;
 
-fn start(name: &str) -> Proxy {
+/// `more`: further lines of its only section.
+fn config_of(name: &str, more: &str) -> Config {
     let text = format!(
-        "global\n nbthread 1\nlisten l\n bind abns@{name}-{}\n server s 192.0.2.1:80\n",
+        "global\n nbthread 1\nlisten l\n bind abns@{name}-{}\n server s 192.0.2.1:80\n{more}",
         std::process::id()
     );
     let here = Memory::new().with("/cfg", text);
     let loaded = haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here);
-    let config = loaded.config.unwrap();
+    loaded.config.unwrap()
+}
+
+fn start(name: &str) -> Proxy {
+    start_with(config_of(name, ""))
+}
+
+fn start_with(config: Config) -> Proxy {
     let listeners = crate::listen::bind(&config).unwrap();
     let options = Options { quiet: true, ..Options::default() };
     Proxy::start(config, options, listeners).unwrap()
@@ -83,10 +91,28 @@ fn an_address_that_is_ordered_during_a_reload_is_set_after_it() {
     assert!(answer(Duration::from_secs(20)).unwrap().contains("IP changed"));
 }
 
+/// A backend that loses these lines gets a new pool.
+const NAMED_SERVER: &str = " use-server x if FALSE\n server x 192.0.2.9:80\n";
+
+#[test]
+fn what_a_script_orders_during_a_reload_reaches_the_next_configuration() {
+    let proxy = start_with(config_of("script", NAMED_SERVER));
+    let _alone = lock(&proxy.0.changing);
+    let old = proxy.world();
+    let new = old.next(config_of("script", ""), Cause::Reload, None);
+    for order in ["set weight l/s 7", "set maxconn server l/s 8", "set server l/s addr 192.0.2.2"] {
+        let words: Vec<_> = order.split(' ').map(str::to_owned).collect();
+        api::say(&words, None, old.loaded, &Handle(Arc::clone(&proxy.0)));
+    }
+    let member = *lock(&new.proxies[0].pool).member(0).unwrap();
+    assert_eq!((member.weight, member.maxconn), (7, 8));
+    assert_eq!(new.proxies[0].servers[0].address().unwrap().to_string(), "192.0.2.2:80");
+}
+
 #[test]
 fn a_weight_or_limit_that_is_ordered_during_a_reload_reaches_a_new_pool() {
     for (name, order) in [("weight", "set weight"), ("limit", "set maxconn server")] {
-        let (proxy, began) = (start(name), Instant::now());
+        let (proxy, began) = (start_with(config_of(name, NAMED_SERVER)), Instant::now());
         let is_set = || {
             let member = *lock(&proxy.world().proxies[0].pool).member(0).unwrap();
             member.weight == 7 || member.maxconn == 7
@@ -94,8 +120,8 @@ fn a_weight_or_limit_that_is_ordered_during_a_reload_reaches_a_new_pool() {
         let (mut client, ours) = UnixStream::pair().unwrap();
         let alone = lock(&proxy.0.changing);
         let old = proxy.world();
-        let new =
-            World::new(Arc::clone(&old.config), Arc::clone(&old.process), None, old.generation + 1);
+        let new = old.next(config_of(name, ""), Cause::Reload, None);
+        assert!(!Arc::ptr_eq(&old.proxies[0].pool, &new.proxies[0].pool));
         proxy.answer(ours);
         writeln!(client, "{order} l/s 7").unwrap();
         while !is_set() {
