@@ -18,6 +18,7 @@ use crate::answer;
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol};
 use crate::flow::{Gone, Halt, unless_gone};
+use crate::h2::upstream;
 use crate::health;
 use crate::link::{self, Failure, Held, NoLink};
 use crate::own;
@@ -402,17 +403,21 @@ impl Session {
     /// The server of a connection that only this client may use, if it is to stay there: it logs in with that
     /// connection, or `option prefer-last-server` is set.
     fn last_server(&self, back: &ProxyState) -> Option<usize> {
-        let server_of = |link: &Held| {
-            let place = back.servers.iter().position(|server| link.spec.is_of(server))?;
+        let server_of = |spec: &ConnectSpec, is_login: bool| {
+            let place = back.servers.iter().position(|server| spec.is_of(server))?;
             let pool = lock(&back.pool);
             let now = pool.find(place, |it| it.is(&back.servers[place]))?;
-            let logs_in = link.private && !own::begins_login(&self.txn.request);
+            let logs_in = is_login && !own::begins_login(&self.txn.request);
             may_stay(back, &pool, now, logs_in).then_some(place)
         };
-        let login = self.own.find_latest(|link| link.private.then(|| server_of(link))?);
-        login.or_else(|| {
-            back.config.options.prefer_last_server.then(|| self.own.find_latest(server_of))?
-        })
+        let visitor = link::visitor(&self.txn, back);
+        let find = |is_login: bool| {
+            let of = |it: &Held| (it.private == is_login).then(|| server_of(&it.spec, is_login))?;
+            let with_streams =
+                || upstream::find_own(&visitor, is_login, |it| server_of(it, is_login));
+            self.own.find_latest(of).or_else(with_streams)
+        };
+        find(true).or_else(|| back.config.options.prefer_last_server.then(|| find(false))?)
     }
 
     /// A connection that waits for a request such as this one: the client's own, or one that is shared.
