@@ -18,6 +18,8 @@ pub(crate) struct Defaults {
     pub(crate) draft: Draft,
     /// Who is made of it, as bits.
     pub(crate) users: u8,
+    /// No proxy that runs is: see [`is_unused`].
+    pub(crate) is_idle: bool,
 }
 
 const FRONTEND: u8 = 1;
@@ -26,9 +28,9 @@ const BACKEND: u8 = 2;
 const NAMED: u8 = 4;
 const UNNAMED: u8 = 8;
 
-/// Whether none of the `later` sections can be made of the `defaults` with this name. The heads are read as
-/// `sections::one` reads them.
-pub(crate) fn is_unused(name: &str, later: &[Section]) -> bool {
+/// Whether none of the `later` sections can be made of the `defaults` with this name, but for proxies that are `disabled`.
+/// The heads are read as `sections::one` reads them.
+pub(crate) fn is_unused(name: &str, own: &Section, later: &[Section]) -> bool {
     let mut is_last = true;
     !later.iter().any(|section| {
         let words = &section.head.words;
@@ -39,7 +41,14 @@ pub(crate) fn is_unused(name: &str, later: &[Section]) -> bool {
         let rest = words.iter().skip(1 + usize::from(is_proxy));
         let from = rest.skip_while(|word| word.text != "from").nth(1);
         from.map_or(is_proxy && is_last, |from| from.text == name)
+            && !(is_proxy && is_disabled(own, section))
     })
+}
+
+/// Whether the lines of a proxy, or else those of its `defaults`, switch it off.
+fn is_disabled(defaults: &Section, proxy: &Section) -> bool {
+    let mut words = defaults.lines.iter().chain(&proxy.lines).map(|it| it.words[0].text.as_str());
+    words.rfind(|word| matches!(*word, "disabled" | "enabled")) == Some("disabled")
 }
 
 impl Defaults {

@@ -332,7 +332,7 @@ fn one(
     let found = found.filter(|_| kind.is_some() || from.is_some());
     let place_of_head = name.map_or(word.place, |name| word.place.to(name.place));
     let inherited = found.map(|found| {
-        if found.users == 0 {
+        if found.users == 0 && !found.is_idle {
             context.findings.extend(found.lacks_table());
         }
         context.findings.extend(found.used_by(kind, from.is_some(), place_of_head));
@@ -374,7 +374,7 @@ fn one(
     }
     let site = SectionInfo { place, section: &word.text, name: text };
     let mentioned = context.mentions.len();
-    let is_idle = kind.is_none() && is_unused(text, later);
+    let is_idle = kind.is_none() && is_unused(text, section, later);
     let mut lines = acls::together(&section.lines, context);
     lines.sort_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     for line in lines {
@@ -399,7 +399,8 @@ fn one(
         return Some(draft);
     }
     let place = draft.proxy.place;
-    let mut made = Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0 };
+    let mut made =
+        Defaults { name: name.map(|name| name.text.clone()), place, draft, users: 0, is_idle };
     made.note_groups(&context.mentions[mentioned..]);
     defaults.push(made);
     None

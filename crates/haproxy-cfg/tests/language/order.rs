@@ -97,7 +97,7 @@ fn a_later_default_option_of_tls_undoes_an_earlier_one() {
 #[test]
 fn only_defaults_that_are_used_need_their_tables() {
     for table in ["", "table gone"] {
-        for (from, is_good) in [("a", false), ("b", true)] {
+        for (from, is_good) in [("a", false), ("b", true), ("a\n disabled", true)] {
             let text = format!(
                 "defaults a\n mode http\n http-request track-sc0 src {table}\ndefaults b\n\
                  frontend f from {from}\n bind :80\n stick-table type ip size 1"
@@ -121,6 +121,10 @@ fn what_unused_defaults_name_may_be_gone() {
             ("backend c from a", true),
             ("backend c", false),
             ("backend from", false),
+            ("backend c\n disabled", true),
+            (" disabled\nbackend c", true),
+            (" disabled\nbackend c\n enabled", false),
+            ("backend c\n disabled\nbackend d", false),
             ("defaults\nbackend c from b", false),
             ("defaults from b\nbackend c", false),
         ] {
