@@ -15,8 +15,10 @@ use serde_json::{Value, json};
 use crate::certificate::{self, Subject};
 use crate::key::{External, Key, KeyError};
 
-/// How often one request is repeated whose nonce the authority does not know any more.
-const MOST_NONCES: u32 = 5;
+/// How often one request is repeated because the authority does not know its nonce any more, or is busy.
+const MOST_REPEATS: u32 = 5;
+/// The longest pause within an order.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// How often we ask whether something is ready: some minutes.
 const MOST_LOOKS: u32 = 60;
 
@@ -202,8 +204,8 @@ pub struct Order {
     nonce: Option<String>,
     /// The last request was for a nonce only.
     wants_nonce: bool,
-    /// Requests in a row whose nonce was not known.
-    nonces: u32,
+    /// How often the present request has been repeated.
+    repeats: u32,
     /// How often we have asked whether the same thing is ready.
     looks: u32,
     /// The certificate has been asked for, and not been refused: it may exist.
@@ -229,7 +231,7 @@ impl Order {
             step: Step::Directory,
             nonce: None,
             wants_nonce: false,
-            nonces: 0,
+            repeats: 0,
             looks: 0,
             is_requested: false,
             wait: None,
@@ -249,7 +251,7 @@ impl Order {
     /// After a failure: the order for the next attempt, if its certificate may have been made. Authorities make few for
     /// the same names, whether they are fetched or not.
     pub fn resumed(self) -> Option<Self> {
-        let again = Self { step: Step::Ready, nonce: None, nonces: 0, looks: 0, ..self };
+        let again = Self { step: Step::Ready, nonce: None, repeats: 0, looks: 0, ..self };
         again.is_requested.then_some(again)
     }
 
@@ -370,14 +372,25 @@ impl Order {
                 None => Err(Failure::refused(self.doing(), "the authority gives no nonce")),
             };
         }
-        self.nonces = 0;
+        self.repeats = 0;
         self.proceed(answer, &said)
     }
 
     fn refused(&mut self, answer: &Answer, said: &Value) -> Result<(), Failure> {
         let kind = said["type"].as_str().unwrap_or_default();
-        if kind.ends_with(":badNonce") && self.nonces < MOST_NONCES {
-            self.nonces += 1;
+        if kind.ends_with(":badNonce") && self.repeats < MOST_REPEATS {
+            self.repeats += 1;
+            return Ok(());
+        }
+        let is_busy = answer.status == 503;
+        // A request for the certificate may have arrived all the same: the next attempt looks at the order first.
+        if is_busy
+            && self.step != Step::Finalize
+            && self.repeats < MOST_REPEATS
+            && let Some(wish) = answer.retry_after.filter(|it| *it <= LONGEST_PAUSE)
+        {
+            self.repeats += 1;
+            self.wait = Some(wish.max(Duration::from_secs(1)));
             return Ok(());
         }
         // It does not take the request, or does not know the order any more.
@@ -389,7 +402,7 @@ impl Order {
             None => format!("the authority answered with status {}", answer.status),
         };
         let mut failure = Failure::refused(self.doing(), why);
-        failure.temporary = answer.status >= 500 && kind.is_empty();
+        failure.temporary = is_busy || (answer.status >= 500 && kind.is_empty());
         failure.retry_after = answer.retry_after;
         Err(failure)
     }
@@ -540,7 +553,7 @@ impl Order {
     /// As long as the authority wants, or a moment that grows from question to question.
     fn pause(&mut self, answer: &Answer) {
         let own = Duration::from_millis(250 << self.looks.min(5));
-        let wish = answer.retry_after.map(|it| it.min(Duration::from_secs(60)));
+        let wish = answer.retry_after.map(|it| it.min(LONGEST_PAUSE));
         self.wait = Some(wish.unwrap_or(own));
     }
 }

@@ -140,6 +140,22 @@ fn a_nonce_that_is_not_known_any_more_costs_one_request() {
 }
 
 #[test]
+fn a_busy_authority_is_asked_again_and_has_refused_nothing() {
+    let problem = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": "busy" });
+    let attempt = |paths: &[&'static str], seconds: u64| {
+        let retry_after = Some(Duration::from_secs(seconds));
+        let busy = Answer { retry_after, ..answer(503, &problem) };
+        let odd = paths.iter().map(|path| (*path, busy.clone())).collect();
+        run(&mut Order::new(plan(&["a.example"])), &mut Authority { odd, ..Authority::default() })
+    };
+    let paths = ["dir", "account", "order", "authz/a", "challenge/b", "order/1", "crt"];
+    assert!(attempt(&paths, 3).is_ok());
+    assert!(attempt(&["order"; 6], 3).unwrap_err().is_temporary());
+    assert!(attempt(&["order"], 61).unwrap_err().is_temporary());
+    assert!(attempt(&["finalize"], 3).unwrap_err().is_temporary());
+}
+
+#[test]
 fn a_failure_says_at_which_step_and_why() {
     let mut authority = Authority::default();
     let limited = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many" });
