@@ -22,6 +22,8 @@ pub struct Schedule {
     next: i64,
     /// When the present certificate expires.
     until: Option<i64>,
+    /// When half of the time for its renewal is over.
+    halfway: Option<i64>,
     /// What the clock said when the last attempt ended.
     ended: Option<i64>,
     /// Attempts that failed since the last certificate.
@@ -50,7 +52,8 @@ impl Schedule {
     pub fn new(dates: Option<(i64, i64)>) -> Self {
         let next = dates.map_or(0, |(from, until)| renewal(from, until));
         let until = dates.map(|(_, until)| until);
-        Self { next, until, ended: None, failures: 0, recent: Vec::new(), last: None }
+        let halfway = until.map(|until| next + (until - next) / 2);
+        Self { next, until, halfway, ended: None, failures: 0, recent: Vec::new(), last: None }
     }
 
     /// A new certificate with these dates is there.
@@ -107,6 +110,12 @@ impl Schedule {
             }
         }
         self.next = self.next.min(soonest);
+    }
+
+    /// Whether a certificate that could not be fetched `since` then is asked for again, instead of another one. An order
+    /// that is stuck must not take all the time for a renewal, which may be less than a day.
+    pub fn keeps_order(&self, since: i64, now: i64) -> bool {
+        (now - since).abs() < DAY && self.halfway.is_none_or(|it| !(since..now).contains(&it))
     }
 
     /// Somebody wants it now.
@@ -170,6 +179,19 @@ mod tests {
             assert_eq!(schedule.next(), until - LAST_CHANCE);
             schedule.failed(elsewhere(), schedule.next());
             assert_eq!(schedule.next(), until - LAST_CHANCE + 6 * HOUR);
+        }
+    }
+
+    #[test]
+    fn an_order_that_is_stuck_leaves_time_for_another_one() {
+        // It is due after 132 hours.
+        let short = Schedule::new(Some((0, 144 * HOUR)));
+        assert!(short.keeps_order(132 * HOUR, 137 * HOUR));
+        assert!(!short.keeps_order(132 * HOUR, 139 * HOUR));
+        // Only once: authorities make few for the same names.
+        for schedule in [short, Schedule::new(None)] {
+            assert!(schedule.keeps_order(139 * HOUR, 162 * HOUR));
+            assert!(!schedule.keeps_order(139 * HOUR, 163 * HOUR));
         }
     }
 

@@ -30,8 +30,6 @@ const MOST: usize = 4;
 const LONGEST: i64 = 3600;
 /// When a file is tried again that could not be written.
 const AGAIN: i64 = 600;
-/// For so many seconds a certificate that may have been made is asked for, before another one is ordered.
-const FETCHING: u64 = 24 * 3600;
 /// How often we look for a new address while an order may lack one.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long somebody may take to put records into a domain: the authority forgets the order then.
@@ -126,9 +124,11 @@ impl Renewer {
 
     /// One attempt, from the first question to the new certificate in service.
     async fn renew(&self, certificate: &Arc<ManagedCertificate>) {
-        let unfetched = lock(&certificate.state).unfetched.take();
-        let (mut order, since) =
-            unfetched.filter(|(_, since)| now().abs_diff(*since) < FETCHING).unzip();
+        let (mut order, since) = {
+            let mut state = lock(&certificate.state);
+            let unfetched = state.unfetched.take();
+            unfetched.filter(|(_, since)| state.schedule.keeps_order(*since, now())).unzip()
+        };
         // The order may be why somebody steps in.
         let is_last_try = std::mem::take(&mut lock(&certificate.state).ordered) && order.is_some();
         let names = {
