@@ -430,7 +430,15 @@ pub(crate) struct PortTries {
 impl PortTries {
     pub(crate) fn new(from: Option<SocketAddr>, last_port: Option<u16>) -> Self {
         let ports = from.zip(last_port).map_or(0, |(from, last)| last.saturating_sub(from.port()));
-        Self { left: ports.min(PORT_TRIES), step: ports / PORT_TRIES }
+        // A stride that has a divisor in common with the range comes to only a part of it, say to the even ports.
+        // Servers that take turns fill just such a part first.
+        let all = ports.saturating_add(1);
+        let reaches_all = |stride: u16| {
+            !(2..=stride).any(|it| stride.is_multiple_of(it) && all.is_multiple_of(it))
+        };
+        // `bind` goes on by one more.
+        let step = (ports / PORT_TRIES..ports).find(|step| reaches_all(step + 1)).unwrap_or(0);
+        Self { left: ports.min(PORT_TRIES), step }
     }
 
     /// A port was taken. `false`: that was the last try.
