@@ -161,7 +161,11 @@ impl Table {
         let Some((mut shard, place)) = self.find(key, now, true) else { return false };
         let own = self.settings.expire;
         let stays = own.map(|own| expires.map_or(own, |expires| expires.min(own)));
-        shard.use_again(place, stays.map_or(now, |stays| now + stays));
+        let told = stays.map_or(now, |stays| now + stays);
+        // What comes late, as after a cut link, takes no time from an entry that has been used here since.
+        let entry = shard.entry(place);
+        let end = if entry.is_overdue { told } else { told.max(entry.expires) };
+        shard.use_again(place, end);
         let entry = shard.entry(place);
         // Connections are those of this process, where it counts any.
         let is_taken = |data| data != Data::ConnectionsNow || self.settings.mirrors;

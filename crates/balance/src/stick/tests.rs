@@ -274,6 +274,19 @@ fn an_entry_of_a_peer_without_a_server_leaves_ours() {
 }
 
 #[test]
+fn what_a_peer_tells_late_does_not_shorten_the_life_of_an_entry() {
+    let table = table(10, Some(10 * SECOND), "gpc0");
+    // The first one is kept only by its connection, the second one is fresh, and the third one is unknown.
+    table.track(&key(1), at(0));
+    table.touch(&key(2), at(20_000));
+    let left = [1, 2, 3].map(|number| {
+        table.learn(&key(number), Some(SECOND), [], at(21_000));
+        table.row_of(&key(number), at(21_000)).unwrap().expires
+    });
+    assert_eq!(left, [SECOND, 9 * SECOND, SECOND].map(Some));
+}
+
+#[test]
 fn inherited_entries_make_room_when_their_time_is_over() {
     let [old, new] = [10, 20].map(|size| table(size, Some(10 * SECOND), "gpc0"));
     for (number, now) in [(1, 0), (2, 0), (3, 0), (1, 9000)] {
