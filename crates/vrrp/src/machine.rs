@@ -15,6 +15,14 @@ use crate::timers::Timer;
 /// once.
 pub(crate) const OWNER_START: Duration = Duration::from_micros(1);
 
+/// So many routers send their regular adverts at once. A receive buffer of the usual size holds them, even if each
+/// is charged with a page.
+const AT_ONCE: u32 = 32;
+/// Enough such sets for all routers of a link.
+const PHASES: u32 = 8;
+/// An interval is so many times as long as the time between two sets.
+const PHASE_DIVISOR: u32 = 64;
+
 impl Engine {
     /// Calls [`Engine::reassess`] for every router, once per group.
     pub(crate) fn reassess_all(&mut self) {
@@ -304,7 +312,10 @@ impl Engine {
         let priority = self.routers[id].priority_as_master();
         self.send_advert(id, priority);
         let interval = self.routers[id].config.advert_interval;
-        self.arm(id, Timer::Advert, Some(self.now.mono + interval));
+        // Routers that begin together must not stay together: a receiver would lose the same adverts each time.
+        // This shortens one interval only, because `advert_due` keeps the schedule.
+        let ahead = interval * (id.0 / AT_ONCE % PHASES) / PHASE_DIVISOR;
+        self.arm(id, Timer::Advert, Some(self.now.mono + interval - ahead));
     }
 
     /// The advert timer expired (RFC 9568 §6.4.3).

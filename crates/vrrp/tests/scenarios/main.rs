@@ -4,6 +4,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod bursts;
 mod election;
 mod faults;
 mod groups;
