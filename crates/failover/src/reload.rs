@@ -118,10 +118,13 @@ impl Role {
         self.kernel.restore_untracked_routes(now);
         self.configure_anycast();
         self.hold_announced();
-        let mut gone: Vec<InterfaceAddress> = Vec::new();
+        let mut gone: HashSet<InterfaceAddress> = fresh.values().flatten().copied().collect();
         for (id, places) in &mut fresh {
             let before = std::mem::replace(places, held(&self.kernel, *id));
-            gone.extend(before.iter().copied().filter(|place| !places.contains(place)));
+            // What one router has lost, another may still hold.
+            for place in &*places {
+                gone.remove(place);
+            }
             places.retain(|place| !before.contains(place));
         }
         self.announcements.retract(gone.into_iter());

@@ -12,6 +12,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("address_added", added),
     Scenario::new("address_removed", removed),
     Scenario::new("removed_address_is_announced_no_more", unannounced).standfast_only(),
+    Scenario::new("address_that_another_instance_keeps_is_still_announced", kept).standfast_only(),
     Scenario::new("priority_lowered", priority),
     Scenario::new("interval_changed", interval),
     Scenario::new("instance_added_and_removed", instances),
@@ -90,6 +91,24 @@ fn unannounced(stage: &mut Stage) {
     stage.pass(1, 4, conf.interval());
     assert!(!announced(stage, 1, VIP, gone).is_empty(), "the other one is still announced");
     assert_eq!(announced(stage, 1, OLD, gone).len(), 0);
+}
+
+fn kept(stage: &mut Stage) {
+    const SHARED: &str = "198.51.100.101";
+    let conf = Conf::v3().after("global_defs {\n  vrrp_garp_interval 0.1\n}").vips(&[VIP, SHARED]);
+    let other = Conf::v3()
+        .name("B", 52)
+        .with("garp_master_repeat 100")
+        .with("garp_master_delay 0")
+        .vips(&[SHARED]);
+    let started = stage.start_text(1, &format!("{conf}{other}"));
+    stage.gets(1, SHARED, started, conf.down());
+    let conf = conf.vips(&[VIP]);
+    reload(stage, 1, &format!("{conf}{other}"));
+    stage.pass(1, 4, conf.interval());
+    let since = stage.lab.now();
+    stage.pass(1, 8, conf.interval());
+    assert!(!announced(stage, 1, SHARED, since).is_empty());
 }
 
 fn removed(stage: &mut Stage) {
