@@ -162,7 +162,8 @@ pub(super) fn is_known(request: &Head, response: &Head, modified: u64) -> bool {
     if request.has(b"if-none-match") {
         let plain = |tag: &[u8]| tag.strip_prefix(b"W/").unwrap_or(tag).to_vec();
         let own = response.get(b"etag").map(plain);
-        let mut tags = request.all(b"if-none-match").flat_map(list::words);
+        let mut tags =
+            request.all(b"if-none-match").flat_map(list::values).filter(|tag| !tag.is_empty());
         return tags.any(|tag| tag == b"*" || own.as_ref().is_some_and(|own| *own == plain(tag)));
     }
     let since = request.get(b"if-modified-since").and_then(http::date::read);
@@ -280,12 +281,14 @@ mod tests {
             ("W/\"a\"", true),
             ("\"b\", \"a\"", true),
             ("*", true),
+            ("\"b,*,c\"", false),
             ("a", false),
             ("", false),
         ] {
             assert_eq!(known("\"a\"", &[("if-none-match", tags)]), same, "{tags}");
             assert_eq!(known("W/\"a\"", &[("if-none-match", tags)]), same, "{tags}");
         }
+        assert!(known("\"a,b\"", &[("if-none-match", "\"c\", \"a,b\"")]));
         let (at, before) = ("Sun, 06 Nov 1994 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:36 GMT");
         assert!(known("", &[("if-modified-since", at)]));
         assert!(!known("", &[("if-modified-since", before)]));
