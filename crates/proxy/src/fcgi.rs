@@ -86,7 +86,7 @@ fn split(application: &Application, path: &[u8]) -> Option<Script> {
 
 /// Who has sent a request, by its `Authorization`.
 fn login(request: &Head) -> Option<Login> {
-    let value = request.get(b"authorization")?;
+    let value = http::list::values(request.get(b"authorization")?).next()?;
     let space = value.iter().position(|&byte| byte == b' ')?;
     let (scheme, rest) = (&value[..space], value[space..].trim_ascii());
     if scheme.eq_ignore_ascii_case(b"bearer") {

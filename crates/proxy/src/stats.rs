@@ -82,7 +82,7 @@ pub fn is_wanted(settings: &Stats, head: &Head) -> bool {
 /// Whether the request names one of the users of `stats auth`, if there are any. `login`: the value of its field for that.
 pub fn is_authorized(settings: &Stats, login: Option<&[u8]>) -> bool {
     let given = login.and_then(|value| {
-        let (scheme, token) = value.split_at_checked(6)?;
+        let (scheme, token) = http::list::values(value).next()?.split_at_checked(6)?;
         scheme.eq_ignore_ascii_case(b"basic ").then(|| base64(token.trim_ascii())).flatten()
     });
     let is_given = |(user, password): &(String, String)| {

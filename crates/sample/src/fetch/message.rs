@@ -624,8 +624,9 @@ fn split_scheme(value: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&value[..space], value[space..].trim_ascii()))
 }
 
+/// Of a list the first: `Basic …, Bearer …` has one login for us and one for the application.
 fn credentials<'a>(inputs: &Inputs<'a>) -> Option<(&'a [u8], &'a [u8])> {
-    split_scheme(inputs.request?.get(inputs.record.login_field())?)
+    split_scheme(values(inputs.request?.get(inputs.record.login_field())?).next()?)
 }
 
 /// User and password of a `Basic` login.
