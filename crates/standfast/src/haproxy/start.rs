@@ -188,6 +188,11 @@ pub(super) fn enter_directory(options: &Options) -> bool {
 /// Runs until the end; returns the exit status.
 pub(super) fn run(mut options: Options) -> u8 {
     sys::signals::put_off(&[Signal::Reload, Signal::DumpStats]);
+    // `-sf $(cat PIDFILE)` in a container that is started again. Before there are threads or children: one of them may get
+    // a number that is free now.
+    for old in [&mut options.finish, &mut options.terminate] {
+        old.retain(|pid| !sys::init::is_own(*pid) && sys::process::exists(*pid));
+    }
     allow_descriptors();
     say::start(options.quiet && !options.verbose, options.debug);
     // Before the files are read, which may take long: `killall -0 haproxy` must find a proxy that restarts.
@@ -250,10 +255,6 @@ pub(super) fn run(mut options: Options) -> u8 {
     }
     add_masters(&mut options.finish, &options.terminate);
     add_masters(&mut options.terminate, &options.finish);
-    // `-sf $(cat PIDFILE)` in a container that is started again.
-    for old in [&mut options.finish, &mut options.terminate] {
-        old.retain(|pid| !sys::init::is_own(*pid));
-    }
     proxy::run::heed_panics();
     let signals = match Signals::block(&Signal::HAPROXY) {
         Ok(signals) => signals,

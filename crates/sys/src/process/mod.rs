@@ -606,6 +606,12 @@ pub fn die_with_parent(signal: i32) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether a process has this number, also one that we may not signal or that `/proc` hides.
+pub fn exists(pid: u32) -> bool {
+    let pid = i32::try_from(pid).ok().filter(|pid| *pid > 0).map(nix::unistd::Pid::from_raw);
+    pid.is_some_and(|pid| nix::sys::signal::kill(pid, None) != Err(nix::Error::ESRCH))
+}
+
 /// Signals a process that is not our child. No error if it does not exist.
 ///
 /// # Errors
