@@ -72,8 +72,13 @@ pub(crate) fn settings(application: &Application, tune: &Tune) -> Settings {
         ask: application.ask,
         multiplexes: application.multiplexes,
         requests: application.requests,
-        head: Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields },
+        head: limits(tune),
     }
+}
+
+/// How large the head of an answer may be.
+pub(crate) fn limits(tune: &Tune) -> Limits {
+    Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
 }
 
 /// Finds the script in a path, as `path-info` says.

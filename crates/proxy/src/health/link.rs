@@ -15,7 +15,7 @@ use haproxy_cfg::model::proxy::TcpProbes;
 use haproxy_cfg::model::server::Source;
 use http::Head;
 use http::h1::{self, Limits};
-use http::h2::Settings;
+use http::h2::Role;
 use probe::{AfterConnect, Cause, Errno, Target};
 use socket2::SockRef;
 use tokio::net::{TcpStream, UnixStream};
@@ -27,7 +27,7 @@ use crate::buffer::Buffer;
 use crate::connect_spec::{Protocol, To, proxy_values};
 use crate::fcgi;
 use crate::flow::Side;
-use crate::h2::{Codec, upstream};
+use crate::h2::{self, Codec, upstream};
 use crate::link::{PortTries, bind};
 use crate::proxy_protocol::{ClientInfo, write_binary, write_text};
 use crate::socks;
@@ -158,11 +158,16 @@ impl<'a> ConnectSpec<'a> {
         let own = line.and_then(|line| line.protocol.as_ref());
         let usual = check.protocol.as_ref().or(server.protocol.as_ref()).filter(|_| default);
         let application = subject.proxy.config.application.as_ref();
+        let tune = &subject.world.config.global.tune;
+        let settings = h2::settings(tune, Role::Client);
         let protocol = match own.or(usual).map(String::as_str) {
             _ if !http => Protocol::Plain,
-            Some("fcgi") if application.is_some() => Protocol::FastCgi(Default::default()),
-            None => Protocol::Agreed(Settings::default()),
-            Some("h2") => Protocol::Http2(Settings::default()),
+            Some("fcgi") if application.is_some() => Protocol::FastCgi(http::fcgi::Settings {
+                head: fcgi::limits(tune),
+                ..Default::default()
+            }),
+            None => Protocol::Agreed(settings),
+            Some("h2") => Protocol::Http2(settings),
             Some(_) => Protocol::Plain,
         };
         // A server may insist on the protocols of traffic. A check of HTTP/1 offers none that it might not speak.
