@@ -83,6 +83,7 @@ pub(crate) fn configuration(
     // For lines that the runtime API brings.
     config.global.authority_folder.clone_from(&context.ca_base);
     config.global.trusts_servers = !context.verify_servers;
+    config.global.server_no_tickets = context.server_no_tickets;
     config.global.server_versions.clone_from(&context.server_versions);
     context.global = config.global.clone();
     for section in entered().filter(|it| kind(it) == "crt-store") {

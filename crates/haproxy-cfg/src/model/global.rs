@@ -87,6 +87,8 @@ pub struct Global {
     pub trusts_servers: bool,
     /// `ssl-default-server-…`
     pub server_versions: super::bind::Versions,
+    /// `ssl-default-server-options no-tls-tickets`
+    pub server_no_tickets: bool,
     /// `localpeer`
     pub local_peer: Option<String>,
     /// `stats socket` lines.

@@ -169,11 +169,12 @@ fn read_line(
         errors.map(|finding| format!("{}\n", finding.message)).collect::<String>()
     })?)
     .clone();
+    let has = |wanted: &str| words.iter().any(|word| word == wanted);
     if let Some(tls) = &mut server.tls {
         tls.versions.settle(&global.server_versions);
+        tls.no_tickets |= global.server_no_tickets && !has("tls-tickets");
     }
     // What checks take from traffic elsewhere must be written here.
-    let has = |wanted: &str| words.iter().any(|word| word == wanted);
     server.check.send_proxy = has("check-send-proxy");
     server.check.tls = Some(has("check-ssl"));
     server.track = track.map(|track| {
