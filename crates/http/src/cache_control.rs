@@ -21,7 +21,8 @@ pub enum Directive<'a> {
     MaxStale,
     /// `min-fresh`
     MinFresh,
-    /// Something with quotes where none belong: any of the others may be hidden in it.
+    /// Something with quotes where none belong, so that any of the others may be hidden in it; or a prohibition that
+    /// lacks its comma (`private; max-age=60`).
     Garbled,
 }
 
@@ -46,8 +47,15 @@ pub fn directives(head: &Head) -> impl Iterator<Item = Directive<'_>> {
         known
             .into_iter()
             .find_map(|(it, directive)| name.eq_ignore_ascii_case(it).then_some(directive))
-            .or(is_garbled.then_some(Directive::Garbled))
+            .or_else(|| (is_garbled || has_prohibition(word)).then_some(Directive::Garbled))
     })
+}
+
+/// Whether a part of a word, between semicolons or spaces, forbids a shared cache to keep the message.
+fn has_prohibition(word: &[u8]) -> bool {
+    let prohibitions: [&[u8]; 3] = [b"private", b"no-cache", b"no-store"];
+    word.split(|byte| matches!(byte, b';' | b' ' | b'\t'))
+        .any(|part| prohibitions.iter().any(|it| part.eq_ignore_ascii_case(it)))
 }
 
 /// A number of seconds; a very large one is as good as any.

@@ -197,6 +197,7 @@ mod tests {
             ("max-age=9999999999999999999999", 60),
             ("max-age=10, s-maxage=20", 20),
             ("public, max-age=10, must-revalidate", 10),
+            ("max-age=10, public; immutable", 10),
         ] {
             assert_eq!(told(value), Some((0, left)), "{value}");
         }
@@ -209,6 +210,9 @@ mod tests {
             "max-age=10, s-maxage=0",
             "max-age=10, private",
             "max-age=10, no-store",
+            "max-age=10, no-store;",
+            "max-age=10, private; must-revalidate",
+            "max-age=10, must-revalidate no-cache",
             "max-age=10, no-cache=\"set-cookie\"",
         ] {
             assert_eq!(told(value), None, "{value}");
