@@ -79,7 +79,8 @@ pub(super) fn tcp(
     let Bytes { data: input, complete: ended } = searched(run, expect, all);
     let least = match (&expect.what, expect.least) {
         (Expected::Contains(wanted), Some(least)) => least.max(wanted.len()),
-        (_, least) => least.unwrap_or(0),
+        // Also with `min-recv 0` nothing is judged before something has come.
+        (_, least) => least.unwrap_or(0).max(1),
     };
     if input.len() < least && !ended {
         return None;
