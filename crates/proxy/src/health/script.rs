@@ -26,6 +26,7 @@ pub(super) struct Run<'a> {
     link: Option<Link>,
     /// What answers the last request.
     response: Response,
+    /// That of the request on this connection; empty before it.
     method: Vec<u8>,
 }
 
@@ -62,8 +63,12 @@ pub(super) async fn run(
     let implied = (http && is_judged != Some(true)).then_some(&usual);
     // Nothing but a connection is asked for.
     let mut last = None;
+    let mut last_connect = None;
     for (step, number) in steps.iter().chain(implied).zip(1..) {
-        last = run.step(step, number, deadline).await?.or(last);
+        if let StepAction::Connect(line) = &step.action {
+            last_connect = Some(&**line);
+        }
+        last = run.step(step, number, last_connect, deadline).await?.or(last);
     }
     if run.link.is_none() {
         run.connect(None, deadline).await?;
@@ -91,6 +96,7 @@ impl Run<'_> {
         &mut self,
         step: &Step,
         number: usize,
+        last_connect: Option<&Connect>,
         deadline: &mut Deadline,
     ) -> Result<Option<Verdict>, Verdict> {
         let http = self.http;
@@ -109,10 +115,17 @@ impl Run<'_> {
                 self.send(&bytes, deadline).await?;
             }
             StepAction::Request(wanted) => {
+                // A connection carries one request. The next one goes the same way.
+                if !self.method.is_empty()
+                    && let Some(before) = self.link.take()
+                {
+                    before.close().await;
+                }
                 if self.link.is_none() {
-                    let is_named = self.subject.server.config.check.auto_sni;
+                    let is_named =
+                        last_connect.is_none() && self.subject.server.config.check.auto_sni;
                     let host = if is_named { request::host(self, wanted) } else { None };
-                    self.connect_as(None, host.as_deref(), deadline).await?;
+                    self.connect_as(last_connect, host.as_deref(), deadline).await?;
                 }
                 let is_stream = self.link.as_ref().is_some_and(Link::is_stream);
                 let bytes = request::write(self, wanted, is_stream);
@@ -160,6 +173,7 @@ impl Run<'_> {
         let in_order = line.is_some_and(|line| line.linger);
         let link = Link::open(&spec, in_order, deadline).await?;
         self.forget();
+        self.method.clear();
         self.txn.record.server_address = link.server;
         Ok(self.link.insert(link))
     }
