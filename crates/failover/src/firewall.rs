@@ -5,6 +5,7 @@
 //! removed again: a BACKUP may serve it from `lo`, as a real server of direct routing does.
 
 use std::collections::BTreeSet;
+use std::io;
 
 use keepalived_conf::model::{Family, Instance, Model};
 use netlink::KernelError;
@@ -101,18 +102,25 @@ impl Firewall {
         table.apply_watched(wanted, self.watch.as_mut())
     }
 
-    /// Starts watching for changes by others once there are rules. Returns the watch if it is new.
-    pub(crate) fn begin_watch(&mut self) -> Option<&Watch> {
-        if self.watch.is_some() || self.table.is_none() {
-            return None;
-        }
-        match Watch::open() {
-            Ok(watch) => Some(self.watch.insert(watch)),
-            Err(error) => {
-                log::debug!("changes of nftables by others are not noticed: {error}");
-                None
+    /// Starts watching for changes by others once there are rules; `false` if this is to be tried again.
+    pub(crate) fn begin_watch(&mut self, register: impl FnOnce(&Watch) -> io::Result<()>) -> bool {
+        let (None, Some((_, table))) = (&self.watch, &mut self.table) else { return true };
+        let watch = match Watch::open() {
+            Ok(watch) => register(&watch).map(|()| watch),
+            Err(KernelError::Socket(errno)) => Err(io::Error::from(errno)),
+            Err(error) => Err(io::Error::other(error.to_string())),
+        };
+        match watch {
+            Ok(watch) => self.watch = Some(watch),
+            Err(error) if sys::script::is_shortage(&error) => {
+                log::warn!("packet filter (nftables): not watched: {error}; it is tried again");
+                // The rules may be removed unnoticed until then.
+                table.distrust();
+                return false;
             }
+            Err(error) => log::debug!("changes of nftables by others are not noticed: {error}"),
         }
+        true
     }
 
     /// Whether somebody has removed our rules.

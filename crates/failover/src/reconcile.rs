@@ -69,13 +69,11 @@ impl Role {
     pub(crate) fn sync_firewall(&mut self) {
         let done = self.firewall.sync(&self.model, &self.kernel);
         self.devices.enable_ipv6(&self.model);
-        if let Some(watch) = self.firewall.begin_watch()
-            && let Err(error) = self.events.register(watch, FIREWALL, Interest::Readable)
-        {
-            log::warn!("packet filter (nftables): {error}");
-        }
+        let is_settled = self
+            .firewall
+            .begin_watch(|watch| self.events.register(watch, FIREWALL, Interest::Readable));
         let now = self.now().mono;
-        self.kernel.was_done(Goal::Firewall, done, now);
+        self.kernel.was_done(Goal::Firewall, done && is_settled, now);
     }
 
     /// The firewall was changed by others: `nft flush ruleset` also removes our rules.

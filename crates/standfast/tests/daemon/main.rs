@@ -16,6 +16,7 @@ mod openapi;
 mod proxy;
 mod reload;
 mod routes;
+mod shortage;
 mod stage;
 mod upgrade;
 
@@ -54,6 +55,7 @@ fn main() -> ExitCode {
         ("machine", machine::TESTS),
         ("reload", reload::TESTS),
         ("routes", routes::TESTS),
+        ("shortage", shortage::TESTS),
         ("upgrade", upgrade::TESTS),
     ];
     let mut trials = Vec::new();
