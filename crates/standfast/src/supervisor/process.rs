@@ -77,14 +77,21 @@ impl Process {
             .descriptor(birth.configuration.try_clone()?.into(), fd::MODEL)
             .spawn()
             .map_err(|error| io::Error::other(error.to_string()))?;
-        Self {
+        let mut process = Self {
             kind: birth.kind,
             child,
             channel: ours,
             untold: Untold::default(),
             given_up_at: None,
+        };
+        if let Err(error) = process.watch(events) {
+            // It would take us for gone, and remove what the next process of the role has set up.
+            if process.child.signal(SIGKILL).is_ok() {
+                let _ = process.child.wait();
+            }
+            return Err(error);
         }
-        .watched(events)
+        Ok(process)
     }
 
     /// A role's process that this process started before it became this program: its pid, and the
@@ -99,13 +106,14 @@ impl Process {
     ) -> io::Result<Self> {
         let channel = Channel::from_fd(sys::inherited::take(channel)?)?;
         let child = Child::inherited(pid, sys::inherited::take(process)?);
-        Self { kind, child, channel, untold: Untold::default(), given_up_at: None }.watched(events)
+        let process = Self { kind, child, channel, untold: Untold::default(), given_up_at: None };
+        process.watch(events)?;
+        Ok(process)
     }
 
-    fn watched(self, events: &EventLoop) -> io::Result<Self> {
+    fn watch(&self, events: &EventLoop) -> io::Result<()> {
         events.register(&self.channel, self.kind.token(Sign::Message), Interest::Readable)?;
-        events.register(&self.child, self.kind.token(Sign::End), Interest::Readable)?;
-        Ok(self)
+        events.register(&self.child, self.kind.token(Sign::End), Interest::Readable)
     }
 
     /// What [`Self::inherited`] needs.

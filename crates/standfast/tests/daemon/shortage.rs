@@ -1,11 +1,15 @@
 //! A moment without descriptors or memory leaves nothing behind.
 
 use lab::journal::wait_until;
+use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, deny};
+use crate::stage::{CONFIG, LIMIT, Stage, deny, send};
 
-pub(crate) const TESTS: &[Test] = &[("the_packet_filter_is_watched_afterwards", late_watch)];
+pub(crate) const TESTS: &[Test] = &[
+    ("the_packet_filter_is_watched_afterwards", late_watch),
+    ("a_role_that_cannot_be_watched_is_ended", unwatched),
+];
 
 fn late_watch(stage: &mut Stage) {
     stage.start(CONFIG);
@@ -18,4 +22,21 @@ fn late_watch(stage: &mut Stage) {
     nft("nft flush ruleset");
     let is_closed = || nft("nft list ruleset").contains("198.51.100.100").then_some(());
     wait_until(LIMIT, is_closed).expect("the rules");
+}
+
+fn unwatched(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let supervisor = stage.wait_pid("/run/keepalived.pid");
+    let before = stage.wait_role(None);
+    let shortage = deny(supervisor, "epoll_ctl");
+    send(before, Signal::SIGKILL);
+    stage.wait_line("the failover role cannot be started");
+    drop(shortage);
+
+    let is_alone = || {
+        let role = stage.wait_role(Some(before)).to_string();
+        let path = format!("/proc/{supervisor}/task/{supervisor}/children");
+        (std::fs::read_to_string(path).ok()?.trim() == role).then_some(())
+    };
+    wait_until(LIMIT, is_alone).expect("no other child");
 }
