@@ -193,6 +193,26 @@ fn groups() {
 }
 
 #[test]
+fn two_bfd_sessions_with_one_neighbour_need_a_source_each() {
+    let (one, other) = ("source_ip 192.0.2.2", "source_ip 192.0.2.3");
+    for (a, b, expected) in [
+        ("", one, "a"),
+        (one, "", "a"),
+        (one, one, "a"),
+        (one, other, "ab"),
+        (one, "multihop", "ab"),
+    ] {
+        let lowered = read(&format!(
+            "bfd_instance a {{\n neighbor_ip 192.0.2.1\n {a}\n}}\n\
+             bfd_instance b {{\n neighbor_ip 192.0.2.1\n {b}\n}}\n"
+        ));
+        let used: String =
+            lowered.model.bfd_instances.iter().map(|it| it.name.text.as_str()).collect();
+        assert_eq!(used, expected, "{a:?} and {b:?}");
+    }
+}
+
+#[test]
 fn bfd_sessions() {
     let lowered = read(
         "bfd_instance a {\n neighbor_ip 192.0.2.1\n min_rx 0\n}\nbfd_instance b {\n}\n\

@@ -9,6 +9,13 @@ use crate::tree::Item;
 /// Bytes of a name that Keepalived has room for.
 const NAME_MAX: usize = 31;
 
+/// Whether the neighbour may take both for one session, which each would bring down in turn. Without a source the
+/// kernel may choose that of the other one; `multihop` has another port.
+fn are_twins(a: &BfdInstance, b: &BfdInstance) -> bool {
+    let may_meet = (a.source.is_none() || b.source.is_none()) && a.multihop == b.multihop;
+    a.neighbor == b.neighbor && (a.source == b.source || may_meet)
+}
+
 impl Context<'_> {
     /// A `bfd_instance` block.
     pub(super) fn bfd(
@@ -43,12 +50,15 @@ impl Context<'_> {
                 .report_to(self);
             return None;
         }
-        let twin = others.iter().find(|o| (o.neighbor, o.source) == (bfd.neighbor, bfd.source));
-        if let Some(twin) = twin {
+        if let Some(twin) = others.iter().find(|other| are_twins(other, &bfd)) {
+            let used = match twin.source == bfd.source {
+                true => "this one is used",
+                false => "this one is used; without `source_ip` a session is for all our addresses",
+            };
             Language::DuplicateEntry
                 .error(format!("`bfd_instance {}` has the same addresses", twin.name))
                 .at(neighbor_span, "not used")
-                .also(twin.name.span, "this one is used")
+                .also(twin.name.span, used)
                 .unnoticed()
                 .report_to(self);
             return None;
