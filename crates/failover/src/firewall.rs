@@ -205,12 +205,12 @@ fn options(model: &Model) -> NftablesOptions {
 /// The rules for the configuration and the existing interfaces.
 fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
     let mut out = Wanted::default();
-    for instance in model.vrrp.iter().filter(|it| !it.accept && !it.is_owner()) {
+    for instance in model.vrrp.iter().filter(|it| is_closed(it)) {
         out.prepared.extend(instance.all_addresses().map(|it| Family::of(&it.ip())));
         out.closed.extend(closed(instance, kernel));
     }
     if !out.closed.is_empty() {
-        let here = kernel.router_addresses();
+        let here = kernel.addresses_to_close();
         out.closed.retain(|closed| here.contains(&closed.ip));
     }
     for device in vmac::wanted(model).iter().filter(|device| device.is_vmac()) {
@@ -224,6 +224,11 @@ fn wanted(model: &Model, kernel: &KernelState) -> Wanted {
         }
     }
     out
+}
+
+/// Whether what is sent to the addresses of an instance is dropped.
+pub(crate) fn is_closed(instance: &Instance) -> bool {
+    !instance.accept && !instance.is_owner()
 }
 
 fn closed(instance: &Instance, kernel: &KernelState) -> Vec<Closed> {
@@ -299,6 +304,14 @@ mod tests {
         found.sort_by_key(|(_, ifindex)| ifindex.is_none());
         assert_eq!(found, expected);
         assert_eq!(closed_addresses(&model(" vrrp_strict", VIPS)).len(), 2);
+    }
+
+    #[test]
+    fn a_backup_does_not_close_what_another_instance_accepts() {
+        let other = "vrrp_instance B {\n interface eth0\n virtual_router_id 52";
+        let model = model("", &format!(" accept\n{VIPS}}}\n{other}\n no_accept\n{VIPS}"));
+        assert_eq!(model.vrrp[1].vips.len(), 2);
+        assert_eq!(closed_addresses(&model), []);
     }
 
     #[test]

@@ -86,7 +86,7 @@ pub(crate) struct KernelState {
     goals: Goals,
     /// An owner that holds has got other objects since the last batch.
     redefined: bool,
-    /// The result of [`Self::router_addresses`] may have changed.
+    /// The result of [`Self::addresses_to_close`] may have changed.
     moved: bool,
     /// It may have lost some, which can wait for the last batch.
     left: bool,

@@ -63,6 +63,8 @@ pub(crate) struct Holding {
     /// The addresses may also be in the machine's network configuration: static ones, and those of
     /// an address owner (priority 255).
     pub(crate) of_the_machine: bool,
+    /// What is sent to the addresses is dropped while they are held (`no_accept`).
+    pub(crate) is_closed: bool,
     /// The interface by which the instance speaks.
     pub(crate) interface: Option<String>,
 }
@@ -76,6 +78,7 @@ impl Holding {
             routes: instance.routes.clone(),
             rules: instance.rules.clone(),
             of_the_machine: instance.is_owner(),
+            is_closed: crate::firewall::is_closed(instance),
             interface: instance.interface.as_deref().map(str::to_owned),
         }
     }
@@ -173,6 +176,7 @@ pub(crate) fn plan(
         routes: model.static_routes.clone(),
         rules: model.static_rules.clone(),
         of_the_machine: true,
+        is_closed: false,
         interface: None,
     };
     let mut interfaces = Interfaces::default();

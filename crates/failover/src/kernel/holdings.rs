@@ -469,11 +469,11 @@ impl KernelState {
             .map(|piece| (piece.text.as_str(), piece.complaint.as_deref()))
     }
 
-    /// The addresses that routers hold, or have let go and that are not removed yet.
-    pub(crate) fn router_addresses(&self) -> HashSet<IpAddr> {
+    /// The addresses that routers with `no_accept` hold, and those that any has let go and that are not removed yet.
+    pub(crate) fn addresses_to_close(&self) -> HashSet<IpAddr> {
         let is_router = |owner: &Owner| matches!(owner, Owner::Router(_));
-        let held = self.slots.iter().filter(|(owner, slot)| slot.held && is_router(owner));
-        let held = held.flat_map(|(_, slot)| &slot.holding.addresses).map(|it| it.kernel.ip);
+        let held = self.slots.values().filter(|slot| slot.held && slot.holding.is_closed);
+        let held = held.flat_map(|slot| &slot.holding.addresses).map(|it| it.kernel.ip);
         let leaving = self.removals.values().filter_map(|removal| match &removal.form {
             Form::Address(address) if is_router(&removal.owner) => Some(address.ip),
             _ => None,
@@ -481,7 +481,7 @@ impl KernelState {
         held.chain(leaving).collect()
     }
 
-    /// Whether [`Self::router_addresses`] may have changed since the last call.
+    /// Whether [`Self::addresses_to_close`] may have changed since the last call.
     pub(crate) fn addresses_moved(&mut self) -> bool {
         let left = !self.is_sending() && std::mem::take(&mut self.left);
         std::mem::take(&mut self.moved) || left
