@@ -18,8 +18,7 @@ use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::fcgi;
 use crate::lexer::Word;
 use crate::model::action::{Action, Rule};
-use crate::model::bind::{Endpoint, Verify};
-use crate::model::check::{CheckKind, StepAction};
+use crate::model::bind::Endpoint;
 use crate::model::proxy::{BackendChoice, Balance, Dispatch, Kind, Mode, Switch};
 use crate::model::server::Host;
 use crate::model::{Config, Proxy};
@@ -385,17 +384,7 @@ fn services(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
 /// Checks that speak TLS by a `connect` line of their own must know whom to trust, as traffic must.
 fn check_authorities(proxy: &Proxy, context: &mut Context<'_>) {
     for server in &proxy.servers {
-        let (CheckKind::Http(steps) | CheckKind::Tcp(steps)) = &proxy.checks_of(server).kind else {
-            continue;
-        };
-        if !steps.iter().any(|step| matches!(&step.action, StepAction::Connect(it) if it.tls)) {
-            continue;
-        }
-        let trusts = match &server.tls {
-            Some(tls) => tls.verify == Verify::None || tls.authorities.is_some(),
-            None => !context.verify_servers,
-        };
-        if !trusts {
+        if proxy.checks_of(server).lack_authorities(server, context.verify_servers) {
             let message = format!(
                 "'server {}/{}' : verify is enabled by default but no CA file specified",
                 proxy.name, server.name

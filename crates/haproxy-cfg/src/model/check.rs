@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use sample::{Expression, Format, variables};
 
+use super::bind::Verify;
+use super::server::Server;
 pub use crate::check::{CheckKind, Conversation, ConversationStep};
 
 /// What is asked of the servers of a backend.
@@ -38,6 +40,17 @@ impl Checks {
     #[must_use]
     pub fn name_all_ports(&self) -> bool {
         self.named_ports().reduce(|all, is_named| all && is_named) == Some(true)
+    }
+
+    /// A `connect` line speaks TLS, and the server's line does not say whom to trust. `verifies`: `ssl-server-verify`.
+    #[must_use]
+    pub fn lack_authorities(&self, server: &Server, verifies: bool) -> bool {
+        let (CheckKind::Http(steps) | CheckKind::Tcp(steps)) = &self.kind else { return false };
+        let lacks = match &server.tls {
+            Some(tls) => tls.verify != Verify::None && tls.authorities.is_none(),
+            None => verifies,
+        };
+        lacks && steps.iter().any(|step| matches!(&step.action, StepAction::Connect(it) if it.tls))
     }
 }
 

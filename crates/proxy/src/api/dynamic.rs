@@ -169,6 +169,11 @@ fn read_line(
         errors.map(|finding| format!("{}\n", finding.message)).collect::<String>()
     })?)
     .clone();
+    if backend.checks_of(&server).lack_authorities(&server, !global.trusts_servers) {
+        let text =
+            "verify is enabled by default but no CA file specified: checks have 'connect ssl'.\n";
+        return Err(text.to_owned());
+    }
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
     if let Some(tls) = &mut server.tls {
         tls.versions.settle(&global.server_versions);
