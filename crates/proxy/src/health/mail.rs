@@ -8,8 +8,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use haproxy_cfg::model::proxy::EmailAlert;
+use haproxy_cfg::model::server::Source;
+use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::clock;
+use crate::link::leave_from;
 use crate::state::{ProxyState, World, lock};
 
 /// More letters than this do not wait for a mailer. A machine that fails may be a server of hundreds of backends.
@@ -25,6 +28,8 @@ pub struct MailQueue(Mutex<HashMap<SocketAddr, Option<SyncSender<Box<Letter>>>>>
 struct Letter {
     mailer: String,
     timeout: Duration,
+    /// `source` of the backend: a mailer may take letters from that address only.
+    source: Option<Source>,
     host: String,
     from: String,
     to: String,
@@ -43,6 +48,7 @@ pub(super) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
     let letter = |mailer: &String| Letter {
         mailer: mailer.clone(),
         timeout: section.timeout,
+        source: proxy.config.source.clone(),
         host: host.clone().unwrap_or_else(|| crate::stats::info::node(&world.config.global)),
         from: from.clone(),
         to: to.clone(),
@@ -84,8 +90,18 @@ fn deliver(letters: &Receiver<Box<Letter>>, mailer: SocketAddr) {
 }
 
 impl Letter {
+    fn connect(&self, mailer: SocketAddr) -> io::Result<TcpStream> {
+        let usual = || TcpStream::connect_timeout(&mailer, self.timeout);
+        let Some(source) = &self.source else { return usual() };
+        let socket = Socket::new(Domain::for_address(mailer), Type::STREAM, None)?;
+        let connected = leave_from(&SockRef::from(&socket), source, mailer)
+            .and_then(|()| socket.connect_timeout(&mailer.into(), self.timeout));
+        // The loss of that address may be what the letter is about.
+        connected.map(|()| TcpStream::from(socket)).or_else(|_| usual())
+    }
+
     fn send(&self, mailer: SocketAddr) -> io::Result<()> {
-        let socket = TcpStream::connect_timeout(&mailer, self.timeout)?;
+        let socket = self.connect(mailer)?;
         sys::closing::by_reset(&socket);
         socket.set_read_timeout(Some(self.timeout))?;
         socket.set_write_timeout(Some(self.timeout))?;
