@@ -304,10 +304,15 @@ impl Session {
         if let Err(halt) = ended {
             self.halted(halt, b'D');
             rest.keep_alive = false;
+            // Only its server can end an answer without a length. An order to stop shows as a time-out.
+            let is_by_server =
+                matches!(halt, Halt::Server | Halt::ServerTimeout) && self.timer.cut().is_none();
+            let is_part = framing == Framing::UntilClose
+                && !(upgraded || mute || is_by_server || down.is_done());
             // Clients of gRPC take the usual CANCEL for their own wish, and do not call again.
             // One that seems to have left may still listen, and must not take a part for the whole.
             if let Stream::Http2(stream) = &self.client.stream
-                && (is_grpc(&self.txn.response) || is_open_ended && halt == Halt::Client)
+                && (is_grpc(&self.txn.response) || is_part || is_open_ended && halt == Halt::Client)
             {
                 stream.fail();
             }
