@@ -367,21 +367,11 @@ impl Kernel {
         outcome
     }
 
-    /// Our services in the kernel. A list can lack some ([`IpvsKernel::services`]): what is missing
-    /// is looked for twice.
-    ///
-    /// [`IpvsKernel::services`]: netlink::ipvs::IpvsKernel::services
+    /// Our services in the kernel.
     fn found(&mut self) -> Result<BTreeMap<ServiceKey, Service>, KernelError> {
-        let mut found = BTreeMap::new();
-        let Some(ipvs) = &mut self.ipvs else { return Ok(found) };
-        for _ in 0..2 {
-            let ours = ipvs.services()?.into_iter().filter(|state| self.held.contains(&state.key));
-            found.extend(ours.map(|state| (state.key, state.service)));
-            if found.len() == self.held.services().len() {
-                break;
-            }
-        }
-        Ok(found)
+        let Some(ipvs) = &mut self.ipvs else { return Ok(BTreeMap::new()) };
+        let keys: BTreeSet<ServiceKey> = self.held.services().map(|(key, _)| *key).collect();
+        Ok(ipvs.services_of(&keys)?.into_iter().map(|state| (state.key, state.service)).collect())
     }
 
     /// The services whose destinations are read now, the first one last.
@@ -411,9 +401,8 @@ impl Kernel {
 
     /// Starts reading the counters of some services; missing ones are left out.
     pub(crate) fn survey(&mut self, keys: &BTreeSet<ServiceKey>) -> CounterReader {
-        let services = self.ipvs.as_mut().and_then(|ipvs| ipvs.services().ok());
-        let ours = services.into_iter().flatten().filter(|state| keys.contains(&state.key));
-        CounterReader { left: ours.collect(), counted: Vec::new() }
+        let services = self.ipvs.as_mut().and_then(|ipvs| ipvs.services_of(keys).ok());
+        CounterReader { left: services.unwrap_or_default(), counted: Vec::new() }
     }
 
     /// Continues reading counters, for a limited time or to the end. Returns whether it is

@@ -57,6 +57,29 @@ pub trait IpvsKernel {
     /// The kernel's error, or a timeout.
     fn services(&mut self) -> Result<Vec<ServiceState>, KernelError>;
 
+    /// One service, if it exists.
+    ///
+    /// # Errors
+    /// The kernel's error, or a timeout.
+    fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError>;
+
+    /// The existing ones of some services, each once. What the list lacks is asked for by its key.
+    ///
+    /// # Errors
+    /// The kernel's error, or a timeout.
+    fn services_of(
+        &mut self,
+        keys: &BTreeSet<ServiceKey>,
+    ) -> Result<Vec<ServiceState>, KernelError> {
+        let mut missing = keys.clone();
+        let mut found = self.services()?;
+        found.retain(|state| missing.remove(&state.key));
+        for key in &missing {
+            found.extend(self.service(key)?);
+        }
+        Ok(found)
+    }
+
     /// The destinations of a service; empty if it does not exist.
     ///
     /// # Errors
@@ -115,11 +138,9 @@ pub trait IpvsKernel {
     /// The kernel's error, or a timeout.
     fn table_of(&mut self, keys: &BTreeSet<ServiceKey>) -> Result<Table, KernelError> {
         let mut all = Vec::new();
-        for service in self.services()? {
-            if keys.contains(&service.key) {
-                let destinations = self.destinations(&service.key)?;
-                all.push((service, destinations));
-            }
+        for service in self.services_of(keys)? {
+            let destinations = self.destinations(&service.key)?;
+            all.push((service, destinations));
         }
         Ok(all.into_iter().collect())
     }

@@ -305,6 +305,7 @@ fn families_protocols_and_marks() {
     let part = kernel.table_of(&some).unwrap();
     assert_eq!(part.services().map(|(key, _)| *key).collect::<Vec<_>>(), [key("FWM 7")]);
     assert_eq!(part.get(&key("FWM 7")), read.get(&key("FWM 7")));
+    assert_eq!(kernel.service(&key("FWM 7")).unwrap().unwrap().key, key("FWM 7"));
 }
 
 fn thresholds_are_set_and_changed() {

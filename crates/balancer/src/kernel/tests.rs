@@ -23,6 +23,9 @@ impl IpvsKernel for Shared {
     fn services(&mut self) -> Result<Vec<ServiceState>, KernelError> {
         self.0.lock().unwrap().services()
     }
+    fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError> {
+        self.0.lock().unwrap().service(key)
+    }
     fn destinations(&mut self, key: &ServiceKey) -> Result<Vec<DestinationState>, KernelError> {
         self.0.lock().unwrap().destinations(key)
     }
@@ -167,6 +170,20 @@ fn a_service_that_a_list_lacks_is_there() {
     shared.0.lock().unwrap().overlook(key(0));
     kernel.bring_all(&Table::new());
     assert!(shared.0.lock().unwrap().contents().is_empty() && !kernel.holds_something());
+}
+
+#[test]
+fn a_service_that_a_list_lacks_is_counted_and_not_added_again() {
+    let (mut kernel, shared) = opened();
+    kernel.bring_all(&small(&[1]));
+    shared.0.lock().unwrap().overlook(key(0));
+    let mut survey = kernel.survey(&BTreeSet::from([key(0), key(1)]));
+    kernel.continue_counting(&mut survey, None);
+    assert_eq!(survey.counted.len(), 1);
+    let before = shared.0.lock().unwrap().counts().requests;
+    shared.0.lock().unwrap().overlook(key(0));
+    kernel.bring_all(&small(&[1]));
+    assert_eq!(shared.0.lock().unwrap().counts().requests, before);
 }
 
 #[test]

@@ -42,6 +42,9 @@ impl IpvsKernel for Shared {
     fn services(&mut self) -> Result<Vec<ServiceState>, KernelError> {
         self.lock().services()
     }
+    fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError> {
+        self.lock().service(key)
+    }
     fn destinations(&mut self, key: &ServiceKey) -> Result<Vec<DestinationState>, KernelError> {
         self.lock().destinations(key)
     }

@@ -21,6 +21,10 @@ impl IpvsKernel for Shared {
         self.0.borrow_mut().services()
     }
 
+    fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError> {
+        self.0.borrow_mut().service(key)
+    }
+
     fn destinations(&mut self, key: &ServiceKey) -> Result<Vec<DestinationState>, KernelError> {
         self.0.borrow_mut().destinations(key)
     }

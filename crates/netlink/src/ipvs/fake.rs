@@ -299,6 +299,15 @@ impl IpvsKernel for FakeIpvs {
         Ok(listed.map(state).collect())
     }
 
+    fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError> {
+        self.question()?;
+        Ok(self.table.get(key).map(|entry| ServiceState {
+            key: *key,
+            service: entry.service.clone(),
+            counters: Counters::default(),
+        }))
+    }
+
     fn destinations(&mut self, key: &ServiceKey) -> Result<Vec<DestinationState>, KernelError> {
         self.question()?;
         let Some(entry) = self.table.get(key) else { return Ok(Vec::new()) };

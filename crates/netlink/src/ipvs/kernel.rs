@@ -125,15 +125,13 @@ impl Ipvs {
         self.ask(Question::Destinations(key), read)
     }
 
-    /// Reads the settings of the selected services.
-    fn read_table(&mut self, wanted: impl Fn(&ServiceKey) -> bool) -> Result<Table, KernelError> {
+    /// Reads the settings of the destinations of these services.
+    fn read_table(&mut self, services: Vec<ServiceState>) -> Result<Table, KernelError> {
         let mut table = Table::new();
-        for ServiceState { key, service, .. } in self.read_services(Depth::Settings)? {
-            if wanted(&key) {
-                let entry = table.insert(key, service);
-                for state in self.read_destinations(&key, Depth::Settings)? {
-                    entry.insert(state.address, state.destination);
-                }
+        for ServiceState { key, service, .. } in services {
+            let entry = table.insert(key, service);
+            for state in self.read_destinations(&key, Depth::Settings)? {
+                entry.insert(state.address, state.destination);
             }
         }
         Ok(table)
@@ -226,6 +224,15 @@ impl IpvsKernel for Ipvs {
         self.read_services(Depth::Counters)
     }
 
+    fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError> {
+        let read = |message: &Message<'_>| message::parse_service(message, Depth::Counters);
+        match self.ask_one(Question::Service(key), read) {
+            Ok(state) => Ok(Some(state)),
+            Err(error) if error.errno() == Some(Errno::ESRCH) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     fn destinations(&mut self, key: &ServiceKey) -> Result<Vec<DestinationState>, KernelError> {
         self.read_destinations(key, Depth::Counters)
     }
@@ -243,10 +250,12 @@ impl IpvsKernel for Ipvs {
     }
 
     fn table(&mut self) -> Result<Table, KernelError> {
-        self.read_table(|_| true)
+        let services = self.read_services(Depth::Settings)?;
+        self.read_table(services)
     }
 
     fn table_of(&mut self, keys: &BTreeSet<ServiceKey>) -> Result<Table, KernelError> {
-        self.read_table(|key| keys.contains(key))
+        let services = self.services_of(keys)?;
+        self.read_table(services)
     }
 }

@@ -129,6 +129,7 @@ const NO_SCHEDULER: &str = "none";
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Question<'a> {
     Services,
+    Service(&'a ServiceKey),
     Destinations(&'a ServiceKey),
     Daemons,
     Config,
@@ -207,6 +208,10 @@ pub(super) fn put_question(
     writer.begin(family, flags, seq);
     match question {
         Question::Services => header(cmd::GET_SERVICE, writer),
+        Question::Service(key) => {
+            header(cmd::GET_SERVICE, writer);
+            writer.nest(top::SERVICE, |writer| put_key(key, writer));
+        }
         Question::Destinations(key) => {
             header(cmd::GET_DEST, writer);
             writer.nest(top::SERVICE, |writer| put_key(key, writer));
@@ -438,7 +443,7 @@ pub(super) enum Depth {
     Counters,
 }
 
-/// Parses a service of a dump. `None` for an unknown family or protocol, which cannot be ours.
+/// Parses a service. `None` for an unknown family or protocol, which cannot be ours.
 pub(super) fn parse_service(message: &Message<'_>, depth: Depth) -> Option<ServiceState> {
     let mut family = None;
     let mut protocol = None;
