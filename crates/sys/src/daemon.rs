@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::mem::ManuallyDrop;
 use std::os::fd::OwnedFd;
+use std::sync::OnceLock;
 
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
@@ -11,6 +12,14 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{
     ForkResult, Pid, dup2_stderr, dup2_stdin, dup2_stdout, fork, pipe2, setpgid, setsid,
 };
+
+/// In the daemon: the foreground process, and the one between the two forks.
+static LAUNCHERS: OnceLock<[u32; 2]> = OnceLock::new();
+
+/// Whether this process had that pid on its way into the background.
+pub(crate) fn is_launcher(pid: u32) -> bool {
+    LAUNCHERS.get().is_some_and(|pids| pids.contains(&pid))
+}
 
 /// In the daemon: reports the result of the start to the foreground process.
 #[derive(Debug)]
@@ -59,6 +68,7 @@ impl Starting {
 pub fn daemonize() -> io::Result<Starting> {
     let silence = DevNull::prepare()?;
     let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
+    let foreground = std::process::id();
     // SAFETY: there is only one thread (required above; a violation is a logic error at worst: the
     // child continues with the state of that thread alone, as `fork` defines).
     match unsafe { fork() }? {
@@ -72,6 +82,7 @@ pub fn daemonize() -> io::Result<Starting> {
         }
         ForkResult::Child => {
             drop(reader);
+            let _ = LAUNCHERS.set([foreground, std::process::id()]);
             setsid()?;
             // Fork again, so that the daemon is no session leader and can never acquire a terminal.
             // SAFETY: as above.

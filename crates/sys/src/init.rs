@@ -13,10 +13,12 @@ use crate::ffi::{check, zeroed};
 /// The first process has stayed behind for this one.
 static HAS_FIRST: AtomicBool = AtomicBool::new(false);
 
-/// Whether a pid is that of this process, or of the first one, which stands for it. In a container each start gets the
-/// same numbers, so that a pid file of an earlier one names them.
+/// Whether a pid is that of this process, of one that has moved it into the background, or of the first one, which stands
+/// for it. In a container each start gets much the same numbers, so that a pid file of an earlier one names them.
 pub fn is_own(pid: u32) -> bool {
-    pid == std::process::id() || pid == 1 && HAS_FIRST.load(Ordering::Relaxed)
+    pid == std::process::id()
+        || crate::daemon::is_launcher(pid)
+        || pid == 1 && HAS_FIRST.load(Ordering::Relaxed)
 }
 
 /// Where this is the first process of a container (PID 1), the program goes on in a child. The first process

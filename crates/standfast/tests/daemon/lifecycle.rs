@@ -40,6 +40,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("signals_are_heard_during_the_startup_script", startup_signals),
     ("processes_have_the_names_that_scripts_look_for", process_names),
     ("a_link_with_a_name_of_its_own_starts_the_daemon", linked_name),
+    ("stale_pid_files_may_name_the_command_that_starts_it", pid_of_launcher),
     ("the_process_of_the_vrrp_pid_file_shows_the_options", options_of_role),
     ("the_service_manager_is_told", service_manager),
     ("an_empty_file_runs_idle", empty_file),
@@ -105,6 +106,20 @@ fn already_running(stage: &mut Stage) {
     assert_eq!(output.status.code(), Some(0));
     assert!(text(&output.stderr).contains("daemon is already running"));
     assert_eq!(stage.removals(), 0);
+}
+
+fn pid_of_launcher(stage: &mut Stage) {
+    stage.write(CONFIG_PATH, CONFIG);
+    let start = format!(
+        "echo $$ | tee /run/keepalived.pid >/run/vrrp.pid; export STATE_DIRECTORY={}; \
+         exec /run/lab/keepalived -f {CONFIG_PATH}",
+        lab::daemon::STATE
+    );
+    stage.lab.node(1).feed(&["sh", "-c", &start], "").expect("it starts");
+    stage.wait_vip();
+    let daemon = stage.wait_pid("/run/keepalived.pid");
+    send(daemon, Signal::SIGTERM);
+    wait_gone(daemon);
 }
 
 fn start_during_stop(stage: &mut Stage) {
