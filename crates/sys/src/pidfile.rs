@@ -230,7 +230,7 @@ fn is_same(path: &Path, file: &File) -> bool {
 /// Keepalived's processes are named `keepalived`, `Keepalived_vrrp` and so on; `keepalived-exporter`
 /// is none. Zombies do not count, which remain in containers whose first process does not reap them. Nor do we.
 fn is_keepalived(pid: u32) -> bool {
-    if crate::init::is_own(pid) {
+    if crate::init::is_own(pid) || is_shell(pid) {
         return false;
     }
     let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
@@ -242,6 +242,14 @@ fn is_keepalived(pid: u32) -> bool {
         let part = name.strip_prefix("keepalived");
         part.is_some_and(|it| it.is_empty() || it.starts_with('_')) && !rest.starts_with(['Z', 'X'])
     })
+}
+
+/// A shell has the name of its script, and that which starts us may be `/etc/init.d/keepalived`.
+fn is_shell(pid: u32) -> bool {
+    let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let line = String::from_utf8_lossy(&line);
+    let program = line.split('\0').next().and_then(|path| path.rsplit('/').next());
+    matches!(program, Some("sh" | "ash" | "bash" | "dash"))
 }
 
 #[cfg(test)]
@@ -350,6 +358,21 @@ mod tests {
             is_keepalived(nix::unistd::gettid().as_raw().unsigned_abs())
         });
         assert!(!thread.join().unwrap());
+    }
+
+    #[test]
+    fn a_script_that_is_called_keepalived_is_none() {
+        use std::process::{Command, Stdio};
+        let mut script = Command::new("/bin/sh")
+            .args(["-c", "printf keepalived > /proc/$$/comm; echo; read line"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        script.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        assert_eq!(crate::process::name_of(script.id()).as_deref(), Some("keepalived"));
+        assert!(!is_keepalived(script.id()));
+        script.wait().unwrap();
     }
 
     #[test]
