@@ -404,6 +404,7 @@ impl Supervisor {
         }
         // Their SIGCHLD may have gone by.
         supervisor.known.reap();
+        supervisor.remove_stale_reload_file();
         supervisor.save();
         supervisor.publish_webhooks();
         supervisor.watch_reload_time();

@@ -354,6 +354,13 @@ impl Supervisor {
         }
     }
 
+    /// A daemon that was killed during a reload has left `reload_file`, and scripts wait until it is gone.
+    pub(super) fn remove_stale_reload_file(&self) {
+        if let Some(path) = &self.settings.reload_file {
+            let _ = std::fs::remove_file(path);
+        }
+    }
+
     /// `reload_file` exists during a reload.
     fn touch_reload_file(&mut self, begins: bool) {
         // The new configuration may name another one.

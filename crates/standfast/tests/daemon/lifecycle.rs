@@ -41,6 +41,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("processes_have_the_names_that_scripts_look_for", process_names),
     ("a_link_with_a_name_of_its_own_starts_the_daemon", linked_name),
     ("stale_pid_files_may_name_the_command_that_starts_it", pid_of_launcher),
+    ("a_stale_reload_file_is_removed", stale_reload_file),
     ("the_process_of_the_vrrp_pid_file_shows_the_options", options_of_role),
     ("the_service_manager_is_told", service_manager),
     ("an_empty_file_runs_idle", empty_file),
@@ -177,6 +178,12 @@ fn stale_pid_file(stage: &mut Stage) {
     stage.start(CONFIG);
     assert_eq!(stage.wait_pid("/run/keepalived.pid"), stage.daemon().pid());
     assert_eq!(stage.wait_pid("/run/vrrp.pid"), stage.wait_role(None));
+}
+
+fn stale_reload_file(stage: &mut Stage) {
+    stage.write("/run/keepalived.reload", "");
+    stage.start(&format!("global_defs {{\n reload_file\n}}\n{CONFIG}"));
+    assert!(!stage.exists("/run/keepalived.reload"));
 }
 
 fn full_disk(stage: &mut Stage) {
