@@ -343,8 +343,6 @@ impl Link {
         self.input.clear();
         let mut rest = bytes;
         if let Stream::Http2(stream) = &mut self.stream {
-            // That was the end of the last answer, and need not be that of the connection.
-            self.ended = false;
             let greeted = poll_fn(|context| stream.poll_greeted(context));
             deadline.wait(Status::L7Timeout, greeted).await?;
             let mut head = Head::default();
