@@ -34,33 +34,33 @@ static COUNTER: AtomicU32 = AtomicU32::new(0);
 /// # Errors
 /// The system's error; `path` is unchanged then.
 pub fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
-    replace_with(path, contents, |new| new.set_permissions(Permissions::from_mode(mode)))
+    replace_with(path, |new| {
+        new.set_permissions(Permissions::from_mode(mode))?;
+        new.write_all(contents)
+    })
 }
 
-/// Replaces a file atomically by one with the same owner, mode and access control list.
+/// Replaces a file atomically by one with the same owner, mode and access control list. A loss of power leaves the
+/// old one or the new one.
 ///
 /// # Errors
 /// The system's error; `path` is unchanged then.
 pub fn rewrite(path: &Path, contents: &[u8]) -> io::Result<()> {
     let old = File::open(path)?;
     let was = old.metadata()?;
-    replace_with(path, contents, |new| {
-        fchown(new, Some(was.uid()), Some(was.gid()))?;
+    replace_with(path, |new| {
+        fchown(&*new, Some(was.uid()), Some(was.gid()))?;
         acl::copy(&old, new)?;
-        new.set_permissions(was.permissions())
+        new.set_permissions(was.permissions())?;
+        new.write_all(contents)?;
+        new.sync_all()
     })
 }
 
-/// `prepare` says who may use the new file.
-fn replace_with(
-    path: &Path,
-    contents: &[u8],
-    prepare: impl FnOnce(&File) -> io::Result<()>,
-) -> io::Result<()> {
+/// `fill` says who may use the new file, and writes it.
+fn replace_with(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let (temporary, mut file) = create_beside(path)?;
-    let result = prepare(&file)
-        .and_then(|()| file.write_all(contents))
-        .and_then(|()| std::fs::rename(&temporary, path));
+    let result = fill(&mut file).and_then(|()| std::fs::rename(&temporary, path));
     if result.is_err() {
         let _ = std::fs::remove_file(&temporary);
     }
