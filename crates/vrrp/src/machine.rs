@@ -23,6 +23,12 @@ const PHASES: u32 = 8;
 /// An interval is so many times as long as the time between two sets.
 const PHASE_DIVISOR: u32 = 64;
 
+/// How much earlier the next advert of a router is due when its schedule begins anew. Routers that begin together, or
+/// are late together, must not stay together: a receiver would lose the same adverts each time.
+fn ahead(id: RouterId, interval: Duration) -> Duration {
+    interval * (id.0 / AT_ONCE % PHASES) / PHASE_DIVISOR
+}
+
 impl Engine {
     /// Calls [`Engine::reassess`] for every router, once per group.
     pub(crate) fn reassess_all(&mut self) {
@@ -312,10 +318,8 @@ impl Engine {
         let priority = self.routers[id].priority_as_master();
         self.send_advert(id, priority);
         let interval = self.routers[id].config.advert_interval;
-        // Routers that begin together must not stay together: a receiver would lose the same adverts each time.
         // This shortens one interval only, because `advert_due` keeps the schedule.
-        let ahead = interval * (id.0 / AT_ONCE % PHASES) / PHASE_DIVISOR;
-        self.arm(id, Timer::Advert, Some(self.now.mono + interval - ahead));
+        self.arm(id, Timer::Advert, Some(self.now.mono + interval - ahead(id, interval)));
     }
 
     /// The advert timer expired (RFC 9568 §6.4.3).
@@ -334,7 +338,7 @@ impl Engine {
         // Return to the regular schedule gradually: the advert after a late one must not follow too
         // soon.
         let interval = self.routers[id].config.advert_interval;
-        let next = (due + interval).max(self.now.mono + interval * 3 / 4);
+        let next = (due + interval).max(self.now.mono + interval * 3 / 4 - ahead(id, interval));
         self.arm(id, Timer::Advert, Some(next));
     }
 
