@@ -550,11 +550,11 @@ impl Order {
         Ok(step)
     }
 
-    /// As long as the authority wants, or a moment that grows from question to question.
+    /// As long as the authority wants, but at least a moment that grows from question to question.
     fn pause(&mut self, answer: &Answer) {
         let own = Duration::from_millis(250 << self.looks.min(5));
         let wish = answer.retry_after.map(|it| it.min(LONGEST_PAUSE));
-        self.wait = Some(wish.unwrap_or(own));
+        self.wait = Some(wish.unwrap_or_default().max(own));
     }
 }
 

@@ -156,6 +156,20 @@ fn a_busy_authority_is_asked_again_and_has_refused_nothing() {
 }
 
 #[test]
+fn an_authority_that_asks_for_no_pause_has_minutes_all_the_same() {
+    let mut order = Order::new(plan(&["a.example"]));
+    order.step = Step::Made;
+    let processing = answer(200, &json!({ "status": "processing" }));
+    let processing = Answer { retry_after: Some(Duration::ZERO), ..processing };
+    let mut waited = Duration::ZERO;
+    while order.answered(&processing).is_ok() {
+        let Ok(Action::Wait(time)) = order.action() else { panic!("no pause") };
+        waited += time;
+    }
+    assert!(waited > Duration::from_secs(300), "{waited:?}");
+}
+
+#[test]
 fn a_failure_says_at_which_step_and_why() {
     let mut authority = Authority::default();
     let limited = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many" });
