@@ -365,3 +365,20 @@ fn what_an_agent_tells_during_a_reload_reaches_a_new_pool() {
     let told = *lock(&new.pool).member(0).unwrap();
     assert_eq!((told.weight, told.maxconn), (7, 8));
 }
+
+#[test]
+fn a_percentage_of_the_former_weight_does_not_undo_that_of_a_new_file() {
+    let text = |weight: u32, more: &str| {
+        let agent = "agent-check agent-port 81";
+        format!("backend x\n server s 192.0.2.1:80 weight {weight} {agent}\n{more}")
+    };
+    // With the same pool, and with a new one.
+    for more in ["", " use-server t if FALSE\n server t 192.0.2.2:80\n"] {
+        let before = world(&text(10, more), None);
+        let after = before.next((*world(&text(1, ""), None).config).clone(), Cause::Reload, None);
+        let (old, new) = (&before.proxies[0], &after.proxies[0]);
+        let report = health::Report::parse(b"100%\n", 10).unwrap();
+        crate::health::tell(&before, old, &old.servers[0], health::Event::Agent(report), None);
+        assert_eq!(lock(&new.pool).member(0).unwrap().weight, 1, "{more}");
+    }
+}

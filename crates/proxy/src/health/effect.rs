@@ -227,7 +227,8 @@ pub(super) fn happen(
     {
         align_pool(next);
     }
-    let Some(pool) = follow(world, proxy, server, &changes, now) else { return changes };
+    let usual = server.config.weight;
+    let Some(pool) = follow(world, proxy, server, &changes, usual, now) else { return changes };
     proxy.serve_queue();
     // What an agent orders is done before its answer counts as a check.
     let first = changes.iter().position(|change| !change.is_administrative());
@@ -344,19 +345,23 @@ struct Now {
 }
 
 /// Makes the choice of servers follow. `None`: the server is not in it any more.
+/// `usual`: the weight of which an agent has told a percentage.
 fn follow(
     world: &World,
     proxy: &ProxyState,
     server: &ServerState,
     changes: &[Change],
+    usual: u32,
     now: Time,
 ) -> Option<Now> {
     let mut pool = lock(&proxy.pool);
     let place = proxy.place(&pool, server)?;
     let waited = pool.queued_at(place);
+    // Another weight in a new file has the last word.
+    let is_current = pool.who(place).is_some_and(|it| it.config.weight == usual);
     for change in changes {
         match change {
-            Change::Weight(weight) if pool.takes_weight(*weight, server.config.weight) => {
+            Change::Weight(weight) if is_current && pool.takes_weight(*weight, usual) => {
                 pool.set_weight(place, *weight);
             }
             Change::MaxConnections(most) => pool.set_maxconn(place, *most),
@@ -388,7 +393,7 @@ fn follow(
     if changes.iter().any(|it| matches!(it, Change::Weight(_) | Change::MaxConnections(_)))
         && let Some((next, place)) = proxy.successor(server)
     {
-        follow(world, &next, &next.servers[place], changes, now);
+        follow(world, &next, &next.servers[place], changes, usual, now);
         next.serve_queue();
     }
     Some(state)
