@@ -259,8 +259,12 @@ fn state(
         return Arc::clone(same);
     }
     let Heritage { front, back: old, table, forgotten, resolvers, has_other_limit, .. } = *heritage;
+    // Copying a large one takes seconds: checks and scripts must not wait for that.
+    let table = proxy.stick_table.as_ref().map(|settings| {
+        keep_table(&settings_of(stuck_to, &proxy.name, settings), table, forgotten)
+    });
     let latest = old.map_or_else(Arc::default, |old| Arc::clone(&old.latest));
-    // From before anything is copied: see `ProxyState::successor`.
+    // From before any server is copied: see `ProxyState::successor`.
     let mut building = lock(&latest);
     // Who has a state file wants states to last, whatever a line says. A file that nobody writes is none.
     let lasts = |server: &Server| match reload {
@@ -320,9 +324,7 @@ fn state(
             .iter()
             .map(|it| Arc::new(EngineState::new(Arc::clone(it))))
             .collect(),
-        table: proxy.stick_table.as_ref().map(|settings| {
-            keep_table(&settings_of(stuck_to, &proxy.name, settings), table, forgotten)
-        }),
+        table,
         servers,
         names: OnceLock::new(),
         active_numbers: demoted::active_numbers(old.map(Arc::as_ref), proxy),
