@@ -18,6 +18,7 @@ impl Role {
         let mut model = crate::load::model(file)?;
         // We were started with the configuration before it: a process has died that may have applied a part of it.
         let catches_up = generation == self.frame.launch.generation;
+        self.devices.keep_names(&mut model, &self.kernel);
         // Interfaces that others replace must go at once, and we send nothing while the kernel removes them.
         if vmac::gone(&self.model, &model) > 1 {
             self.dismiss_watchers();

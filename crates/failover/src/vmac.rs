@@ -64,10 +64,18 @@ impl Devices {
         self.appeared.insert(index);
     }
 
+    /// Lets the VMACs that we have made keep their generated names in a new configuration.
+    pub(crate) fn keep_names(&self, model: &mut Model, kernel: &KernelState) {
+        let made: Vec<&Link> = self.created.iter().filter_map(|name| kernel.link(name)).collect();
+        let names = names::kept(model, &made, kernel);
+        names::change(model, &names);
+    }
+
     /// Prepares for a new configuration. An interface of ours gets another name where somebody else's has the
     /// configured one; what a killed process left in the place of a VMAC goes.
     pub(crate) fn settle(&mut self, model: &mut Model, kernel: &mut KernelState) {
         kernel.set_foreign(HashSet::new());
+        self.keep_names(model, kernel);
         let devices = wanted(model);
         let is_left = |link: &&Link| {
             let blocks = |device: &Device<'_>| {

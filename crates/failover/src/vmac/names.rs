@@ -1,12 +1,72 @@
-//! Other names for interfaces of ours, where somebody else's interfaces have theirs. Decisions only.
+//! Other names for interfaces of ours, where they have one already or somebody else's interfaces have theirs.
+//! Decisions only.
 
 use std::collections::{BTreeMap, HashSet};
 
-use keepalived_conf::model::Model;
-use keepalived_conf::model::vrrp::{OwnDevice, device_names};
+use keepalived_conf::model::vrrp::{OwnDevice, device_names, is_device_name};
+use keepalived_conf::model::{Model, Rule};
+use netlink::Link;
 use wire::Family;
 
-use super::wanted::Device;
+use super::wanted::{Device, wanted};
+use crate::kernel::KernelState;
+
+/// New names by the configured ones, so that the VMACs which we have `made` stay: generated names depend on the order
+/// of the instances. An interface whose name stays with another one gets a free one.
+pub(super) fn kept(
+    model: &Model,
+    made: &[&Link],
+    kernel: &KernelState,
+) -> BTreeMap<String, String> {
+    let is = |device: &Device<'_>, link: &Link| {
+        kernel.link(device.parent).is_some_and(|parent| device.is(link, parent))
+    };
+    let (devices, written) = (wanted(model), written(model));
+    let (settled, open): (Vec<&Device<'_>>, Vec<&Device<'_>>) =
+        devices.iter().partition(|device| {
+            written.contains(device.name)
+                || kernel.link(device.name).is_some_and(|link| is(device, link))
+        });
+    let mut taken: HashSet<String> = settled.iter().map(|it| it.name.to_owned()).collect();
+    let mut names: BTreeMap<String, String> = BTreeMap::new();
+    // Nothing tells the ipvlans of an interface apart.
+    for device in open.iter().filter(|it| it.is_vmac()) {
+        let own = made.iter().find(|link| {
+            is(device, link) && is_device_name(&link.name, device.prefix, device.vrid)
+        });
+        if let Some(link) = own
+            && taken.insert(link.name.clone())
+        {
+            names.insert(device.name.to_owned(), link.name.clone());
+        }
+    }
+    let mut displaced = open;
+    displaced.retain(|it| !names.contains_key(it.name) && !taken.insert(it.name.to_owned()));
+    for device in displaced {
+        let free = candidates(device).find(|name| taken.insert(name.clone()));
+        names.extend(free.map(|name| (device.name.to_owned(), name)));
+    }
+    names
+}
+
+/// The names that the configuration gives or relies on: they mean what they mean at a start.
+fn written(model: &Model) -> HashSet<&str> {
+    let mut names: HashSet<&str> = model.interfaces().into_iter().collect();
+    let naming = model.vrrp.iter().filter(|it| it.names_its_device);
+    names.extend(naming.filter_map(|it| it.own_device.as_ref()).map(OwnDevice::name));
+    let rules = model.vrrp.iter().flat_map(|it| &it.rules).chain(&model.static_rules);
+    names.extend(rules.flat_map(Rule::interfaces));
+    names.extend(model.global.vrrp.lvs_sync_daemon.as_ref().map(|it| &*it.interface));
+    names.extend(model.interface_delays.iter().map(|it| &*it.interface));
+    names.extend(model.garp_groups.iter().flat_map(|it| &it.interfaces).map(|it| it.text.as_str()));
+    names
+}
+
+/// The names that can be generated for an interface.
+fn candidates(device: &Device<'_>) -> impl Iterator<Item = String> {
+    let family = device.families.first().copied().unwrap_or(Family::V4);
+    device_names(device.prefix, device.vrid, family)
+}
 
 /// New names by the configured ones. `is_foreign` tells whether a device cannot have a name, because an interface has
 /// it that is not ours.
@@ -17,9 +77,8 @@ pub(super) fn instead(
     let mut taken: HashSet<String> = devices.iter().map(|it| it.name.to_owned()).collect();
     let mut names = BTreeMap::new();
     for device in devices.iter().filter(|device| is_foreign(device, device.name)) {
-        let family = device.families.first().copied().unwrap_or(Family::V4);
-        let free = device_names(device.prefix, device.vrid, family)
-            .find(|name| !taken.contains(name) && !is_foreign(device, name));
+        let free =
+            candidates(device).find(|name| !taken.contains(name) && !is_foreign(device, name));
         if let Some(name) = free {
             taken.insert(name.clone());
             names.insert(device.name.to_owned(), name);
@@ -104,11 +163,27 @@ mod tests {
         // The numbers have changed their places.
         let left = [("vrrp1.51", 3, MAC), ("vrrp2.51", 2, MAC)];
         is(settled(&left, &[], ""), ("vrrp.51 vrrp2.51", "vrrp1.51"));
-        // What this process has made is replaced when the new ones are created.
+        // What this process has made keeps its name, or is retired later.
         is(
             settled(&left, &["vrrp1.51", "vrrp2.51"], ""),
-            ("vrrp.51 vrrp1.51", "vrrp1.51 vrrp2.51"),
+            ("vrrp.51 vrrp2.51", "vrrp1.51 vrrp2.51"),
         );
+    }
+
+    #[test]
+    fn a_generated_name_stays_unless_the_configuration_needs_another() {
+        let names = |there: &[(&str, u32, [u8; 6])], name: &str| {
+            let made: Vec<&str> = there.iter().map(|it| it.0).collect();
+            settled(there, &made, name).0
+        };
+        let swapped = [("vrrp1.51", 1, MAC), ("vrrp.51", 2, MAC)];
+        assert_eq!(names(&swapped, ""), "vrrp1.51 vrrp.51");
+        assert_eq!(names(&swapped[..1], ""), "vrrp1.51 vrrp.51");
+        assert_eq!(names(&swapped[1..], ""), "vrrp1.51 vrrp.51");
+        assert_eq!(names(&swapped, "vrrp.51"), "vrrp.51 vrrp1.51");
+        let route = "\n virtual_routes {\n 203.0.113.0/25 dev vrrp.51\n }";
+        assert_eq!(names(&swapped, route), "vrrp.51 vrrp1.51");
+        assert_eq!(names(&[("old.51", 1, MAC)], ""), "vrrp.51 vrrp1.51", "another prefix");
     }
 
     #[test]

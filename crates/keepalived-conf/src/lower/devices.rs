@@ -26,6 +26,7 @@ pub(super) fn settle(
         let (vrid, family) = (instance.vrid.get(), instance.family);
         let Some(device) = &mut instance.own_device else { continue };
         let name = device.name_mut();
+        instance.names_its_device = !name.is_empty();
         if name.is_empty() {
             *name = names.free(&global.vmac_prefix, vrid, family);
         }

@@ -22,6 +22,8 @@ use super::track::Tracks;
 
 /// Addresses that an advert can list.
 pub(crate) const ADVERT_MAX: usize = 255;
+/// Bytes in the name of an interface.
+const LONGEST_NAME: usize = 15;
 
 /// One virtual router, with every default resolved. Its [`Settings`] read as if they stood here.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -55,6 +57,8 @@ pub struct Instance {
     pub promote_secondaries: bool,
     /// `use_vmac` or `use_ipvlan`.
     pub own_device: Option<OwnDevice>,
+    /// Whether its name is written there.
+    pub names_its_device: bool,
     /// `use_vmac_addr`: VMACs for VIPs on other interfaces.
     pub vmac_for_addresses: bool,
     /// `vmac_xmit_base`: adverts from the parent interface (forced by unicast with a VMAC).
@@ -102,6 +106,7 @@ impl Instance {
             rules: Vec::new(),
             promote_secondaries: false,
             own_device: None,
+            names_its_device: false,
             vmac_for_addresses: false,
             vmac_xmit_base: false,
             source: None,
@@ -265,15 +270,24 @@ impl OwnDevice {
 /// Names for an interface of a virtual router, the best first: `PREFIX.VRID`, for IPv6 then `PREFIX6.VRID`, then
 /// with the numbers from 1. A long prefix is cut to what the kernel takes.
 pub fn device_names(prefix: &str, vrid: u8, family: Family) -> impl Iterator<Item = String> {
-    const LONGEST: usize = 15;
     let plain = [Some(String::new()), (family == Family::V6).then(|| "6".to_owned())];
     let numbers = (1..=u32::MAX).map(|number| number.to_string());
     plain.into_iter().flatten().chain(numbers).map(move |number| {
         let end = format!("{number}.{vrid}");
-        let fits = |(at, it): &(usize, char)| at + it.len_utf8() + end.len() <= LONGEST;
+        let fits = |(at, it): &(usize, char)| at + it.len_utf8() + end.len() <= LONGEST_NAME;
         let start: String = prefix.char_indices().take_while(fits).map(|(_, it)| it).collect();
         start + &end
     })
+}
+
+/// Whether a name has the form of [`device_names`].
+pub fn is_device_name(name: &str, prefix: &str, vrid: u8) -> bool {
+    let Some(start) = name.strip_suffix(&format!(".{vrid}")) else { return false };
+    let is_digit = |it: char| it.is_ascii_digit();
+    match start.strip_prefix(prefix) {
+        Some(number) => number.chars().all(is_digit),
+        None => name.len() == LONGEST_NAME && prefix.starts_with(start.trim_end_matches(is_digit)),
+    }
 }
 
 /// Isolation of an ipvlan.

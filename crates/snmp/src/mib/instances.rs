@@ -114,7 +114,9 @@ impl<'a> Router<'a> {
     /// The interface of its addresses: its own device if it has one.
     pub(super) fn device(&self) -> Option<&'a str> {
         let own = self.model.own_device.as_ref().map(OwnDevice::name);
-        own.or(self.model.interface.as_deref())
+        // It may have another name than a start would give it.
+        let now = self.now.map(|it| it.settings.vmac_interface.as_str());
+        now.filter(|name| !name.is_empty()).or(own).or(self.model.interface.as_deref())
     }
 }
 

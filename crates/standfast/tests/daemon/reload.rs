@@ -17,6 +17,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_failed_check_is_run_again_at_once", failed_check),
     ("a_removed_instance_with_the_name_of_its_group_has_its_own_scripts", namesakes),
     ("instances_that_swap_their_names_keep_their_histories", swapped_names),
+    ("a_vmac_stays_when_an_earlier_instance_comes_and_goes", kept_vmac),
     ("mistakes_of_the_start_may_stay", old_mistakes),
     ("mistakes_of_the_start_hinder_no_rollback", rollback),
     ("a_storm_ends_with_the_last_file", storm),
@@ -38,6 +39,26 @@ const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 101));
 
 fn with_other() -> String {
     CONFIG.replace("100.100/24\n", "100.100/24\n 198.51.100.101/24\n")
+}
+
+fn kept_vmac(stage: &mut Stage) {
+    let alone = CONFIG.replace("version 3", "version 3\n use_vmac");
+    let six = alone.replace("instance A", "instance B").replace("198.51.100.100/24", "fe80::9/64");
+    let both = format!("{six}{alone}");
+    stage.start(&both);
+    let reload = || assert!(stage.run("standfast", &["reload"]).status.success());
+    for config in [&alone, &both, &format!("{alone}{six}")] {
+        stage.write(CONFIG_PATH, config);
+        reload();
+        let role = stage.wait_pid("/run/vrrp.pid");
+        send(role, Signal::SIGKILL);
+        let is_new = || (stage.wait_pid("/run/vrrp.pid") != role).then_some(());
+        wait_until(LIMIT, is_new).expect("another process");
+    }
+    reload();
+    let held = stage.lab.node(1).command("ip -4 address show vrrp1.51").expect("its VMAC");
+    assert!(held.contains("198.51.100.100"), "{held}");
+    assert_eq!(stage.removals(), 0);
 }
 
 fn swapped_names(stage: &mut Stage) {
