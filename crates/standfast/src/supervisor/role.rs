@@ -26,6 +26,9 @@ pub(super) const PID_FILE_AGAIN: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_secs(5);
 /// The same while its end is awaited: at a stop, these waits add up.
 const LOOK_FOR_END: Duration = Duration::from_millis(250);
+/// The first and the longest pause before clients are awaited again. Each failure is logged.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1000);
 
 /// Creates a role's part of a configuration.
 ///
@@ -47,6 +50,8 @@ pub(super) struct Role {
     /// The addresses that it listens on.
     pub(super) addresses: Vec<Address>,
     pub(super) sockets: Sockets,
+    /// The pause after the next failure to await clients.
+    listen_pause: Duration,
     /// Its saved state, for restarts.
     pub(super) store: File,
     pub(super) process: Option<Process>,
@@ -101,6 +106,7 @@ impl Role {
             catches_up: false,
             addresses: (kind.listens)(model, paths),
             sockets: Sockets::default(),
+            listen_pause: FIRST_PAUSE,
             store: sys::memfd::create("standfast-state")?,
             process: None,
             pid_file: None,
@@ -169,15 +175,21 @@ impl Role {
         self.sockets = self.sockets.changed_to(&self.addresses, group);
     }
 
-    /// Has the event loop tell when a first client connects.
+    /// Has the event loop tell when a first client connects, or schedules another attempt.
     pub(super) fn await_client(&mut self, events: &EventLoop) {
-        self.start_at = None;
+        // Not for a port: we would take it from its owner while that restarts.
+        let mut files = self.addresses.iter().filter(|it| matches!(it, Address::Unix(_)));
+        let mut has_failed = files.any(|it| !self.sockets.has(it));
         let token = self.kind.token(Sign::Client);
         for socket in self.sockets.iter() {
             if let Err(error) = events.register(socket, token, Interest::Readable) {
                 log::error!("the {} role cannot be started on demand: {error}", self.kind.word);
+                has_failed = true;
             }
         }
+        let pause = self.listen_pause;
+        self.start_at = has_failed.then(|| events.now() + pause.as_nanos() as u64);
+        self.listen_pause = if has_failed { (2 * pause).min(LONGEST_PAUSE) } else { FIRST_PAUSE };
     }
 
     /// Leaves the clients to its process, or ends the waiting before other sockets are bound.

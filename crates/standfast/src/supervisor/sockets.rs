@@ -48,6 +48,10 @@ impl Sockets {
         self.0.len()
     }
 
+    pub(super) fn has(&self, address: &Address) -> bool {
+        self.0.contains_key(address)
+    }
+
     /// The sockets, to wait for a first client.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Listener> {
         self.0.values().map(AsRef::as_ref)

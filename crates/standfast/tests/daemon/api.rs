@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::Test;
 use crate::openapi::Description;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, send, text, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("answers_are_as_described", described),
@@ -34,6 +34,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_plan_goes_by_the_lines_that_count", planned_conditions),
     ("a_plan_finds_nothing_in_the_file_that_runs", planned_same),
     ("its_process_comes_with_clients_and_may_die", on_demand),
+    ("its_socket_is_tried_again", late_socket),
 ];
 
 pub(crate) const SOCKET: &str = "/run/standfast/api.sock";
@@ -507,6 +508,22 @@ fn crowd(stage: &mut Stage) {
         let (status, told) = exchange(stream, &health);
         assert_eq!(status, 200, "{told}");
     }
+}
+
+fn late_socket(stage: &mut Stage) {
+    let obstacle = stage.lab.node(1).outside(SOCKET);
+    std::fs::create_dir_all(&obstacle).expect("a directory");
+    stage.start(CONFIG);
+    stage.wait_line("is in the way");
+    std::fs::remove_dir(&obstacle).expect("it is empty");
+    wait_until(LIMIT, || UnixStream::connect(&obstacle).ok()).expect("a socket");
+
+    let first = console(stage);
+    let shortage = deny(stage.wait_pid("/run/keepalived.pid"), "epoll_ctl");
+    send(first, Signal::SIGTERM);
+    stage.wait_line("cannot be started on demand");
+    drop(shortage);
+    assert_ne!(console(stage), first);
 }
 
 fn on_demand(stage: &mut Stage) {
