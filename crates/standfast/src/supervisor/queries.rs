@@ -57,7 +57,12 @@ pub(super) struct Query {
 }
 
 impl Query {
-    fn start(questions: Queries, timeout: Duration, events: &EventLoop) -> io::Result<Self> {
+    fn start(
+        questions: Queries,
+        timeout: Duration,
+        events: &EventLoop,
+        known: &mut Known,
+    ) -> io::Result<Self> {
         let text = serde_json::to_vec(&questions).map_err(io::Error::other)?;
         let answers = memfd::create("standfast-answers")?;
         let child = Command::itself()
@@ -68,7 +73,12 @@ impl Query {
             .deaf()
             .spawn()
             .map_err(|error| io::Error::other(error.to_string()))?;
-        events.register(&child, ANSWERED, Interest::Readable)?;
+        if let Err(error) = events.register(&child, ANSWERED, Interest::Readable) {
+            // It may have ended already.
+            let _ = child.signal(SIGKILL);
+            known.reap_later(child);
+            return Err(error);
+        }
         let until = events.now() + timeout.as_nanos() as u64;
         Ok(Self { child, answers, questions, until, reload: None, rehearsal: None })
     }
@@ -167,7 +177,7 @@ impl Known {
             return Ok(Heard::Nothing);
         }
         let (mut now, mut heard) = (Outside::default(), Heard::Nothing);
-        match Query::start(questions.clone(), TIMEOUT, events) {
+        match Query::start(questions.clone(), TIMEOUT, events, self) {
             Ok(queries) => {
                 let until = Some(queries.until);
                 heard = startup::wait(ANSWERED, until, ignore_interrupt, events, signals)?;
@@ -264,7 +274,7 @@ impl Supervisor {
             }
             return refused;
         }
-        match Query::start(questions, TIMEOUT, &self.events) {
+        match Query::start(questions, TIMEOUT, &self.events, &mut self.known) {
             Ok(queries) => {
                 // No role is reloading yet, but another reload must wait.
                 self.reloading = Some(u64::MAX);
@@ -298,7 +308,7 @@ impl Supervisor {
             return self.answer(asker, &verdict);
         }
         self.interrupt();
-        match Query::start(questions, TIMEOUT, &self.events) {
+        match Query::start(questions, TIMEOUT, &self.events, &mut self.known) {
             Ok(queries) => {
                 let rehearsal = Some((asker, verdict));
                 self.known.queries = Some(Query { rehearsal, ..queries });
@@ -396,7 +406,12 @@ impl Supervisor {
         }
         let Some((_, pause)) = self.known.again else { return };
         self.known.again = Some((now + LONGEST_PAUSE.as_nanos() as u64, pause));
-        match Query::start(self.known.questions.clone(), BACKGROUND_TIMEOUT, &self.events) {
+        match Query::start(
+            self.known.questions.clone(),
+            BACKGROUND_TIMEOUT,
+            &self.events,
+            &mut self.known,
+        ) {
             Ok(queries) => self.known.queries = Some(queries),
             Err(error) => log::warn!("scripts, users and keys cannot be looked up: {error}"),
         }

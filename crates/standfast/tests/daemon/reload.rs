@@ -8,7 +8,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, send, text};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, deny, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_good_file_is_a_difference", good),
@@ -20,6 +20,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_vmac_stays_when_an_earlier_instance_comes_and_goes", kept_vmac),
     ("mistakes_of_the_start_may_stay", old_mistakes),
     ("mistakes_of_the_start_hinder_no_rollback", rollback),
+    ("a_query_that_cannot_be_watched_leaves_no_process", unwatched_query),
     ("a_storm_ends_with_the_last_file", storm),
     ("each_configuration_is_saved", saved),
     ("what_cannot_change_is_refused", unchangeable),
@@ -59,6 +60,20 @@ fn kept_vmac(stage: &mut Stage) {
     let held = stage.lab.node(1).command("ip -4 address show vrrp1.51").expect("its VMAC");
     assert!(held.contains("198.51.100.100"), "{held}");
     assert_eq!(stage.removals(), 0);
+}
+
+fn unwatched_query(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let supervisor = stage.wait_pid("/run/keepalived.pid");
+    let shortage = deny(supervisor, "epoll_ctl");
+    stage.reload(&CONFIG.replace("version 3", "version 3\n notify /bin/true"));
+    stage.wait_line("cannot be looked up");
+    drop(shortage);
+
+    let role = stage.wait_pid("/run/vrrp.pid").to_string();
+    let path = format!("/proc/{supervisor}/task/{supervisor}/children");
+    let is_alone = || (std::fs::read_to_string(&path).ok()?.trim() == role).then_some(());
+    wait_until(LIMIT, is_alone).expect("no other child");
 }
 
 fn swapped_names(stage: &mut Stage) {
