@@ -316,11 +316,15 @@ fn secure(call: &Call<'_>, it: &Named, wanted: &str) -> Answer {
         "off" => false,
         _ => return Err("'set server <srv> ssl' expects 'on' or 'off'.\n".to_owned()),
     };
-    if it.server.config.tls.is_none() {
+    let Some(settings) = &it.server.config.tls else {
         return Err(
             "'set server <srv> ssl' cannot be set.  default-server should define ssl settings\n"
                 .to_owned(),
         );
+    };
+    // Settings that cannot be used would make each later change of a certificate fail, and the start of the next worker.
+    if on {
+        crate::tls::connecting(settings).map_err(|error| error + "\n")?;
     }
     let version = call.world.config.global.written_for;
     it.change(call, |server| server.switch_tls(on, version))?;
