@@ -280,7 +280,6 @@ impl ConnectSpec {
             spec.header = header(txn, protocol)?;
         }
         if server.config.protocol.as_deref() == Some("fcgi") {
-            // A server that was added at run time may have come to the wrong backend.
             let missing = || io::Error::other("the backend has no FastCGI application");
             let application = back.config.application.as_ref().ok_or_else(missing)?;
             spec.protocol = Protocol::FastCgi(fcgi::settings(application, tune));

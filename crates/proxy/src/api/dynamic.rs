@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use balance::health::State;
 use balance::select::Algorithm;
+use haproxy_cfg::model::check::CheckKind;
 use haproxy_cfg::model::proxy::{Mode, ServerChoice};
 use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::{Global, Proxy};
@@ -131,6 +132,20 @@ fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
     Err(format!("unable to use {backend}/{name} for tracking as it {why}.\n"))
 }
 
+/// Lines that stand for what a backend has, as far as the meaning of a `server` line or the verdict on it depends on that.
+fn surroundings(backend: &Proxy, words: &[String]) -> String {
+    let is_fcgi = |option: &str| words.windows(2).any(|it| it[0] == option && it[1] == "fcgi");
+    let checks_http = matches!(backend.checks.kind, CheckKind::Http(_));
+    let application = "use-fcgi-app app\nfcgi-app app\ndocroot /\n";
+    let all = [
+        (backend.mode == Mode::Udp, "mode udp\n"),
+        (backend.mode == Mode::Http, "mode http\n"),
+        (checks_http && is_fcgi("check-proto"), "option httpchk\n"),
+        (backend.application.is_some() && is_fcgi("proto"), application),
+    ];
+    all.into_iter().filter_map(|(has, lines)| has.then_some(lines)).collect()
+}
+
 /// Reads a `server` line that has no file; the error is what was found wrong.
 fn read_line(
     backend: &Proxy,
@@ -151,9 +166,8 @@ fn read_line(
     let quoted: Vec<_> = plain.map(|word| quote(word)).collect();
     let bases = pem_files::bases(global);
     let (section, name) = (quote(&backend.name), quote(name));
-    // The only mode that changes what a line means.
-    let mode = if backend.mode == Mode::Udp { "    mode udp\n" } else { "" };
-    let text = format!("{bases}backend {section}\n{mode}    server {name} {}\n", quoted.join(" "));
+    let rest = surroundings(backend, words);
+    let text = format!("{bases}backend {section}\n    server {name} {}\n{rest}", quoted.join(" "));
     let path = PathBuf::from("runtime API");
     let here = library.with(&path, text);
     let options = Options {
