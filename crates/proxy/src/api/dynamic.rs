@@ -188,6 +188,11 @@ fn read_line(
             "verify is enabled by default but no CA file specified: checks have 'connect ssl'.\n";
         return Err(text.to_owned());
     }
+    let runs_program = matches!(backend.checks.kind, CheckKind::External { .. });
+    if runs_program && server.check.enabled && !global.external_check {
+        let text = "'option external-check' needs 'external-check' in the global section.\n";
+        return Err(text.to_owned());
+    }
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
     if let Some(tls) = &mut server.tls {
         tls.versions.settle(&global.server_versions);
