@@ -56,6 +56,21 @@ fn found(run: &Run<'_>, what: &Expected, bytes: &[u8]) -> bool {
     }
 }
 
+/// The failure of a rule whose format gives no text, as with a variable that is not set: that would be found anywhere.
+fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Option<Verdict> {
+    let is_empty = match &expect.what {
+        Expected::ContainsFormat(format, _) => run.render(format).is_empty(),
+        Expected::Header { name, value, .. } => std::iter::once(name)
+            .chain(value)
+            .any(|part| matches!(part, Wanted::Made(_, format) if run.render(format).is_empty())),
+        _ => false,
+    };
+    is_empty.then(|| {
+        let text = "log-format string evaluated to an empty string".to_owned();
+        bad(run, expect, (Status::L7Response, 0), text, comment)
+    })
+}
+
 /// What is searched of an answer. HAProxy sees no more than `tune.bufsize` bytes, the head included. What must not be
 /// there may stand further on in a good answer, as in the scripts at the end of a page.
 fn searched<'a>(run: &Run<'_>, expect: &Expect, all: Bytes<'a>) -> Bytes<'a> {
@@ -84,6 +99,9 @@ pub(super) fn tcp(
     };
     if input.len() < least && !ended {
         return None;
+    }
+    if let Some(failure) = without_pattern(run, expect, comment) {
+        return Some(Err(failure));
     }
     let found = found(run, &expect.what, input);
     // With `min-recv` what is there decides.
@@ -138,6 +156,9 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
         }
         Expected::StatusRegex(regex) => regex.is_match(status.to_string().as_bytes()),
         Expected::Header { name, value, full } => {
+            if let Some(failure) = without_pattern(run, expect, comment) {
+                return Some(Err(failure));
+            }
             let (name, value) = (wanted(run, name), value.as_ref().map(|it| wanted(run, it)));
             head.fields().any(|(field, content)| {
                 let is = |wanted: &Option<Cow<'_, Patterns>>, text: &[u8]| {
@@ -162,6 +183,9 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
                 let text = "HTTP content check could not find a response body".to_owned();
                 let otherwise = (Status::L7Response, status.into());
                 return Some(Err(bad(run, expect, otherwise, text, comment)));
+            }
+            if let Some(failure) = without_pattern(run, expect, comment) {
+                return Some(Err(failure));
             }
             let enough = expect.least.is_some_and(|least| body.data.len() >= least);
             let found = found(run, what, body.data);
