@@ -303,7 +303,8 @@ fn can_serve(world: &World, part: &Part) -> bool {
         Part::Frontend(name) => world.frontends.get(name.as_str()).is_some_and(accepts),
         Part::Backend(name) => world.backend(name).is_some_and(|proxy| {
             let (active, backups) = lock(&proxy.pool).usable();
-            !proxy.config.disabled && (active + backups > 0 || proxy.servers.is_empty())
+            let needs_none = proxy.servers.is_empty() && proxy.config.dispatch.is_some();
+            !proxy.config.disabled && (active + backups > 0 || needs_none)
         }),
     }
 }
@@ -507,6 +508,17 @@ mod tests {
         let failed = Event::Check(Outcome::Failed);
         lock(&world.proxies[0].servers[0].health).handle(failed, crate::transaction::time());
         assert_eq!(untried(), [true, true, true, false]);
+    }
+
+    #[test]
+    fn a_backend_without_servers_cannot_serve() {
+        let world = world(
+            "listen web\n bind :80\n server a 127.0.0.1:9\n\
+             backend empty\n\
+             backend direct\n dispatch 127.0.0.1:9\n",
+        );
+        let serves = |name: &str| can_serve(&world, &Part::Backend(name.into()));
+        assert_eq!(["web", "empty", "direct"].map(serves), [true, false, true]);
     }
 
     #[test]
