@@ -303,7 +303,7 @@ fn can_serve(world: &World, part: &Part) -> bool {
         Part::Frontend(name) => world.frontends.get(name.as_str()).is_some_and(accepts),
         Part::Backend(name) => world.backend(name).is_some_and(|proxy| {
             let (active, backups) = lock(&proxy.pool).usable();
-            let needs_none = proxy.servers.is_empty() && proxy.config.dispatch.is_some();
+            let needs_none = proxy.servers.is_empty() && proxy.config.works_without_servers();
             !proxy.config.disabled && (active + backups > 0 || needs_none)
         }),
     }
@@ -515,10 +515,13 @@ mod tests {
         let world = world(
             "listen web\n bind :80\n server a 127.0.0.1:9\n\
              backend empty\n\
+             backend sometimes\n mode http\n http-request return if { path /ping }\n\
+             backend always\n mode http\n http-request return\n\
              backend direct\n dispatch 127.0.0.1:9\n",
         );
         let serves = |name: &str| can_serve(&world, &Part::Backend(name.into()));
         assert_eq!(["web", "empty", "direct"].map(serves), [true, false, true]);
+        assert_eq!(["sometimes", "always"].map(serves), [false, true]);
     }
 
     #[test]

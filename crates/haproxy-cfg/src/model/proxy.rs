@@ -221,6 +221,24 @@ impl Proxy {
         named.chain(stuck).fold(self.balance.needs, |all, needs| all | needs)
     }
 
+    /// It is of use without `server` lines: it connects elsewhere, or answers by itself.
+    pub fn works_without_servers(&self) -> bool {
+        let answers = |rule: &Rule| {
+            rule.condition.is_none()
+                && matches!(
+                    rule.action,
+                    Action::Return(_)
+                        | Action::Redirect(_)
+                        | Action::Service(_)
+                        | Action::Prometheus
+                )
+        };
+        self.dispatch.is_some()
+            || self.stats.is_some()
+            || self.redirects.iter().any(|(_, when)| when.condition.is_none())
+            || self.request_rules.iter().chain(&self.content_rules.0).any(answers)
+    }
+
     /// It has `compression`, or a rule for a cache.
     pub fn compresses_or_caches(&self) -> bool {
         let caches =
