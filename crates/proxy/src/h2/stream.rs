@@ -325,16 +325,12 @@ impl Stream {
         shared.wake_carrier();
     }
 
-    /// Asks an application: it gets parameters in the place of a head.
+    /// Asks an application: it gets parameters in the place of a head. The stream is new, or [renewed](Self::renew).
     pub(crate) fn begin_script(&mut self, parameters: &[u8], head_only: bool, framing: Framing) {
         self.sends = Body::new(framing);
         self.begun = true;
         let mut shared = lock(&self.shared);
-        match self.id {
-            0 => shared.reserved -= 1,
-            // A health check may ask several times.
-            before => shared.connection.leave(before),
-        }
+        shared.reserved -= 1;
         (self.asked, self.is_answered) = (Some(shared.note_request()), false);
         self.id = shared.connection.open().unwrap_or(NOWHERE);
         if let Codec::FastCgi(connection, _) = &mut shared.connection {
