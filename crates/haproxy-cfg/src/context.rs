@@ -355,10 +355,14 @@ impl<'a> Context<'a> {
         self.format_of(word, Makes::Message)
     }
 
+    /// A format whose values stay as they are: of a variable, or of data that a check sends or expects.
+    pub(crate) fn value_format(&mut self, word: &Word) -> Result<Format, Fault> {
+        self.format_of(word, Makes::Value)
+    }
+
     /// A format of a variable, from the next word. It may be `""`, of which nothing is left at the end of a line.
     pub(crate) fn next_value_format(&mut self, args: &mut Args<'_>) -> Result<Format, Fault> {
-        args.word()
-            .map_or_else(|| Ok(Format::literal("")), |word| self.format_of(word, Makes::Value))
+        args.word().map_or_else(|| Ok(Format::literal("")), |word| self.value_format(word))
     }
 
     fn format_of(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {

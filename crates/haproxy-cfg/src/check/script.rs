@@ -63,9 +63,11 @@ pub(crate) fn tcp_check(
     it.begin_tcp();
     let action = match word.text.as_str() {
         "send" => StepAction::Send(string(args)?),
-        "send-lf" => StepAction::SendFormat(context.format(args.need("a format")?)?, false),
+        "send-lf" => StepAction::SendFormat(context.value_format(args.need("a format")?)?, false),
         "send-binary" => StepAction::Send(binary(args.need("a hexadecimal string")?)?),
-        "send-binary-lf" => StepAction::SendFormat(context.format(args.need("a format")?)?, true),
+        "send-binary-lf" => {
+            StepAction::SendFormat(context.value_format(args.need("a format")?)?, true)
+        }
         _ => {
             let step = common(context, args, word, false)?;
             it.tcp.extend(step);
@@ -194,7 +196,7 @@ fn request(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(Step, bool
                 made.headers.push((name, context.format(args.need("<name> and <format>")?)?));
             }
             "body" => made.body = Some(sample::Format::literal(&args.text("a string")?)),
-            "body-lf" => made.body = Some(context.format(args.need("a format")?)?),
+            "body-lf" => made.body = Some(context.value_format(args.need("a format")?)?),
             "comment" => comment = Some(args.text("a comment")?),
             _ => {
                 let known = ["meth", "uri", "uri-lf", "ver", "hdr", "body", "body-lf", "comment"];
@@ -282,11 +284,13 @@ fn expected(context: &mut Context<'_>, args: &mut Args<'_>, http: bool) -> Resul
     };
     made.what = match kind {
         "string" => Expected::Contains(string(args)?),
-        "string-lf" => Expected::ContainsFormat(context.format(args.need("a format")?)?, false),
+        "string-lf" => {
+            Expected::ContainsFormat(context.value_format(args.need("a format")?)?, false)
+        }
         "rstring" => Expected::Regex(context.regex(args.need("a regular expression")?)?, false),
         "binary" if !http => Expected::Contains(binary(args.need("a hexadecimal string")?)?),
         "binary-lf" if !http => {
-            Expected::ContainsFormat(context.format(args.need("a format")?)?, true)
+            Expected::ContainsFormat(context.value_format(args.need("a format")?)?, true)
         }
         "rbinary" if !http => {
             Expected::Regex(context.regex(args.need("a regular expression")?)?, true)
@@ -332,7 +336,7 @@ fn header(context: &mut Context<'_>, args: &mut Args<'_>, full: bool) -> Result<
             if args.flag("-m") { args.text("a matching method")? } else { "str".to_owned() };
         let word = args.need("'name <pattern>' and perhaps 'value <pattern>'")?;
         Ok::<_, Fault>(match Method::from_word(&method).filter(|_| format) {
-            Some(method) => Wanted::Made(method, context.format(word)?),
+            Some(method) => Wanted::Made(method, context.value_format(word)?),
             None => Wanted::Fixed(context.patterns(&method, fold, word)?),
         })
     };

@@ -56,7 +56,7 @@ pub enum Makes {
     Message,
     /// `unique-id`, which is a header too, but has the spaces of a log line.
     Id,
-    /// A variable: values as they are, in quotes if these are wanted.
+    /// A variable, or the data of a check: values as they are, in quotes if these are wanted.
     Value,
 }
 
