@@ -91,6 +91,7 @@ pub async fn run(check: &Http, page: usize, shared: &Shared) -> Result<Success, 
         step,
         until: began + step * MAX_TIMEOUTS,
         tls: check.tls.is_some(),
+        closes_first: check.target.bind_port.is_none(),
     };
     let tcp = connect_tcp(&check.target).await?;
     let answer = if let Some(settings) = &check.tls {
@@ -119,6 +120,8 @@ struct Exchange<'a> {
     /// For the whole.
     until: Instant,
     tls: bool,
+    /// Not from a fixed port: without TCP timestamps, TIME_WAIT would keep the next probes from it for a minute.
+    closes_first: bool,
 }
 
 impl Exchange<'_> {
@@ -173,7 +176,7 @@ impl Exchange<'_> {
             self.read_to_the_end(&mut stream, response).await?;
         }
         if end.is_ok() || response.status().is_some_and(|it| judge.status(it).is_err()) {
-            let _ = timeout(self.step.min(LINGER), close(&mut stream)).await;
+            let _ = timeout(self.step.min(LINGER), close(&mut stream, self.closes_first)).await;
         }
         drop(stream);
         let end = end?;
@@ -259,10 +262,14 @@ impl Exchange<'_> {
 }
 
 /// Sends close_notify and FIN, and discards what still comes. A closed socket would answer that with a reset,
-/// and simple servers die of the broken pipe.
-async fn close(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<u64> {
-    stream.shutdown().await?;
-    tokio::io::copy(&mut AsyncReadExt::take(stream, LINGER_BYTES), &mut tokio::io::sink()).await
+/// and simple servers die of the broken pipe. `first`: without waiting for the server's end.
+async fn close(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), first: bool) -> io::Result<()> {
+    if first {
+        stream.shutdown().await?;
+    }
+    let mut rest = AsyncReadExt::take(&mut *stream, LINGER_BYTES);
+    tokio::io::copy(&mut rest, &mut tokio::io::sink()).await?;
+    if first { Ok(()) } else { stream.shutdown().await }
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {

@@ -333,6 +333,7 @@ fn conversation<F: Future<Output = ()> + 'static>(
             step: Duration::from_secs(3),
             until: began + Duration::from_secs(30),
             tls: false,
+            closes_first: true,
         };
         (exchange.carry_out(ours).await, began.elapsed().as_secs())
     })

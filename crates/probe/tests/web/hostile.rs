@@ -51,6 +51,21 @@ fn portions_of_an_answer_are_put_together() {
     server.join().expect("the server");
 }
 
+/// Who sends the first FIN is left with TIME_WAIT.
+#[test]
+fn a_probe_from_a_fixed_port_does_not_close_first() {
+    let (to, server) = serve(|mut stream| {
+        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").expect("sent");
+        let end = stream.read(&mut [0]).map_err(|error| error.kind());
+        assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset));
+    });
+    let mut look = get(to, "/");
+    // Any that is free.
+    look.http.target.bind_port = Some(0);
+    assert_eq!(look.says(), "HTTP 200, 0 bytes");
+    server.join().expect("the server");
+}
+
 #[test]
 fn silence() {
     let (to, server) = serve(linger);
