@@ -163,9 +163,9 @@ impl Response {
         Self { may_be_plain: request != Version::V11, ..Self::new() }
     }
 
-    /// The final status code, as soon as the headers are complete.
+    /// The final status code, as soon as its line is complete.
     pub fn status(&self) -> Option<u16> {
-        self.status
+        self.status.filter(|status| !is_informational(*status))
     }
 
     /// Whether the headers are complete.
@@ -294,8 +294,7 @@ impl Response {
         let head = std::mem::take(&mut self.head);
         self.line = 0;
         match self.status {
-            // Informational responses precede the final one (RFC 9110 §15.2). 101 is final.
-            Some(100 | 102..=199) => {
+            Some(status) if is_informational(status) => {
                 self.skipped += head.len();
                 self.status = None;
                 return Ok(());
@@ -339,6 +338,11 @@ impl Response {
             (None, Some(of)) => State::Length { left: of, of },
         }
     }
+}
+
+/// Informational responses precede the final one (RFC 9110 §15.2). 101 is final.
+fn is_informational(status: u16) -> bool {
+    matches!(status, 100 | 102..=199)
 }
 
 const PREFIX: &[u8] = b"HTTP/";

@@ -387,6 +387,17 @@ fn an_unwanted_status_is_told_at_once() {
 }
 
 #[test]
+fn an_informational_answer_in_portions_is_not_judged() {
+    let (result, _) = conversation(|mut stream| async move {
+        for part in ["HTTP/1.1 103 Early Hints\r\n", "\r\nHTTP/1.1 204 No Content\r\n\r\n"] {
+            stream.write_all(part.as_bytes()).await.expect("sent");
+            sleep(Duration::from_secs(1)).await;
+        }
+    });
+    assert_eq!(result, Ok(Answer { status: 204, bytes: 0 }));
+}
+
+#[test]
 fn a_server_may_finish_what_it_sends() {
     for start in ["HTTP/1.0 503 Busy\r\n", "HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n"] {
         let (tell, told) = std::sync::mpsc::channel();
