@@ -190,6 +190,7 @@ pub fn bind_again(
     let mut left = before.clone();
     let mut bound = Listeners::default();
     let (mut kept, mut errors) = (Vec::new(), Vec::new());
+    let mut files: Vec<(unix::Beside, String, &Endpoint)> = Vec::new();
     let api = config.global.api.iter().map(|bind| ("proxy GLOBAL".to_owned(), None, bind));
     let proxies = config.proxies.iter().filter(|proxy| !proxy.disabled);
     let proxies = proxies.flat_map(|proxy| {
@@ -208,7 +209,7 @@ pub fn bind_again(
             let anew = || {
                 let open = || open(bind, endpoint, backlog, expected);
                 let opened = sys::netns::within(bind.network.namespace.as_deref(), open);
-                opened.map(|socket| Arc::new(socket.into()))
+                opened.map(|(socket, file)| (Arc::new(OwnedFd::from(socket)), file))
             };
             let socket = match left.take(endpoint, &bind.network) {
                 Some(listener) if suits(&listener.socket, bind, endpoint) => {
@@ -217,14 +218,20 @@ pub fn bind_again(
                 }
                 // Its folder may be gone or read-only, which must not keep all else from being reloaded.
                 Some(listener) if matches!(endpoint, Endpoint::Unix(_)) => {
-                    anew().or_else(|error| {
+                    let made = anew().and_then(|(socket, file)| {
+                        file.map_or(Ok(()), unix::Beside::move_in).map(|()| socket)
+                    });
+                    made.or_else(|error| {
                         log::warn!(
                             "{listener}: its file is lost, and cannot be made again: {error}"
                         );
                         Ok(listener.socket)
                     })
                 }
-                _ => anew(),
+                _ => anew().map(|(socket, file)| {
+                    files.extend(file.map(|file| (file, owner.clone(), endpoint)));
+                    socket
+                }),
             };
             match socket {
                 Ok(socket) => bound.push(Listener {
@@ -245,6 +252,11 @@ pub fn bind_again(
     }
     if !errors.is_empty() {
         return Err(errors);
+    }
+    // Not before: they may replace the files of sockets that go on serving if an address cannot be had.
+    for (file, owner, endpoint) in files {
+        let failed = |error| vec![BindError { owner, address: address(endpoint), error }];
+        file.move_in().map_err(failed)?;
     }
     let fronts = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let fronts: HashSet<_> = fronts.map(std::ptr::from_ref).collect();
@@ -456,12 +468,13 @@ impl fmt::Display for Listener {
     }
 }
 
+/// A new socket, and its file if it has one.
 fn open(
     bind: &Bind,
     endpoint: &Endpoint,
     backlog: Option<u32>,
     expected: Expected<'_>,
-) -> io::Result<Socket> {
+) -> io::Result<(Socket, Option<unix::Beside>)> {
     let backlog = queue(bind, backlog);
     match endpoint {
         Endpoint::Ip(address) | Endpoint::Datagram(address) => {
@@ -503,24 +516,26 @@ fn open(
             if is_datagram {
                 sys::accept::set_send_buffer(&socket, SHARED_SEND_BUFFER)?;
                 socket.set_nonblocking(true)?;
-                return Ok(socket);
+                return Ok((socket, None));
             }
             // Clients may come before anything else is set; their connections get it from here.
             socket.set_tcp_nodelay(true)?;
-            listening(socket, backlog)
+            Ok((listening(socket, backlog)?, None))
         }
-        Endpoint::Unix(path) => unix::open(bind, path, backlog),
+        Endpoint::Unix(path) => {
+            unix::open(bind, path, backlog).map(|(socket, file)| (socket, Some(file)))
+        }
         Endpoint::Abstract(name) => {
             let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
             let mut path = vec![0];
             path.extend_from_slice(name);
             socket.bind(&SockAddr::unix(os(&path))?)?;
-            listening(socket, backlog)
+            Ok((listening(socket, backlog)?, None))
         }
         Endpoint::Descriptor(number) => {
             let socket = Socket::from(sys::inherited::take(*number)?);
             socket.set_nonblocking(true)?;
-            Ok(socket)
+            Ok((socket, None))
         }
     }
 }
@@ -587,6 +602,21 @@ mod tests {
         // Else the socket stays, where clients may be waiting, and takes what is new.
         let third = again("v4v6 backlog 7 mss 1000", &second);
         assert_eq!(third.not_in(&second), [false]);
+    }
+
+    #[test]
+    fn files_of_sockets_are_replaced_only_if_all_addresses_can_be_had() {
+        let folder = tempfile::tempdir().unwrap();
+        let line = |name: &str| format!(" bind {}\n", folder.path().join(name).display());
+        let with = |other: &str| bind(&config(&format!("listen a\n{}{other}", line("s"))));
+        let answers = || unix::is_bound(&folder.path().join("s"));
+        let first = with("").unwrap();
+        assert!(with(&line("missing/s")).is_err());
+        assert!(answers());
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        let _twice = with(&line("s")).unwrap();
+        drop(first);
+        assert!(answers());
     }
 
     #[test]

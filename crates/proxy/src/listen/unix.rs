@@ -10,14 +10,12 @@ use haproxy_cfg::model::bind::{Bind, Permissions};
 use socket2::{Domain, SockAddr, Socket, Type};
 use sys::fsafe::set_socket_access;
 
-/// Binds a socket beside its place and moves it there, so that clients always find one that answers.
-pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<Socket> {
+/// Binds a socket beside its place. It is moved there later, so that clients always find one that answers.
+pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<(Socket, Beside)> {
     let (socket, beside) = Beside::bind(path)?;
     let (mode, uid, gid) = bind.permissions;
-    set_socket_access(&beside.0, mode, uid, gid)?;
-    let socket = super::listening(socket, backlog)?;
-    fs::rename(&beside.0, path)?;
-    Ok(socket)
+    set_socket_access(&beside.file, mode, uid, gid)?;
+    Ok((super::listening(socket, backlog)?, beside))
 }
 
 /// Whether the file leads to a socket. A process that has ended leaves one that does not.
@@ -40,7 +38,7 @@ pub(super) fn change_permissions(
         // Where the line has become silent, the umask and the folder decide: a new file tells how.
         (Some(_), None) => {
             let (_socket, beside) = Beside::bind(path)?;
-            fs::symlink_metadata(&beside.0).map(|usual| Some(of(&usual)))
+            fs::symlink_metadata(&beside.file).map(|usual| Some(of(&usual)))
         }
         _ => Ok(new.filter(|_| new != old)),
     };
@@ -51,23 +49,35 @@ pub(super) fn change_permissions(
 }
 
 /// The file of a new socket, beside its place. It is removed unless it was moved.
-struct Beside(PathBuf);
+pub(super) struct Beside {
+    file: PathBuf,
+    place: PathBuf,
+}
 
 impl Beside {
     /// A socket that does not listen yet.
     fn bind(path: &Path) -> io::Result<(Socket, Self)> {
         let mut name = path.as_os_str().to_owned();
         name.push(format!(".{}.tmp", std::process::id()));
-        let beside = Self(name.into());
-        let _ = fs::remove_file(&beside.0);
+        let beside = Self { file: name.into(), place: path.to_owned() };
+        let _ = fs::remove_file(&beside.file);
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-        socket.bind(&SockAddr::unix(&beside.0)?)?;
+        socket.bind(&SockAddr::unix(&beside.file)?)?;
         Ok((socket, beside))
+    }
+
+    /// From now on clients find this socket, and no longer the one that was there.
+    pub(super) fn move_in(self) -> io::Result<()> {
+        match fs::rename(&self.file, &self.place) {
+            // Lines with the same place share this file too: it is the socket of the last, and was moved for the first.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.place.exists() => Ok(()),
+            moved => moved,
+        }
     }
 }
 
 impl Drop for Beside {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
+        let _ = fs::remove_file(&self.file);
     }
 }
