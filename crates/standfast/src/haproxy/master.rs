@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use haproxy_cfg::model::Config;
+use haproxy_cfg::model::section::Program;
 use proxy::listen::Listeners;
 use status::proxy::RELEASE_WITHIN;
 use sys::channel::Incoming;
@@ -46,6 +47,23 @@ const PATIENCE: u64 = 1_500_000_000 + RELEASE_WITHIN.as_nanos() as u64;
 /// What came of an upgrade whose worker has never served.
 const BEHIND: &str = "the new program cannot serve: the worker of the old one goes on";
 
+/// What a configuration asks of the master itself.
+pub(super) struct Duties {
+    programs: Vec<Program>,
+    outlives_programs: bool,
+    max_reloads: Option<u32>,
+}
+
+impl Duties {
+    pub(super) fn of(config: &Config) -> Self {
+        Self {
+            programs: config.programs.clone(),
+            outlives_programs: config.global.outlives_programs,
+            max_reloads: config.global.max_reloads,
+        }
+    }
+}
+
 pub(super) struct Master {
     pub(super) options: Options,
     /// The directory that we were started in.
@@ -54,6 +72,8 @@ pub(super) struct Master {
     pub(super) listeners: Listeners,
     /// The previous configuration, until the worker has answered a reload.
     pub(super) before: Option<(Generation, Listeners)>,
+    /// Those of the new one wait for that answer, which may be a refusal.
+    pub(super) next_duties: Option<Duties>,
     pub(super) events: EventLoop,
     signals: Signals,
     pub(super) worker: Option<Worker>,
@@ -167,11 +187,12 @@ pub(super) fn run(
         directory,
         former,
         relief: None,
-        max_reloads: config.global.max_reloads,
+        max_reloads: None,
         generation: Generation::new(options.clone(), record, &listeners),
         start_at: events.now(),
         worker: None,
         before: None,
+        next_duties: None,
         ending: None,
         has_served: false,
         is_behind: false,
@@ -199,7 +220,7 @@ pub(super) fn run(
         states,
     };
     master.generation.confinement = Confinement::of(&config);
-    master.start_programs(&config, is_upgrade);
+    master.take_up(&Duties::of(&config), is_upgrade);
     // Its maps and lists may take hundreds of megabytes.
     drop(config);
     sys::memory::give_back();
@@ -435,9 +456,11 @@ impl Master {
         true
     }
 
-    pub(super) fn start_programs(&mut self, config: &Config, reload: bool) {
-        self.outlives_programs = config.global.outlives_programs;
-        for program in config.programs.iter().filter(|it| !(reload && it.only_once)) {
+    /// Goes by these settings, and starts the programs.
+    fn take_up(&mut self, duties: &Duties, reload: bool) {
+        self.max_reloads = duties.max_reloads;
+        self.outlives_programs = duties.outlives_programs;
+        for program in duties.programs.iter().filter(|it| !(reload && it.only_once)) {
             if let Err(error) = self.programs.start(program, &self.events, PROGRAM) {
                 log::error!("{error}");
                 self.fail(1);
@@ -551,6 +574,10 @@ impl Master {
             (self.is_replaced, self.renewal) = (false, None);
         }
         self.history.serves(is_reloaded);
+        if let Some(duties) = self.next_duties.take().filter(|_| self.ending.is_none()) {
+            self.programs.retire(Signal::DumpData.number());
+            self.take_up(&duties, true);
+        }
         // Before the former worker hears that it is to stop.
         if let Some(watched) =
             self.watched.as_mut().filter(|_| !self.is_behind && self.relief.is_none())
@@ -639,6 +666,7 @@ impl Master {
     }
 
     fn return_to_before(&mut self) {
+        self.next_duties = None;
         if let Some((generation, listeners)) = self.before.take() {
             self.listeners.restore_permissions(&listeners);
             (self.generation, self.listeners) = (generation, listeners);

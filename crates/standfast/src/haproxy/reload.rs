@@ -6,9 +6,8 @@ use std::path::PathBuf;
 
 use haproxy_cfg::Environment;
 use proxy::listen::{self, Listeners};
-use sys::signals::Signal;
 
-use super::master::{Master, TRIED};
+use super::master::{Duties, Master, TRIED};
 use super::passing::{self, Generation};
 use super::record::{Record, Recorder};
 use super::relief::Wait;
@@ -183,9 +182,7 @@ impl Master {
             log::warn!("{text}");
         }
         let read = self.go_over(prepared, false)?;
-        self.max_reloads = read.config.global.max_reloads;
-        self.programs.retire(Signal::DumpData.number());
-        self.start_programs(&read.config, true);
+        self.next_duties = Some(Duties::of(&read.config));
         Ok(())
     }
 
