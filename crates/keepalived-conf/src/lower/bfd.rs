@@ -59,7 +59,6 @@ impl Context<'_> {
                 .error(format!("`bfd_instance {}` has the same addresses", twin.name))
                 .at(neighbor_span, "not used")
                 .also(twin.name.span, used)
-                .unnoticed()
                 .report_to(self);
             return None;
         }
