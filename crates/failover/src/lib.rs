@@ -74,3 +74,4 @@ mod watching;
 
 pub use self::leftovers::take_away;
 pub use self::role::Role;
+pub use self::vmac::with_kept_names;

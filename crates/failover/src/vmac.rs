@@ -11,6 +11,7 @@ use netlink::{AddMode, Kernel as _, Link, LinkFlags, LinkKind, Netlink, Request}
 use vrrp::RouterId;
 use wire::Family;
 
+pub use self::names::with_kept_names;
 use self::wanted::Device;
 pub(crate) use self::wanted::{is_on, wanted};
 use crate::kernel::{KernelState, Owner};
@@ -66,8 +67,12 @@ impl Devices {
 
     /// Lets the VMACs that we have made keep their generated names in a new configuration.
     pub(crate) fn keep_names(&self, model: &mut Model, kernel: &KernelState) {
-        let made: Vec<&Link> = self.created.iter().filter_map(|name| kernel.link(name)).collect();
-        let names = names::kept(model, &made, kernel);
+        let made: Vec<&str> = self.created.iter().map(String::as_str).collect();
+        let is = |device: &Device<'_>, name: &str| {
+            let links = kernel.link(name).zip(kernel.link(device.parent));
+            links.is_some_and(|(link, parent)| device.is(link, parent))
+        };
+        let names = names::kept(model, &made, is);
         names::change(model, &names);
     }
 

@@ -336,6 +336,7 @@ fn failover(old: &Configuration, new: &[ConfigurationFile], status: &Status) -> 
 
 /// What changes from one keepalived.conf to another.
 pub(crate) fn between(old: &Model, new: &Model, status: &Status) -> Vec<Change> {
+    let new = &failover::with_kept_names(old, new);
     let mut changes = routers::compare(old, new, status.failover.as_ref());
     changes.extend(routers::no_longer_announced(old, new, status.failover.as_ref()));
     changes.extend(servers::compare(old, new, status.balancing.as_ref()));
@@ -452,6 +453,21 @@ mod tests {
     fn lines_count_for_the_id_that_the_daemon_has() {
         let after = BEFORE.replace("priority 100", "@main priority 150\n@^main priority 100");
         assert_eq!(told(&after, State::Master), ["~ vrrp_instance A: priority 100 → 150"]);
+    }
+
+    #[test]
+    fn a_vmac_that_keeps_its_name_moves_nothing() {
+        let read =
+            |text: String| model(&[ConfigurationFile { path: "/k.conf".into(), text }], None);
+        let a = BEFORE.replace(" priority", " use_vmac\n priority");
+        let b = "vrrp_instance B {\n interface eth1\n virtual_router_id 51\n use_vmac
+ virtual_ipaddress {\n 203.0.113.1\n }\n}\n";
+        let planned = |b: &str| {
+            between(&read(format!("{a}{b}")), &read(format!("{b}{a}")), &Status::default())
+        };
+        assert!(planned(b).is_empty());
+        let named = planned(&b.replace("use_vmac", "use_vmac\n track_interface {\n vrrp.51\n }"));
+        assert!(named.iter().any(|it| it.what == "198.51.100.1 moves from vrrp.51 to vrrp1.51"));
     }
 
     #[test]

@@ -5,39 +5,47 @@ use std::collections::{BTreeMap, HashSet};
 
 use keepalived_conf::model::vrrp::{OwnDevice, device_names, is_device_name};
 use keepalived_conf::model::{Model, Rule};
-use netlink::Link;
 use wire::Family;
 
 use super::wanted::{Device, wanted};
-use crate::kernel::KernelState;
+
+/// The `new` configuration with the names that its VMACs keep over a reload, if they have those of the `old` one.
+pub fn with_kept_names(old: &Model, new: &Model) -> Model {
+    let devices = wanted(old);
+    let made: Vec<&str> = devices.iter().map(|it| it.name).collect();
+    let is = |device: &Device<'_>, name: &str| {
+        devices
+            .iter()
+            .any(|it| it.name == name && it.parent == device.parent && it.kind == device.kind)
+    };
+    let mut model = new.clone();
+    change(&mut model, &kept(new, &made, is));
+    model
+}
 
 /// New names by the configured ones, so that the VMACs which we have `made` stay: generated names depend on the order
-/// of the instances. An interface whose name stays with another one gets a free one.
+/// of the instances. An interface whose name stays with another one gets a free one. `is` tells whether the interface
+/// of a name is that device.
 pub(super) fn kept(
     model: &Model,
-    made: &[&Link],
-    kernel: &KernelState,
+    made: &[&str],
+    is: impl Fn(&Device<'_>, &str) -> bool,
 ) -> BTreeMap<String, String> {
-    let is = |device: &Device<'_>, link: &Link| {
-        kernel.link(device.parent).is_some_and(|parent| device.is(link, parent))
-    };
     let (devices, written) = (wanted(model), written(model));
     let (settled, open): (Vec<&Device<'_>>, Vec<&Device<'_>>) =
-        devices.iter().partition(|device| {
-            written.contains(device.name)
-                || kernel.link(device.name).is_some_and(|link| is(device, link))
-        });
+        devices.iter().partition(|device| written.contains(device.name) || is(device, device.name));
     let mut taken: HashSet<String> = settled.iter().map(|it| it.name.to_owned()).collect();
     let mut names: BTreeMap<String, String> = BTreeMap::new();
     // Nothing tells the ipvlans of an interface apart.
     for device in open.iter().filter(|it| it.is_vmac()) {
-        let own = made.iter().find(|link| {
-            is(device, link) && is_device_name(&link.name, device.prefix, device.vrid)
-        });
-        if let Some(link) = own
-            && taken.insert(link.name.clone())
+        let own = made
+            .iter()
+            .copied()
+            .find(|name| is_device_name(name, device.prefix, device.vrid) && is(device, name));
+        if let Some(name) = own
+            && taken.insert(name.to_owned())
         {
-            names.insert(device.name.to_owned(), link.name.clone());
+            names.insert(device.name.to_owned(), name.to_owned());
         }
     }
     let mut displaced = open;
