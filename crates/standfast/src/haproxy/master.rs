@@ -40,6 +40,9 @@ pub(super) const TRIED: Token = Token(6);
 pub(super) const SIGKILL: i32 = 9;
 /// A worker that ran for less than this is restarted after this time, others at once.
 const PAUSE: u64 = 1_000_000_000;
+/// After so many failed starts in a row, one worker is tried without the states of servers. If that fails too, they were
+/// not the cause, and the next ones get them again.
+const STARTS_WITH_STATES: u64 = 2;
 /// How often we look whether the socket for `track_proxy` is still there.
 const SOCKET_LOOK: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
@@ -85,6 +88,8 @@ pub(super) struct Master {
     pub(super) max_reloads: Option<u32>,
     /// When to start a worker, if none is running.
     start_at: u64,
+    /// Workers in a row that could not start with a configuration that had served.
+    failed_starts: u64,
     /// The signal that stops us, and when the worker is killed.
     pub(super) ending: Option<(Signal, Option<u64>)>,
     /// The foreground process that waits until we serve.
@@ -190,6 +195,7 @@ pub(super) fn run(
         max_reloads: None,
         generation: Generation::new(options.clone(), record, &listeners),
         start_at: events.now(),
+        failed_starts: 0,
         worker: None,
         before: None,
         next_duties: None,
@@ -303,6 +309,8 @@ impl Master {
                     let reason = "the worker died during the last reload";
                     orders::confirm(&self.overview, Err(reason));
                     self.undone = Some(reason.to_owned());
+                } else if worker.is_loading && self.has_served {
+                    self.failed_starts += 1;
                 }
                 self.return_to_before();
                 let _ = self.events.deregister(&worker.channel);
@@ -345,8 +353,11 @@ impl Master {
     fn start_worker(&mut self, now: u64) -> io::Result<()> {
         let watched = self.relief.as_ref().map_or(&self.watched, |it| &it.watched);
         // They are up to a second old: a server that was enabled just before a reload would be in maintenance again.
-        let states =
+        let mut states =
             self.states.as_ref().filter(|_| self.relief.is_none() || self.generation.is_renewal);
+        if self.failed_starts == STARTS_WITH_STATES && states.take().is_some() {
+            log::warn!("no worker starts: the next one is tried without the states of servers");
+        }
         let worker = Worker::start(watched.as_ref(), states, now)?;
         worker.watch(&self.events)?;
         let (child, ours) = (&worker.child, &worker.channel);
@@ -564,6 +575,7 @@ impl Master {
 
     /// The worker serves the latest configuration.
     fn serving(&mut self) -> Result<(), String> {
+        self.failed_starts = 0;
         let is_reloaded = self.before.take().is_some();
         let undone = self.undone.take().filter(|_| !is_reloaded);
         if is_reloaded && !self.generation.is_renewal {
