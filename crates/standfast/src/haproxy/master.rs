@@ -43,6 +43,8 @@ const PAUSE: u64 = 1_000_000_000;
 /// After so many failed starts in a row, one worker is tried without the states of servers. If that fails too, they were
 /// not the cause, and the next ones get them again.
 const STARTS_WITH_STATES: u64 = 2;
+/// After so many we end: our sockets take clients whom nobody answers, and checks such as `killall -0` find us.
+const MOST_STARTS: u64 = 10;
 /// How often we look whether the socket for `track_proxy` is still there.
 const SOCKET_LOOK: u64 = 1_000_000_000;
 /// Time until a terminated worker is killed: it may wait for those who depend on it first.
@@ -122,7 +124,7 @@ pub(super) struct Master {
     pub(super) reading: u64,
     /// The exit status of a failed program: everything stops.
     failed: Option<u8>,
-    /// `no-exit-on-failure`: nothing stops for a program.
+    /// `no-exit-on-failure`: nothing stops for a program, or for workers that cannot start.
     outlives_programs: bool,
     /// Files that the worker may have written: certificates by ACME.
     pub(super) vault: Vault,
@@ -421,6 +423,9 @@ impl Master {
             log::warn!("All workers exited. Exiting... (0)");
             return Some(0);
         }
+        if self.failed_starts >= MOST_STARTS {
+            self.fail(1);
+        }
         let now = self.events.now();
         self.start_at = if now - worker.since < PAUSE { now + PAUSE } else { now };
         None
@@ -494,7 +499,7 @@ impl Master {
         }
     }
 
-    /// A program failed: stop everything, unless the file says otherwise.
+    /// A program failed, or no worker starts: stop everything, unless the file says otherwise.
     fn fail(&mut self, code: u8) {
         if self.ending.is_none() && !self.outlives_programs {
             log::error!("exit-on-failure: killing every processes with SIGTERM");
