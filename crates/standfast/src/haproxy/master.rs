@@ -40,10 +40,7 @@ pub(super) const TRIED: Token = Token(6);
 pub(super) const SIGKILL: i32 = 9;
 /// A worker that ran for less than this is restarted after this time, others at once.
 const PAUSE: u64 = 1_000_000_000;
-/// After so many failed starts in a row, one worker is tried without the states of servers. If that fails too, they were
-/// not the cause, and the next ones get them again.
-const STARTS_WITH_STATES: u64 = 2;
-/// After so many we end: our sockets take clients whom nobody answers, and checks such as `killall -0` find us.
+/// After so many failed starts in a row we end: our sockets take clients whom nobody answers, and `killall -0` finds us.
 const MOST_STARTS: u64 = 10;
 /// How often we look whether the socket for `track_proxy` is still there.
 const SOCKET_LOOK: u64 = 1_000_000_000;
@@ -357,7 +354,8 @@ impl Master {
         // They are up to a second old: a server that was enabled just before a reload would be in maintenance again.
         let mut states =
             self.states.as_ref().filter(|_| self.relief.is_none() || self.generation.is_renewal);
-        if self.failed_starts == STARTS_WITH_STATES && states.take().is_some() {
+        // They may be the cause. Only for the last try: a short lack of memory must not end a maintenance.
+        if self.failed_starts == MOST_STARTS - 1 && states.take().is_some() {
             log::warn!("no worker starts: the next one is tried without the states of servers");
         }
         let worker = Worker::start(watched.as_ref(), states, now)?;
