@@ -74,7 +74,8 @@ pub(crate) struct KernelState {
     /// Names that the configuration gives to interfaces of ours, and that other interfaces have.
     foreign: HashSet<String>,
     addresses: Addresses,
-    slots: HashMap<Owner, Slot>,
+    /// In order, static objects first: that decides which address begins a subnet, and which of two routes is used.
+    slots: BTreeMap<Owner, Slot>,
     /// Held objects by key, with their owners.
     held: HashMap<Key, Vec<(Owner, usize)>>,
     /// Virtual addresses, which are never a source for adverts.
@@ -135,7 +136,7 @@ impl KernelState {
             names: HashMap::new(),
             foreign: HashSet::new(),
             addresses: Addresses::default(),
-            slots: HashMap::new(),
+            slots: BTreeMap::new(),
             held: HashMap::new(),
             virtuals: HashSet::new(),
             queue: VecDeque::new(),

@@ -2,6 +2,7 @@
 
 mod faults;
 mod reload;
+mod statics;
 mod strays;
 
 use std::cell::RefCell;
