@@ -25,6 +25,7 @@ impl KernelState {
         let is_listed = || {
             let form = Form::Address(address.clone());
             self.places_of(&form).any(|(_, piece)| piece.stood_before)
+                || self.is_static(address) && self.was_first(address)
         };
         let Some(subnet) = subnet(address).filter(|_| is_foreign || is_listed()) else { return };
         if self.before(address).next().is_none() {
@@ -33,6 +34,17 @@ impl KernelState {
             }
         } else if self.ours_before(address).next().is_some() {
             self.overtaken.insert(address.ifindex);
+        }
+    }
+
+    /// Somebody has removed an address. Remembers a static one that began its subnet: the kernel reports the others
+    /// first, so they are restored before it. One that was only promoted does not take the place of the first.
+    pub(super) fn note_static_first(&mut self, address: &netlink::Address) {
+        if self.is_static(address)
+            && let Some(subnet) = subnet(address)
+            && self.before(address).next().is_none()
+        {
+            self.first.entry(subnet).or_insert(address.ip);
         }
     }
 
@@ -125,10 +137,8 @@ impl KernelState {
         if !self.marks {
             return;
         }
-        let was_first = |address: &&netlink::Address| {
-            subnet(address).is_some_and(|it| self.first.get(&it) == Some(&address.ip))
-        };
-        let own = self.addresses.of(ifindex).filter(was_first).filter(|it| self.is_foreign(it));
+        let first = self.addresses.of(ifindex).filter(|it| self.was_first(it));
+        let own = first.filter(|it| self.is_foreign(it) || self.is_static(it));
         self.add_anew(own.flat_map(|address| self.ours_before(address)).collect());
     }
 
@@ -141,6 +151,15 @@ impl KernelState {
                 self.remove(owner, text, form);
             }
         }
+    }
+
+    fn was_first(&self, address: &netlink::Address) -> bool {
+        subnet(address).is_some_and(|it| self.first.get(&it) == Some(&address.ip))
+    }
+
+    fn is_static(&self, address: &netlink::Address) -> bool {
+        let places = self.held.get(&Key::of_address(address));
+        places.is_some_and(|all| all.iter().any(|(owner, _)| *owner == Owner::Static))
     }
 
     fn is_foreign(&self, address: &netlink::Address) -> bool {

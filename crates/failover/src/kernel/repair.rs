@@ -100,6 +100,7 @@ impl KernelState {
         // If it was added again since, this event is outdated.
         let key = Key::of_address(address);
         if !self.was_expected(key, now) {
+            self.note_static_first(address);
             self.note_left_to_vmacs(address);
             self.address_left(address.ifindex, address.ip, address.prefix_len);
             self.removed(key, by, now, |_| true);

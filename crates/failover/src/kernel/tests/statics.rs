@@ -16,3 +16,23 @@ fn an_interface_that_appears_gets_its_addresses_in_order() {
     bench.settle(at(2));
     assert_eq!(bench.order(), ordered);
 }
+
+#[test]
+fn one_that_is_restored_begins_its_subnet_again() {
+    let mut bench = Bench::new();
+    bench.state.define(Owner::Static, vips(&["198.51.100.1/24", "198.51.100.2/24"]));
+    bench.state.define(A, vips(&["198.51.100.100/24"]));
+    bench.state.hold(Owner::Static);
+    bench.state.hold(A);
+    bench.settle(at(1));
+    assert!(bench.state.overtaken().is_empty());
+    bench.remove("198.51.100.1", 24, at(2));
+    assert_eq!(bench.state.overtaken(), [1].into());
+    bench.state.let_the_machine_first(1);
+    bench.settle(at(2));
+    assert_eq!(bench.order(), ["198.51.100.1", "198.51.100.2", "198.51.100.100"]);
+    // The second one has no such claim.
+    bench.state.overtaken();
+    bench.remove("198.51.100.2", 24, at(3));
+    assert!(bench.state.overtaken().is_empty());
+}
