@@ -1,11 +1,12 @@
 //! Stick tables that forget their counts, since a reload has changed the rules that wrote them.
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use balance::stick::{Data, Settings};
 use haproxy_cfg::model::action::{Action, Rule};
 use haproxy_cfg::model::{Config, Proxy};
+use sample::{Condition, Expression};
 
 /// What `peers` share outlives a reload of HAProxy too, unless their section is disabled or does not name this node.
 pub(crate) fn shares_table(config: &Config, proxy: &Proxy) -> bool {
@@ -67,10 +68,11 @@ fn marks_by_other_period(proxy: &Proxy, now: &Config) -> bool {
 
 /// The rules that write to stick tables, each with a digest.
 fn writers(config: &Config) -> impl Iterator<Item = (Writes<'_>, u64)> {
-    config
-        .proxies
-        .iter()
-        .flat_map(move |proxy| rules(proxy).filter_map(move |rule| writer(config, proxy, rule)))
+    config.proxies.iter().flat_map(move |proxy| {
+        let marking = choices(proxy).filter(|it| tested(it).any(marks));
+        let marking = marking.map(move |it| (Writes::Marks, digest(&proxy.name, Some(it))));
+        rules(proxy).filter_map(move |rule| writer(config, proxy, rule)).chain(marking)
+    })
 }
 
 /// Whether the text has changed, or that of a list or a map.
@@ -82,7 +84,8 @@ fn is_edited(before: &Config, now: &Config) -> bool {
 /// Whether a rule looks at the errors of clients.
 fn goes_by_errors(config: &Config) -> bool {
     let all = config.proxies.iter().flat_map(|proxy| rules(proxy).flat_map(expressions));
-    all.map(sample::Expression::text).any(|text| text.contains("_http_err_"))
+    let all = all.chain(config.proxies.iter().flat_map(|proxy| choices(proxy).flat_map(tested)));
+    all.map(Expression::text).any(|text| text.contains("_http_err_"))
 }
 
 fn rules(proxy: &Proxy) -> impl Iterator<Item = &Rule> {
@@ -91,10 +94,25 @@ fn rules(proxy: &Proxy) -> impl Iterator<Item = &Rule> {
     early.into_iter().chain(late).chain([&proxy.after_rules]).flatten()
 }
 
+/// The conditions of `use_backend`, `use-server` and `redirect`: these lines turn clients away too.
+fn choices(proxy: &Proxy) -> impl Iterator<Item = &Condition> {
+    let backends = proxy.switching.iter().map(|switch| &switch.when);
+    let servers = proxy.use_server.iter().map(|(_, when)| when);
+    let redirects = proxy.redirects.iter().map(|(_, when)| when);
+    backends.chain(servers).chain(redirects).filter_map(|when| when.condition.as_ref())
+}
+
+fn tested(condition: &Condition) -> impl Iterator<Item = &Expression> {
+    condition.tests().map(|(expression, _)| expression)
+}
+
 /// Those of its condition and of its action.
-fn expressions(rule: &Rule) -> impl Iterator<Item = &sample::Expression> {
-    let tests = rule.condition.iter().flat_map(sample::Condition::tests);
-    tests.map(|(expression, _)| expression).chain(&rule.takes)
+fn expressions(rule: &Rule) -> impl Iterator<Item = &Expression> {
+    rule.condition.iter().flat_map(tested).chain(&rule.takes)
+}
+
+fn marks(expression: &Expression) -> bool {
+    expression.text().contains("_inc_gpc")
 }
 
 /// The digest of a rule with its ACLs, if it tracks clients or marks them: by its action, or by a fetch such as
@@ -104,17 +122,21 @@ fn writer<'a>(config: &Config, proxy: &'a Proxy, rule: &'a Rule) -> Option<(Writ
     let writes = match &rule.action {
         Action::Track { table, .. } => Writes::Table(table.as_deref().unwrap_or(&proxy.name)),
         _ if action.starts_with("sc-") => Writes::Marks,
-        _ if expressions(rule).any(|it| it.text().contains("_inc_gpc")) => Writes::Marks,
+        _ if expressions(rule).any(marks) => Writes::Marks,
         _ => return None,
     };
-    let mut digest = DefaultHasher::new();
+    let takes: Vec<_> = rule.takes.iter().map(Expression::text).collect();
     // Several proxies may have the same line.
-    (&proxy.name, writes).hash(&mut digest);
-    (action, rule.condition.as_ref().map(sample::Condition::text)).hash(&mut digest);
-    expressions(rule).for_each(|expression| expression.text().hash(&mut digest));
-    for (_, patterns) in rule.condition.iter().flat_map(sample::Condition::tests) {
-        patterns.method().hash(&mut digest);
+    Some((writes, digest(&(&proxy.name, writes, action, takes), rule.condition.as_ref())))
+}
+
+/// That of a line, and of its condition with all patterns.
+fn digest(line: &impl Hash, condition: Option<&Condition>) -> u64 {
+    let mut digest = DefaultHasher::new();
+    (line, condition.map(Condition::text)).hash(&mut digest);
+    for (expression, patterns) in condition.into_iter().flat_map(Condition::tests) {
+        (expression.text(), patterns.method()).hash(&mut digest);
         patterns.lists().for_each(|list| list.digest.hash(&mut digest));
     }
-    Some((writes, digest.finish()))
+    digest.finish()
 }
