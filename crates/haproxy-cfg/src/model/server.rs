@@ -8,7 +8,7 @@ use std::time::Duration;
 
 pub use balance::health::{Initial, OnError};
 use findings::source::Span;
-use sample::Expression;
+use sample::{Expression, Needs};
 
 use super::Name;
 use super::bind::{Certificate, PemFile, Verify, Versions};
@@ -128,6 +128,14 @@ pub struct Server {
 }
 
 impl Server {
+    /// What the expressions of its line look at.
+    pub fn needs(&self) -> Needs {
+        let sni = self.tls.iter().filter_map(|tls| tls.sni.as_ref());
+        let names = sni.chain(&self.auto_sni).chain(&self.pool_name).map(Expression::needs);
+        let values = self.send_proxy.iter().flat_map(|it| &it.values).map(|(_, it)| it.needs());
+        names.chain(values).fold(Needs::empty(), Needs::union)
+    }
+
     /// Whether checks speak TLS, unless a `connect` line says otherwise. A server that is asked at another address or
     /// port is not asked in the way of traffic.
     pub fn is_checked_by_tls(&self) -> bool {

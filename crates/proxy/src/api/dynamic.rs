@@ -102,6 +102,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     server.disabled = !words.iter().any(|word| word == "enabled");
     let mut config = (*call.world.config).clone();
     let mut changed = (*config.proxies[at]).clone();
+    config.needs |= server.needs();
     changed.servers.push(Arc::new(server));
     config.proxies[at] = Arc::new(changed);
     call.change(config)?;
