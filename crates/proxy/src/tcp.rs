@@ -233,11 +233,14 @@ impl Session {
     /// Where what the client says chooses the backend or the server, and no rule has waited for it, that much is read
     /// which comes with the connection itself.
     async fn hear_opening(&mut self, needs: Needs) {
-        if self.client.input.is_empty() && needs.intersects(Needs::PAYLOAD | Needs::HEAD) {
+        let is_asked = needs.intersects(Needs::PAYLOAD | Needs::HEAD);
+        if self.client.input.is_empty() && (is_asked || needs.contains(Needs::SCRIPT)) {
+            // Nobody knows whether a script asks for it: it gets what is there.
+            let time = if is_asked { OPENING } else { 0 };
             let Self { client, timer, .. } = self;
             let opening = client.input.fill(&mut client.stream);
             // Silence and proper ends are seen by who reads next.
-            let read = timer.within(clock::now() + OPENING, opening).await;
+            let read = timer.within(clock::now() + time, opening).await;
             client.failed |= matches!(read, Ok(Err(_)));
         }
     }

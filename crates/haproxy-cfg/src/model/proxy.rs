@@ -218,7 +218,13 @@ impl Proxy {
         });
         let rules = self.stick_rules.iter().filter(|rule| rule.kind != StickKind::StoreResponse);
         let stuck = rules.map(|rule| rule.when.needs() | rule.key.needs());
-        named.chain(stuck).fold(self.balance.needs, |all, needs| all | needs)
+        let persisting = self.persistence.iter().map(|(_, when)| when.needs());
+        let desktop = self.desktop_cookie.iter().map(Expression::needs);
+        named
+            .chain(stuck)
+            .chain(persisting)
+            .chain(desktop)
+            .fold(self.balance.needs, |all, needs| all | needs)
     }
 
     /// It is of use without `server` lines: it connects elsewhere, or answers by itself.
