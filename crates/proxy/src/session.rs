@@ -316,6 +316,9 @@ impl Session {
         let (mut at, room) = (0, self.limits().head);
         let framing = rest.as_ref().map_or(Framing::None, |rest| rest.body);
         self.txn.opening = if complete { Opening::Headed } else { Opening::Unread };
+        if rules.iter().any(has_script) {
+            self.show_body(framing);
+        }
         // Rules are not to judge an empty stream, nor to be run twice, where bytes are there already.
         let reads = |rule: &Rule| {
             delay.is_some() || has_script(rule) || rule.needs.intersects(Needs::PAYLOAD)
