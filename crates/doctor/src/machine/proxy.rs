@@ -18,10 +18,12 @@ pub(super) fn proxy(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             Complaint::error(
                 "proxy-does-not-run",
                 format!("no proxy runs, though {service} is enabled"),
-                "Clients are refused, and with `track_proxy` another node must have the virtual IP.",
+                "Clients are refused, and with `track_proxy` another node must have the virtual IP. \
+                 Once systemd has given up, the proxy does not come back by itself.",
             )
             .mend(format!("journalctl -u {service} -n 50"))
-            .mend("standfast check"),
+            .mend("standfast check")
+            .mend(format!("systemctl reset-failed {service}; systemctl start {service}")),
         );
     }
     let mut proxies = subject.facts.programs.iter().filter(|it| it.role == "haproxy").peekable();

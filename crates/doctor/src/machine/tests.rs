@@ -223,6 +223,8 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
     );
     facts.enabled.insert("standfast-proxy".to_owned());
     assert_eq!(names(&facts, VRRP, Some(&listens)), ["proxy-does-not-run"]);
+    let stopped = examine(&Subject { facts: &facts, model: &model, proxy: Some(&listens) });
+    assert!(stopped.complaints[0].remedy[2].ends_with("systemctl start standfast-proxy"));
     facts.unseen.push(("programs", "needs root".into()));
     assert!(names(&facts, VRRP, Some(&listens)).is_empty(), "it may run");
     facts.unseen.clear();
