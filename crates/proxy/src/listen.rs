@@ -504,7 +504,10 @@ fn open(
                 datagrams::tell_addresses(&socket, *address)?;
             }
             match socket.bind(&(*address).into()) {
-                Err(error) if is_absent(&error) && expected(address.ip()) => {
+                Err(error)
+                    if is_absent(&error)
+                        && (is_assigned(address.ip()) || expected(address.ip())) =>
+                {
                     match address {
                         SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
                         SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
@@ -542,6 +545,16 @@ fn open(
 
 fn is_absent(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
+}
+
+/// Whether an interface has this IPv6 address. The kernel refuses to bind to it until it has looked for a duplicate,
+/// which at boot takes longer than systemd's five attempts.
+fn is_assigned(address: IpAddr) -> bool {
+    let IpAddr::V6(address) = address else { return false };
+    nix::ifaddrs::getifaddrs().is_ok_and(|all| {
+        all.filter_map(|it| it.address)
+            .any(|it| it.as_sockaddr_in6().is_some_and(|own| own.ip() == address))
+    })
 }
 
 fn listening(socket: Socket, backlog: i32) -> io::Result<Socket> {
