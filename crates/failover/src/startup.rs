@@ -207,7 +207,8 @@ impl Role {
             let name = self.kernel.link_at(index).map(|link| link.name.clone());
             if name.is_some_and(|name| self.devices.promote_secondaries(&name)) {
                 self.keep_devices();
-                self.kernel.let_the_machine_first(index);
+                let now = self.now().mono;
+                self.kernel.let_the_machine_first(index, now);
             }
         }
     }

@@ -132,14 +132,17 @@ impl KernelState {
     /// Where the machine's own address was the first of its subnet before, and is back behind ours: removes ours, and
     /// adds them again behind it. Behind any other address ours stay where they are: routes that others have made
     /// with them as source would be lost. The interface must have `promote_secondaries`.
-    pub(crate) fn let_the_machine_first(&mut self, ifindex: u32) {
+    pub(crate) fn let_the_machine_first(&mut self, ifindex: u32, now: Time) {
         // Without marks, another daemon's addresses look like the machine's: both would do this for ever.
         if !self.marks {
             return;
         }
         let first = self.addresses.of(ifindex).filter(|it| self.was_first(it));
         let own = first.filter(|it| self.is_foreign(it) || self.is_static(it));
-        self.add_anew(own.flat_map(|address| self.ours_before(address)).collect());
+        let (places, leaving): (BTreeSet<_>, BTreeSet<_>) =
+            own.flat_map(|address| self.ours_before(address)).unzip();
+        self.keep_untracked_routes(|source| leaving.contains(&source), now);
+        self.add_anew(places);
     }
 
     /// Removes addresses, which are added again when they are gone: behind the others.
@@ -178,12 +181,12 @@ impl KernelState {
         before.filter(move |it| wanted.is_some() && subnet(it) == wanted)
     }
 
-    /// Our addresses that begin its subnet, if it stands behind them.
+    /// Our addresses that begin its subnet, if it stands behind them, and their lines.
     fn ours_before<'a>(
         &'a self,
         address: &'a netlink::Address,
-    ) -> impl Iterator<Item = (Owner, usize)> + 'a {
-        self.before(address).map_while(|it| self.place_of_ours(it))
+    ) -> impl Iterator<Item = ((Owner, usize), IpAddr)> + 'a {
+        self.before(address).map_while(|it| Some((self.place_of_ours(it)?, it.ip)))
     }
 
     /// The line for which we have added an address.

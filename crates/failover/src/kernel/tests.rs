@@ -256,7 +256,7 @@ fn the_machines_address_stands_before_ours() {
         bench.remove("198.51.100.1", 24, at(seconds));
         bench.add_others("198.51.100.1", 24, at(seconds));
         assert_eq!(bench.state.overtaken(), [1].into());
-        bench.state.let_the_machine_first(1);
+        bench.state.let_the_machine_first(1, at(seconds));
         bench.settle(at(seconds));
         let ordered =
             ["203.0.113.1", "192.0.2.1", "198.51.100.1", "198.51.100.100", "198.51.100.101"];
@@ -288,7 +288,7 @@ fn a_new_address_in_their_subnet_moves_none_of_ours() {
         for seconds in [2, 3] {
             bench.add_others(ip, prefix, at(seconds));
             assert_eq!(bench.state.overtaken().len(), usize::from(prefix < 32), "{ip}");
-            bench.state.let_the_machine_first(1);
+            bench.state.let_the_machine_first(1, at(seconds));
             bench.settle(at(seconds));
             assert_eq!(bench.order(), [&ordered[..], &[ip.to_owned()]].concat());
             bench.remove(ip, prefix, at(seconds));

@@ -28,11 +28,33 @@ fn one_that_is_restored_begins_its_subnet_again() {
     assert!(bench.state.overtaken().is_empty());
     bench.remove("198.51.100.1", 24, at(2));
     assert_eq!(bench.state.overtaken(), [1].into());
-    bench.state.let_the_machine_first(1);
+    bench.state.let_the_machine_first(1, at(2));
     bench.settle(at(2));
     assert_eq!(bench.order(), ["198.51.100.1", "198.51.100.2", "198.51.100.100"]);
     // The second one has no such claim.
     bench.state.overtaken();
     bench.remove("198.51.100.2", 24, at(3));
     assert!(bench.state.overtaken().is_empty());
+}
+
+#[test]
+fn an_untracked_route_stays_when_its_source_goes_behind() {
+    let mut bench = Bench::new();
+    let lines = " virtual_ipaddress {\n 198.51.100.100/24\n }
+ virtual_routes {\n 203.0.113.0/24 dev eth0 src 198.51.100.100 no_track\n }";
+    bench.state.define(Owner::Static, vips(&["198.51.100.1/24"]));
+    bench.state.define(A, holding(lines));
+    bench.state.hold(Owner::Static);
+    bench.state.hold(A);
+    bench.settle(at(1));
+    bench.remove("198.51.100.1", 24, at(2));
+    let routes = bench.look().routes().unwrap();
+    bench.state.let_the_machine_first(1, at(2));
+    bench.state.flush(at(2));
+    assert_eq!(bench.routes(), 0);
+    // Newer kernels tell of the routes that go with their source.
+    bench.hear(routes.into_iter().map(MonitorEvent::RouteRemoved).collect(), at(2));
+    bench.pursue(at(2));
+    assert_eq!(bench.order(), ["198.51.100.1", "198.51.100.100"]);
+    assert_eq!(bench.routes(), 1);
 }
