@@ -87,7 +87,7 @@ pub(super) struct Master {
     pub(super) max_reloads: Option<u32>,
     /// When to start a worker, if none is running.
     start_at: u64,
-    /// Workers in a row that could not start with a configuration that had served.
+    /// Workers in a row that could not start with a configuration that had served, while no other held their place.
     failed_starts: u64,
     /// The signal that stops us, and when the worker is killed.
     pub(super) ending: Option<(Signal, Option<u64>)>,
@@ -308,7 +308,7 @@ impl Master {
                     let reason = "the worker died during the last reload";
                     orders::confirm(&self.overview, Err(reason));
                     self.undone = Some(reason.to_owned());
-                } else if worker.is_loading && self.has_served {
+                } else if worker.is_loading && self.has_served && self.relief.is_none() {
                     self.failed_starts += 1;
                 }
                 self.return_to_before();
