@@ -355,7 +355,8 @@ impl Master {
         let mut states =
             self.states.as_ref().filter(|_| self.relief.is_none() || self.generation.is_renewal);
         // They may be the cause. Only for the last try: a short lack of memory must not end a maintenance.
-        if self.failed_starts == MOST_STARTS - 1 && states.take().is_some() {
+        let is_last_try = self.failed_starts == MOST_STARTS - 1 && self.before.is_none();
+        if is_last_try && states.take().is_some() {
             log::warn!("no worker starts: the next one is tried without the states of servers");
         }
         let worker = Worker::start(watched.as_ref(), states, now)?;
