@@ -476,8 +476,9 @@ impl Master {
         self.max_reloads = duties.max_reloads;
         self.outlives_programs = duties.outlives_programs;
         for program in duties.programs.iter().filter(|it| !(reload && it.only_once)) {
-            if let Err(error) = self.programs.start(program, &self.events, PROGRAM) {
-                log::error!("{error}");
+            let started = self.programs.start(program, &self.events, PROGRAM);
+            // A wrong path must not end a proxy that serves.
+            if started.inspect_err(|error| log::error!("{error}")).is_err() && !reload {
                 self.fail(1);
             }
             if self.ending.is_some() {
