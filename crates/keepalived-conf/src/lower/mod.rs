@@ -202,7 +202,12 @@ impl<'a> Lowering<'a> {
         server_group::settle_services(&mut cx, &mut model);
         cx.duplicate_vrids(&mut model.vrrp);
         model.address_vmacs = devices::settle(&mut cx, &mut model.vrrp, &model.global.vrrp);
+        let fifos = [&model.global.notify_fifo, &model.global.vrrp_notify_fifo];
+        let reader = fifos.into_iter().flatten().find_map(|fifo| fifo.script.as_ref());
         for instance in &mut model.vrrp {
+            if let Some(reader) = reader {
+                instance.wait_for_adverts(reader.span);
+            }
             instance.bear_interruptions(&model.interface_delays);
             instance.spare_other_links();
         }
