@@ -235,6 +235,23 @@ fn a_check_that_is_bound_to_a_missing_interface() {
 }
 
 #[test]
+fn missing_interfaces_of_groups_announcements_and_vrfs() {
+    let track = "track_interface {\n eth7\n }";
+    let unicast = instance("unicast_src_ip 192.0.2.1\n unicast_peer {\n 192.0.2.2\n }");
+    for input in [
+        format!("vrrp_sync_group G {{\n group {{\n V\n }}\n {track}\n}}\n{}", instance("")),
+        format!("announce_instance A {{\n virtual_ipaddress {{\n 192.0.2.9\n }}\n {track}\n}}\n"),
+        unicast.replace("interface eth0", "vrf eth7").replace("/32", "/32 dev eth0"),
+    ] {
+        let found = found_with(&input, &Machine::new());
+        assert!(found.iter().any(|it| it == "no-such-interface: eth7"), "{input}: {found:?}");
+        // A reload is judged by this list.
+        let loaded = keepalived_conf::load_text(&input, &Options::default());
+        assert!(lower(&loaded.tree, &BuiltinNames).model.interfaces().contains(&"eth7"), "{input}");
+    }
+}
+
+#[test]
 fn interfaces_that_do_not_exist() {
     let other = instance("").replace("eth0", "eth7");
     assert_eq!(found_with(&other, &Machine::new()), ["no-such-interface: eth7"]);

@@ -23,6 +23,11 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Vec<Diagnostic>) {
         missing_interfaces(subject, interfaces_of(instance), found);
         peers(subject, instance, found);
     }
+    let groups = subject.model.sync_groups.iter().map(|it| &it.tracks);
+    for tracks in groups.chain(subject.model.announcements.iter().map(|it| &it.tracks)) {
+        let names = tracks.interfaces.iter().map(|it| (&*it.name, it.name.span));
+        missing_interfaces(subject, names, found);
+    }
     for address in subject.model.announcements.iter().flat_map(|it| &it.addresses) {
         alone(address, found);
     }
@@ -197,7 +202,7 @@ fn first_link_local(instance: &Instance, found: &mut Vec<Diagnostic>) {
 
 /// Interfaces that an instance names.
 fn interfaces_of(instance: &Instance) -> impl Iterator<Item = (&str, Span)> {
-    let own = instance.interface.iter().map(|name| (&**name, name.span));
+    let own = instance.interface.iter().chain(&instance.vrf).map(|name| (&**name, name.span));
     let devices = instance
         .all_addresses()
         .filter_map(|a| a.dev.as_ref())

@@ -158,6 +158,7 @@ impl Model {
         }
         for instance in &self.vrrp {
             names.extend(instance.interface.as_deref());
+            names.extend(instance.vrf.as_deref());
             names.extend(instance.all_addresses().filter_map(|a| a.interface.as_deref()));
             names.extend(instance.routes.iter().flat_map(Route::interfaces));
             names.extend(instance.tracks.interfaces.iter().map(|t| &*t.name));
