@@ -20,6 +20,7 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use crate::model::balancer::VirtualServer;
+use crate::model::checker::CheckerKind;
 use crate::model::vrrp::Auth;
 use crate::model::webhook::Webhooks;
 use crate::model::{Model, Outside, Secret};
@@ -60,7 +61,11 @@ pub fn encode(model: &Model, share: Share, mut to: impl io::Write) -> io::Result
     to.write_all(&length(servers.len())?)?;
     write_frame(&mut to, &mut frame, &part(model, share))?;
     for server in servers {
-        write_frame(&mut to, &mut frame, server)?;
+        if share == Share::Shown {
+            write_frame(&mut to, &mut frame, &shown_server(server))?;
+        } else {
+            write_frame(&mut to, &mut frame, server)?;
+        }
     }
     Ok(())
 }
@@ -265,6 +270,19 @@ fn shown(model: &Model) -> Model {
             Auth::None => {}
             Auth::Pass(secret) | Auth::Ah(secret) => *secret = Secret::default(),
             Auth::Hmac(hmac) => hmac.keys.clear(),
+        }
+    }
+    shown
+}
+
+/// A virtual server without the password of the block `SSL`, of which each `SSL_GET` has a copy.
+fn shown_server(server: &VirtualServer) -> VirtualServer {
+    let mut shown = server.clone();
+    for checker in shown.real_servers.iter_mut().flat_map(|real| real.checkers.iter_mut()) {
+        if let CheckerKind::Http(http) = &mut checker.kind
+            && let Some(tls) = &mut http.tls
+        {
+            tls.password = None;
         }
     }
     shown

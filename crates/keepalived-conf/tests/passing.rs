@@ -6,7 +6,7 @@ use common::{assert_passes, encoded};
 use keepalived_conf::Options;
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::{Model, Secret};
-use keepalived_conf::passing::{Passed, Share, decode, encode_anew};
+use keepalived_conf::passing::{Passed, Share, decode, encode, encode_anew};
 use proptest::prelude::*;
 
 const BOTH: &str = "
@@ -181,5 +181,19 @@ proptest! {
         let _ = decode(&bytes);
         let _ = decode(&bytes[..cut.index(bytes.len())]);
         let _ = decode(&wrong);
+    }
+}
+
+#[test]
+fn the_password_of_a_key_is_not_for_a_role_without_privileges() {
+    let text = "SSL {\n password hunter2\n key /k\n certificate /c\n}\n\
+        virtual_server 192.0.2.9 443 {\n protocol TCP\n real_server 192.0.2.3 443 {\n \
+        SSL_GET {\n url {\n path /\n }\n }\n }\n}\n";
+    let loaded = keepalived_conf::load_text(text, &Options::default());
+    let model = lower(&loaded.tree, &BuiltinNames).model;
+    for (share, has_it) in [(Share::Balancer, true), (Share::Shown, false)] {
+        let mut bytes = Vec::new();
+        encode(&model, share, &mut bytes).unwrap();
+        assert_eq!(bytes.windows(7).any(|it| it == b"hunter2"), has_it, "{share:?}");
     }
 }
