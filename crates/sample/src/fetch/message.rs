@@ -143,7 +143,10 @@ pub(super) static ROWS: &[Row] = &[
         one_cookie(inputs.response, b"set-cookie", args).map(whole).into()
     })
     .args(0, NAME)
-    .needs(RESPONSE),
+    .needs(RESPONSE)
+    .each(|inputs, args, visit| {
+        cookies(inputs.response, b"set-cookie", args).map(whole).any(visit)
+    }),
     request(&["req.cook_names"], |inputs, args| {
         cookie_names(inputs.request, b"cookie", args).into()
     })
