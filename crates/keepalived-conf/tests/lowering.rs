@@ -371,8 +371,10 @@ fn a_takeover_that_a_script_tells_to_a_cloud_is_not_hurried() {
     assert!(is_fast("", peer) && is_fast("", script) && !is_fast("", &both));
     assert!(!is_fast("vrrp_sync_group G {\n group {\n V\n }\n notify /bin/true\n}\n", peer));
     for (kind, fast) in [("notify", false), ("vrrp_notify", false), ("lvs_notify", true)] {
-        let fifo = format!("global_defs {{\n {kind}_fifo /run/f\n {kind}_fifo_script /bin/f\n}}\n");
-        assert_eq!((is_fast(&fifo, peer), is_fast(&fifo, "")), (fast, true), "{kind}");
+        for reader in [format!("{kind}_fifo_script /bin/f"), String::new()] {
+            let fifo = format!("global_defs {{\n {kind}_fifo /run/f\n {reader}\n}}\n");
+            assert_eq!((is_fast(&fifo, peer), is_fast(&fifo, "")), (fast, true), "{fifo}");
+        }
     }
     assert!(is_fast("", &format!("{both}fast_takeover")));
     assert!(is_fast("global_defs {\n vrrp_fast_takeover on\n}\n", &both));

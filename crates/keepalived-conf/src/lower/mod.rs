@@ -202,11 +202,11 @@ impl<'a> Lowering<'a> {
         server_group::settle_services(&mut cx, &mut model);
         cx.duplicate_vrids(&mut model.vrrp);
         model.address_vmacs = devices::settle(&mut cx, &mut model.vrrp, &model.global.vrrp);
-        let fifos = [&model.global.notify_fifo, &model.global.vrrp_notify_fifo];
-        let reader = fifos.into_iter().flatten().find_map(|fifo| fifo.script.as_ref());
+        // Its reader can do what `notify_master` does, whoever starts it.
+        let fifo = model.global.notify_fifo.as_ref().or(model.global.vrrp_notify_fifo.as_ref());
         for instance in &mut model.vrrp {
-            if let Some(reader) = reader {
-                instance.wait_for_adverts(reader.span);
+            if let Some(fifo) = fifo {
+                instance.wait_for_adverts(fifo.span.0);
             }
             instance.bear_interruptions(&model.interface_delays);
             instance.spare_other_links();
