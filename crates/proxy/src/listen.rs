@@ -504,10 +504,16 @@ fn open(
                 datagrams::tell_addresses(&socket, *address)?;
             }
             match socket.bind(&(*address).into()) {
-                Err(error)
-                    if is_absent(&error)
-                        && (is_assigned(address.ip()) || expected(address.ip())) =>
-                {
+                Err(error) if is_absent(&error) => {
+                    let ip = address.ip();
+                    if is_assigned(ip) {
+                        log::warn!(
+                            "{ip} is tentative: listening on it already. No client comes while \
+                             its link is down, or if `ip address` shows `dadfailed`"
+                        );
+                    } else if !expected(ip) {
+                        return Err(error);
+                    }
                     match address {
                         SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
                         SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
