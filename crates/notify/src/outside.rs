@@ -53,6 +53,17 @@ struct Line {
     is_used: bool,
 }
 
+/// A check that cannot be run, or a key that cannot be read.
+#[derive(Debug)]
+pub struct Unusable {
+    /// Which one: the same words in each configuration.
+    pub what: String,
+    /// The reason.
+    pub why: String,
+    /// Whether the configuration uses it. A script that nothing tracks may be missing.
+    pub is_used: bool,
+}
+
 /// The result of the queries.
 #[derive(Debug, Default)]
 pub struct QueryResults {
@@ -60,10 +71,8 @@ pub struct QueryResults {
     pub outside: Outside,
     /// Values that could not be queried and stay as they were: one sentence each.
     pub kept: Vec<String>,
-    /// Checks that cannot be run and keys that cannot be read, and why.
-    pub unusable: Vec<(String, String)>,
-    /// Those of them that the configuration uses.
-    pub missed: Vec<(String, String)>,
+    /// Checks that cannot be run and keys that cannot be read.
+    pub unusable: Vec<Unusable>,
     /// What is missing or outdated: one sentence each.
     pub lacks: BTreeSet<String>,
     /// Whether a script is refused for a lasting reason, such as script security.
@@ -168,7 +177,6 @@ impl Queries {
         let lasting = WithEarlierResults::new(now, before);
         let recorder = Recorder::new(&lasting);
         let (mut lacks, mut refuses, mut unusable) = (BTreeSet::new(), false, Vec::new());
-        let mut missed = Vec::new();
         for command in &self.commands {
             // Earlier results for files are used only if the program cannot be found now: it may
             // have moved to another directory of the search path.
@@ -179,9 +187,12 @@ impl Queries {
                 refuses |= !finding.may_pass();
                 if command.guards {
                     let name = masked(command.words.first().map_or("", String::as_str));
-                    let check = (format!("the check {name} cannot be run"), finding.to_string());
-                    missed.extend(command.is_used.then(|| check.clone()));
-                    unusable.push(check);
+                    let what = format!("the check {name} cannot be run");
+                    unusable.push(Unusable {
+                        what,
+                        why: finding.to_string(),
+                        is_used: command.is_used,
+                    });
                 }
             }
         }
@@ -203,14 +214,16 @@ impl Queries {
             };
             if let Err(reason) = &key {
                 lacks.insert(format!("key {name}: {reason}"));
-                let unread = (format!("key {name}"), reason.clone());
-                missed.push(unread.clone());
-                unusable.push(unread);
+                unusable.push(Unusable {
+                    what: format!("key {name}"),
+                    why: reason.clone(),
+                    is_used: true,
+                });
             }
             outside.keys.insert(path.clone(), key);
         }
         lacks.extend(kept.iter().cloned());
-        QueryResults { outside, kept, unusable, missed, lacks, refuses }
+        QueryResults { outside, kept, unusable, lacks, refuses }
     }
 
     fn keyword_of_token(&self, path: &Path) -> Option<&str> {

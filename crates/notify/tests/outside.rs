@@ -88,22 +88,22 @@ fn a_script_that_is_away_is_taken_to_be_there() {
     // One that was never there is not.
     let (settled, command) = settle(&model, &away, &Outside::default());
     assert!(settled.is_lacking() && command.is_none());
-    let (what, why) = &settled.unusable[0];
+    let check = &settled.unusable[0];
     assert_eq!(
-        (&**what, &**why),
+        (&*check.what, &*check.why),
         ("the check /bin/check cannot be run", "/bin/check does not exist")
     );
 }
 
 #[test]
 fn a_script_that_nothing_tracks_is_not_missed() {
-    for (tracked, missed) in [("", 0), ("track_script {\n c\n }", 1)] {
+    for (tracked, is_used) in [("", false), ("track_script {\n c\n }", true)] {
         let text = format!(
             "vrrp_script c {{\n script /bin/check\n user root\n}}\n\
              vrrp_instance A {{\n interface eth0\n virtual_router_id 51\n {tracked}\n}}\n"
         );
         let (settled, _) = settle(&model_of(&text), &machine(&[]), &Outside::default());
-        assert_eq!((settled.unusable.len(), settled.missed.len()), (1, missed), "{settled:?}");
+        assert!(matches!(&settled.unusable[..], [it] if it.is_used == is_used), "{settled:?}");
     }
 }
 

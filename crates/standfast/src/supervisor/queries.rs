@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use keepalived_conf::model::{Model, Outside};
-use notify::outside::{Queries, QueryResults, keep_default_user};
+use notify::outside::{Queries, QueryResults, Unusable, keep_default_user};
 use status::control::fd;
 use status::daemon::Verdict;
 use sys::event_loop::{EventLoop, Interest, Token};
@@ -129,11 +129,11 @@ fn try_to_answer() -> io::Result<()> {
     written
 }
 
-/// The checks in use that cannot be run and the keys that cannot be read now, each with the reason. It may hang.
-pub(super) fn unusable(model: &Model) -> Vec<(String, String)> {
+/// The checks that cannot be run and the keys that cannot be read now. It may hang.
+pub(super) fn unusable(model: &Model) -> Vec<Unusable> {
     let (questions, mut now) = (Queries::of(model), Outside::default());
     questions.answers(|found| now.clone_from(found));
-    questions.settle(&now, &Outside::default()).missed
+    questions.settle(&now, &Outside::default()).unusable
 }
 
 /// When missing answers are queried again, and the new backoff. `pause`: the last one.
@@ -149,9 +149,7 @@ pub(super) struct Known {
     outside: Outside,
     questions: Queries,
     /// Checks that could not be run and keys that could not be read at the start, which was accepted.
-    unusable: Vec<(String, String)>,
-    /// Those of them that the configuration uses: only these may be missing in the next one.
-    pub(super) missed: Vec<String>,
+    unusable: Vec<Unusable>,
     /// What repeated queries look for.
     lacks: BTreeSet<String>,
     queries: Option<Query>,
@@ -213,14 +211,18 @@ impl Known {
         }
         self.outside = settled.outside;
         self.unusable = settled.unusable;
-        self.missed = settled.missed.into_iter().map(|(what, _)| what).collect();
         self.lacks = settled.lacks;
         self.questions = questions;
     }
 
     /// Whether the current configuration runs without this check or key.
     fn is_unusable(&self, what: &str) -> bool {
-        self.unusable.iter().any(|(known, _)| known == what)
+        self.unusable.iter().any(|it| it.what == what)
+    }
+
+    /// The checks and keys that the current configuration uses and lacks: only these may be missing in the next one.
+    pub(super) fn missed(&self) -> impl Iterator<Item = &String> {
+        self.unusable.iter().filter(|it| it.is_used).map(|it| &it.what)
     }
 
     fn end(&mut self, mut queries: Query, events: &EventLoop) -> Outside {
@@ -327,19 +329,21 @@ impl Supervisor {
     /// Refuses a configuration that uses a check that cannot be run or a key that cannot be read, unless
     /// one has run with it: a misspelt path must neither disable a check nor cost an address.
     fn refusal_by_machine(&self, settled: &QueryResults) -> Option<String> {
-        let is_known =
-            |what: &String| self.known.missed.contains(what) || self.accepted_errors.contains(what);
-        let (what, why) = settled.missed.iter().find(|(what, _)| !is_known(what))?;
+        let is_known = |what: &String| {
+            self.known.missed().any(|it| it == what) || self.accepted_errors.contains(what)
+        };
+        let Unusable { what, why, .. } =
+            settled.unusable.iter().find(|it| it.is_used && !is_known(&it.what))?;
         Some(format!("{}: {what}: {why}", self.options.config.display()))
     }
 
     /// Whether a repeated query has lost a check, and found no check or key. The roles bear that better untold: they
     /// keep its state, and run it as soon as they can.
     fn only_loses(&self, settled: &QueryResults) -> bool {
-        let stays = |what: &String| settled.unusable.iter().any(|(still, _)| still == what);
+        let stays = |what: &str| settled.unusable.iter().any(|it| it.what == what);
         !settled.refuses
-            && settled.unusable.iter().any(|(what, _)| !self.known.is_unusable(what))
-            && self.known.unusable.iter().all(|(what, _)| stays(what))
+            && settled.unusable.iter().any(|it| !self.known.is_unusable(&it.what))
+            && self.known.unusable.iter().all(|it| stays(&it.what))
     }
 
     /// The answers have arrived, or the query timed out.

@@ -227,7 +227,7 @@ impl Supervisor {
             log::error!("{notice}");
         }
         self.orders.runs(read);
-        self.accepted_errors.extend(self.known.missed.iter().cloned());
+        self.accepted_errors.extend(self.known.missed().cloned());
         self.known_errors = &known_errors(read) | &self.accepted_errors;
         sys::fsafe::set_umask(settings.umask);
         self.rename_processes(&settings);

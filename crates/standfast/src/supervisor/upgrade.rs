@@ -154,7 +154,7 @@ impl Supervisor {
     pub(super) fn upgrade(&mut self, asker: Asker) {
         let begun = self.can_be_replaced().and_then(|read| {
             let mut missing = missing(&read.model);
-            missing.extend(self.known.missed.iter().cloned());
+            missing.extend(self.known.missed().cloned());
             Trial::begin(ORIGINAL, &self.directory, &missing, &self.events, TRIED)
         });
         match begun {
@@ -330,8 +330,8 @@ pub(crate) fn could_run(args: &[String]) -> u8 {
 fn misses_more(model: &Model) -> Option<String> {
     let before = successor::missing_before();
     missing(model).into_iter().find(|it| !before.contains(it)).or_else(|| {
-        let (what, why) =
-            queries::unusable(model).into_iter().find(|(what, _)| !before.contains(what))?;
-        Some(format!("{what}: {why}"))
+        let mut unusable = queries::unusable(model).into_iter();
+        let new = unusable.find(|it| it.is_used && !before.contains(&it.what))?;
+        Some(format!("{}: {}", new.what, new.why))
     })
 }
