@@ -33,7 +33,7 @@ pub struct Balance {
 impl Balance {
     /// What counts where no algorithm is named.
     pub(crate) fn usual(context: &Context<'_>) -> Self {
-        match context.global.written_for.is_at_least("3.3") {
+        match context.global.written_for.is_at_least(3, 3) {
             true => Self { name: "random", ..Algorithm::Random(2).into() },
             false => Self::default(),
         }

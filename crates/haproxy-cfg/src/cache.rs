@@ -55,7 +55,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
         longest: Duration::from_secs(60),
         varies: false,
         variants: 10,
-        keeps_more: context.global.written_for.is_at_least("3.0"),
+        keeps_more: context.global.written_for.is_at_least(3, 0),
     };
     let errors = |context: &Context<'_>| {
         context.findings.iter().filter(|finding| finding.class == HaproxyLevel::Alert).count()

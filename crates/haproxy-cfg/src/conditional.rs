@@ -85,11 +85,21 @@ impl WrittenFor {
         Self(variable(WRITTEN_FOR).and_then(|text| named_version(&text)))
     }
 
-    /// It is this version, or a later one.
+    /// It is of this branch, or of a later one.
     #[must_use]
-    pub fn is_at_least(self, wanted: &str) -> bool {
+    pub fn is_at_least(self, major: u32, minor: u32) -> bool {
+        self.numbers() >= (major, minor, 0)
+    }
+
+    /// The same for a version that a condition or a script names, such as `2.6.12` or `3.0-dev3`.
+    #[must_use]
+    pub fn is_at_least_named(self, wanted: &str) -> bool {
+        self.numbers() >= version(wanted)
+    }
+
+    fn numbers(self) -> (u32, u32, i64) {
         static OURS: LazyLock<(u32, u32, i64)> = LazyLock::new(|| version(VERSION));
-        self.0.unwrap_or_else(|| *OURS) >= version(wanted)
+        self.0.unwrap_or_else(|| *OURS)
     }
 }
 
@@ -206,8 +216,8 @@ impl Parser<'_> {
             "streq" => first == second,
             "strneq" => first != second,
             "strstr" => first.contains(second),
-            "version_atleast" => WrittenFor::named(self.variable).is_at_least(first),
-            "version_before" => !WrittenFor::named(self.variable).is_at_least(first),
+            "version_atleast" => WrittenFor::named(self.variable).is_at_least_named(first),
+            "version_before" => !WrittenFor::named(self.variable).is_at_least_named(first),
             "openssl_version_atleast" => version(OPENSSL) >= version(first),
             "openssl_version_before" => version(OPENSSL) < version(first),
             "awslc_api_atleast" => version("1.1.1") >= version(first),
@@ -221,10 +231,6 @@ impl Parser<'_> {
 
 /// `2.6-dev3` comes before `2.6.0`.
 fn version(text: &str) -> (u32, u32, i64) {
-    // Each proxy of a file and some requests ask: most versions are two digits.
-    if let [major @ b'0'..=b'9', b'.', minor @ b'0'..=b'9'] = *text.as_bytes() {
-        return ((major - b'0').into(), (minor - b'0').into(), 0);
-    }
     let mut numbers = text.split(['.', '-']);
     let mut number = || numbers.next().and_then(|it| it.parse().ok()).unwrap_or(0);
     let (major, minor) = (number(), number());

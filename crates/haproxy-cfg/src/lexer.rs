@@ -161,7 +161,7 @@ impl Splitter<'_> {
         let Some(start) = self.start.take() else { return };
         let is_nothing = std::mem::take(&mut self.unset) && self.text.is_empty();
         // HAProxy 2.6 has an empty word here, which ends the line.
-        if is_nothing && conditional::WrittenFor::named(self.variable).is_at_least("3.0") {
+        if is_nothing && conditional::WrittenFor::named(self.variable).is_at_least(3, 0) {
             return;
         }
         // Bytes of the line are hidden already, those of escapes are not.

@@ -196,7 +196,7 @@ impl lua::Host for Loading<'_, '_> {
             },
             "proxies" => Ok(vec![Datum::Nil]),
             "written for" if let Some(config) = self.config => {
-                Ok(vec![config.global.written_for.is_at_least(&text(0)).into()])
+                Ok(vec![config.global.written_for.is_at_least_named(&text(0)).into()])
             }
             "written for" => Ok(vec![false.into()]),
             "statistics" if let Some(config) = self.config => {

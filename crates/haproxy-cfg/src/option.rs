@@ -79,7 +79,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     switch!("option http-ignore-probes", FRONT, ignore_probes),
     switch!("option http-use-proxy-header", FRONT, use_proxy_header),
     key("option abortonclose", "", ALL, |context, draft: &mut Draft, args| {
-        if draft.proxy.kind.is_backend() || context.global.written_for.is_at_least("3.3") {
+        if draft.proxy.kind.is_backend() || context.global.written_for.is_at_least(3, 3) {
             draft.abort_on_close = Some(args.on());
         } else {
             let site =
@@ -170,7 +170,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     switch!("option prefer-last-server", BACK, prefer_last_server),
     key("option redispatch", "[<interval>]", BACK, |context, draft: &mut Draft, args| {
         // Before 3.0 the option is on with 0, although no retry leaves by its number.
-        let zero = if context.global.written_for.is_at_least("3.0") { 0 } else { i32::MAX };
+        let zero = if context.global.written_for.is_at_least(3, 0) { 0 } else { i32::MAX };
         draft.proxy.redispatch = match (args.on(), args.peek()) {
             (false, _) => 0,
             (true, None) => -1,

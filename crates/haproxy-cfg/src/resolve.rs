@@ -122,15 +122,15 @@ fn one(draft: &mut Draft, backends: &Backends, context: &mut Context<'_>, config
     switching(draft, backends, context);
     servers(draft, context);
     let http = draft.proxy.mode == Mode::Http;
-    let usually_aborts = http && config.global.written_for.is_at_least("3.3");
+    let usually_aborts = http && config.global.written_for.is_at_least(3, 3);
     draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(usually_aborts);
-    draft.proxy.timeouts.request_first = config.global.written_for.is_at_least("2.8");
+    draft.proxy.timeouts.request_first = config.global.written_for.is_at_least(2, 8);
     if draft.proxy.mode == Mode::Udp {
         datagrams(&mut draft.proxy, context);
     } else {
         quic(&mut draft.proxy, config.global.tune.quic.off, context);
     }
-    if http && config.global.written_for.is_at_least("2.8") {
+    if http && config.global.written_for.is_at_least(2, 8) {
         offer_http2(&mut draft.proxy);
     }
     context.state_files.extend(draft.state_file.take().map(|file| (Arc::clone(&name), file)));
@@ -261,7 +261,7 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     // Its rules run all the same where the session goes on in an HTTP backend.
     let goes_on = may_reach_http(proxy, backends);
     // HAProxy 3.0 does the rest then too, and says nothing.
-    if goes_on && context.global.written_for.is_at_least("3.0") {
+    if goes_on && context.global.written_for.is_at_least(3, 0) {
         return;
     }
     let forwarded_for = proxy.places.forwarded_for.unwrap_or(proxy.place);

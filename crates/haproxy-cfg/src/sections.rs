@@ -114,7 +114,7 @@ pub(crate) fn configuration(
         crate::log::settle(&mut forward.targets, &config.rings);
     }
     small_sections::add_default_resolvers(&context, &mut config);
-    let is_usual = config.global.written_for.is_at_least("3.3");
+    let is_usual = config.global.written_for.is_at_least(3, 3);
     for section in &mut config.resolvers {
         section.only_ipv4 = config.global.only_ipv4;
         section.ipv6_needs_route = config.global.ipv6_needs_route.unwrap_or(is_usual);
@@ -349,7 +349,7 @@ fn one(
         let mut draft = Box::new(Draft::new());
         draft.proxy.maxconn = context.options.proxy_maxconn.filter(|most| *most > 0);
         draft.proxy.balance = crate::balancing::Balance::usual(context);
-        draft.hides_version = context.global.written_for.is_at_least("3.4");
+        draft.hides_version = context.global.written_for.is_at_least(3, 4);
         draft
     });
     draft.checks.inherit();

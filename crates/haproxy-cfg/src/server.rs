@@ -486,7 +486,7 @@ impl Draft {
             if verifies {
                 tls::seek_root(context, word, &[self.tls.authorities.as_ref()]);
             }
-            let is_usual = context.global.written_for.is_at_least("3.3");
+            let is_usual = context.global.written_for.is_at_least(3, 3);
             if self.auto_sni.unwrap_or(is_usual) {
                 let host = word.with_text("req.hdr(host),field(1,:)");
                 server.auto_sni = Some(context.expression(&host)?);

@@ -205,7 +205,7 @@ pub(crate) fn engine(
         wrong(context, "no 'spoe-agent' section found".to_owned());
         return None;
     };
-    if context.global.written_for.is_at_least("3.1") {
+    if context.global.written_for.is_at_least(3, 1) {
         engine.gives_up = true;
         // Later versions pass over these lines. Each would leave requests unjudged.
         (engine.connection_rate, engine.error_rate) = (None, None);

@@ -609,7 +609,7 @@ fn listed(
     let listed = Listed { list: list.text.as_str().into(), line, options: options.join(" ") };
     let listed = Some(Arc::new(listed));
     let is_default =
-        names.iter().any(|name| name == "*") && context.global.written_for.is_at_least("3.0");
+        names.iter().any(|name| name == "*") && context.global.written_for.is_at_least(3, 0);
     let complete = |it: Certificate| Certificate {
         settings: settings.clone(),
         listed: listed.clone(),

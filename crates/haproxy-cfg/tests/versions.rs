@@ -46,7 +46,7 @@ fn a_file_of_version_2_6_means_what_it_meant() {
         format!("global\n zero-warning\n{PROXY} bind :80\n.if version_atleast(2.8)\n.endif\n");
     let loaded = read(&text, &Options::default());
     assert_eq!(loaded.verdict(), Verdict::Good);
-    assert!(!loaded.config.unwrap().global.written_for.is_at_least("2.7"));
+    assert!(!loaded.config.unwrap().global.written_for.is_at_least(2, 7));
 }
 
 #[test]

@@ -246,7 +246,7 @@ impl Session {
                 Err(Halt::Server)
                     if !nothing
                         && !is_lost
-                        && self.txn.world.config.global.written_for.is_at_least("3.0") =>
+                        && self.txn.world.config.global.written_for.is_at_least(3, 0) =>
                 {
                     (Halt::Server, retry.junk)
                 }

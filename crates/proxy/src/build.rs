@@ -491,7 +491,7 @@ fn pool_settings(global: &Global, proxy: &Proxy, fullconn: u32) -> select::Setti
         affinity: proxy.affinity,
         all_backups: proxy.options.all_backups,
         redispatch: proxy.redispatch != 0 && !proxy.options.persist,
-        refuses_stranded: global.written_for.is_at_least("2.8"),
+        refuses_stranded: global.written_for.is_at_least(2, 8),
         fullconn: proxy.fullconn.unwrap_or(fullconn),
         seed: *SEED | u64::from(proxy.id),
     }

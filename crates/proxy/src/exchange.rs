@@ -32,12 +32,12 @@ fn is_grpc(response: &Head) -> bool {
 fn refuses_chunks(txn: &Transaction) -> bool {
     !txn.response.has(b"transfer-encoding")
         && txn.filters.is_none()
-        && txn.world.config.global.written_for.is_at_least("3.0")
+        && txn.world.config.global.written_for.is_at_least(3, 0)
 }
 
 /// Whether `timeout tunnel` counts for an answer that ends only with its connection, as streams of events may.
 fn is_timed_as_tunnel(txn: &Transaction, back: &ProxyState) -> bool {
-    !txn.world.config.global.written_for.is_at_least("3.0")
+    !txn.world.config.global.written_for.is_at_least(3, 0)
         || txn.front.config.compresses_or_caches()
         || back.config.compresses_or_caches()
 }

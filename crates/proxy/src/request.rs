@@ -168,7 +168,7 @@ impl Session {
     fn begin(&mut self, parsed: &Parsed) -> Rest {
         let in_force = self.txn.renew();
         let version = self.txn.world.config.global.written_for;
-        if http::url::implies_root(&self.txn.request) && version.is_at_least("3.0") {
+        if http::url::implies_root(&self.txn.request) && version.is_at_least(3, 0) {
             let target = [self.txn.request.target(), b"/"].concat();
             self.txn.request.set_target(&target);
         }
@@ -307,7 +307,7 @@ impl Session {
                     Ok(Some(_))
                         if lenient
                             && h1::has_formless_target(&self.txn.request)
-                            && self.txn.world.config.global.written_for.is_at_least("3.0") =>
+                            && self.txn.world.config.global.written_for.is_at_least(3, 0) =>
                     {
                         return Box::pin(self.refuse(b"PR", 400)).await;
                     }

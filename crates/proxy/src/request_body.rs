@@ -129,7 +129,7 @@ impl Session {
         if (rest.body == Framing::None
             || headers::is_complete(self.client.input.bytes(), rest.body))
             && self.txn.trace.is_none()
-            && self.txn.world.config.global.written_for.is_at_least("2.8")
+            && self.txn.world.config.global.written_for.is_at_least(2, 8)
         {
             self.txn.opening = Opening::Whole;
         }

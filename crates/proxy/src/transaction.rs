@@ -347,7 +347,7 @@ impl Transaction {
     pub(crate) fn may_leave_tarpit(&self, proxy: &Proxy) -> bool {
         proxy.options.abort_on_close
             || self.request.version() == http::Version::Http2
-            || self.world.config.global.written_for.is_at_least("3.2")
+            || self.world.config.global.written_for.is_at_least(3, 2)
     }
 
     /// A rule denied the response: everybody counts that.

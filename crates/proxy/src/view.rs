@@ -228,8 +228,8 @@ impl inputs::World for World {
         self.config.global.tune.variables
     }
 
-    fn is_written_for(&self, version: &str) -> bool {
-        self.config.global.written_for.is_at_least(version)
+    fn is_written_for(&self, major: u32, minor: u32) -> bool {
+        self.config.global.written_for.is_at_least(major, minor)
     }
 
     fn table_time(&self) -> balance::Time {

@@ -411,7 +411,7 @@ pub trait World {
         Room::default()
     }
     /// Whether the configuration was written for this version of HAProxy, or for a later one.
-    fn is_written_for(&self, _version: &str) -> bool {
+    fn is_written_for(&self, _major: u32, _minor: u32) -> bool {
         false
     }
     /// Facts of the process itself.

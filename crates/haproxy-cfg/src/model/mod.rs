@@ -121,7 +121,7 @@ impl Config {
     /// Whether lines that lead to the backend at this place are passed over, but with `force-be-switch`.
     pub fn passes_over(&self, place: ProxyIndex) -> bool {
         self.proxies.get(place).is_some_and(|back| {
-            back.is_unpublished || back.disabled && self.global.written_for.is_at_least("3.4")
+            back.is_unpublished || back.disabled && self.global.written_for.is_at_least(3, 4)
         })
     }
 

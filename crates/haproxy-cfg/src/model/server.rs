@@ -146,7 +146,7 @@ impl Server {
 
     /// Before HAProxy 3.2, checks go on with or without TLS as they began, whatever is ordered.
     fn keep_tls_of_checks(&mut self, version: WrittenFor) {
-        if !version.is_at_least("3.2") {
+        if !version.is_at_least(3, 2) {
             self.check.tls = Some(self.is_checked_by_tls());
         }
     }

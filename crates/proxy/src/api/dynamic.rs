@@ -230,7 +230,7 @@ pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
         .iter()
         .any(|(choice, _)| matches!(choice, ServerChoice::Known(place) if *place == it.place));
     // Scripts for HAProxy before 2.8 count on finding a server of the file again.
-    let is_known = !call.world.config.global.written_for.is_at_least("2.8")
+    let is_known = !call.world.config.global.written_for.is_at_least(2, 8)
         && !it.server.config.added
         && it.server.checks.read_by_scripts.load(Ordering::Relaxed) > call.world.loaded;
     if is_tracked || is_named || is_chosen || is_known {

@@ -177,7 +177,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     let mut out = "# Certificate IDs\n".to_owned();
     for (der, path) in all {
         let Some(it) = Response::parse(der) else { continue };
-        let path = match config.global.written_for.is_at_least("2.8") {
+        let path = match config.global.written_for.is_at_least(2, 8) {
             true => format!("Certificate path : {}\n", path.display()),
             false => String::new(),
         };

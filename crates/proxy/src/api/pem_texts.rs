@@ -101,7 +101,7 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
 /// `dump ssl cert`: the key, then the certificates. `*` before the name: of its transaction.
 pub(super) fn dump(call: &mut Call<'_>) -> Answer {
     // Who has opened a socket of HAProxy 2.6 to others has not given them the keys.
-    if !call.world.config.global.written_for.is_at_least("3.1") {
+    if !call.world.config.global.written_for.is_at_least(3, 1) {
         let text = "This command shows private keys. It needs 'setenv STANDFAST_HAPROXY_VERSION 3.1', or later, in 'global'.\n";
         return Err(text.to_owned());
     }

@@ -158,7 +158,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
         return Ok(String::new());
     }
     let mut out = head(name, table);
-    let has_shard = call.world.config.global.written_for.is_at_least("2.7");
+    let has_shard = call.world.config.global.written_for.is_at_least(2, 7);
     for row in rows {
         line(&mut out, &row, has_shard);
     }

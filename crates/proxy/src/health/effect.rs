@@ -377,7 +377,7 @@ fn follow(
     proxy.refuse(&pool.set_usable(place, usable));
     if usable == Usable::No
         && changes.iter().any(|change| matches!(change, Change::Maintained { .. }))
-        && world.config.global.written_for.is_at_least("3.0")
+        && world.config.global.written_for.is_at_least(3, 0)
     {
         proxy.refuse(&pool.evacuate(place));
     }

@@ -51,7 +51,7 @@ impl Deadline {
         let timeouts = &subject.proxy.config.timeouts;
         let read = timeouts.check;
         let connect = timeouts.connect.filter(|_| read.is_some()).unwrap_or(interval).min(interval);
-        let is_strict = subject.world.config.global.written_for.is_at_least("2.8");
+        let is_strict = subject.world.config.global.written_for.is_at_least(2, 8);
         Self { until: Instant::now() + connect, connect, read, is_strict }
     }
 
@@ -173,7 +173,7 @@ impl<'a> ConnectSpec<'a> {
         // A server may insist on the protocols of traffic. A check of HTTP/1 offers none that it might not speak.
         let speaks_them = match protocol {
             Protocol::Http2(_) => true,
-            Protocol::Agreed(_) => subject.world.config.global.written_for.is_at_least("3.2"),
+            Protocol::Agreed(_) => subject.world.config.global.written_for.is_at_least(3, 2),
             _ => !http,
         };
         let of_traffic =

@@ -125,9 +125,9 @@ impl Host for Stage<'_> {
                 Ok(Vec::new())
             }
             "environment" => Ok(vec![self.world.variable(&args.text(0)?).into()]),
-            "written for" => {
-                Ok(vec![self.world.config.global.written_for.is_at_least(&args.text(0)?).into()])
-            }
+            "written for" => Ok(vec![
+                self.world.config.global.written_for.is_at_least_named(&args.text(0)?).into(),
+            ]),
             "process variable" => {
                 let name = Name::parse(&args.text(0)?).filter(|it| it.scope == Scope::Process);
                 let value = name.and_then(|it| lock(&self.world.variables).get(&it).cloned());
