@@ -110,6 +110,16 @@ struct List {
     /// See [`RevocationList`].
     is_partial: bool,
     scope: Option<Vec<u8>>,
+    key_id: Option<Vec<u8>>,
+}
+
+impl List {
+    /// It says that another key than this one has signed it, and its signature does not say otherwise.
+    fn disowns(&self, by: &Certificate<'_>) -> bool {
+        let ListSigner::Unknown(der) = &self.signer else { return false };
+        self.key_id.as_deref().zip(by.key_id()).is_some_and(|(named, own)| named != own)
+            && !has_signed(by, der)
+    }
 }
 
 /// Who has signed a list. Its name does not tell: anybody can take one, and an authority keeps it with a new key.
@@ -281,7 +291,9 @@ impl Judge {
             ListSigner::Unknown(_) => true,
         };
         let lists = all.iter().filter(|list| list.issuer == name).filter(may_be_his);
-        if lists.clone().any(|list| list.serials.contains(it.serial)) {
+        // With a new key an authority may use its numbers again.
+        let is_his = |list: &List| issuers.is_empty() || issuers.iter().any(|by| !list.disowns(by));
+        if lists.clone().any(|list| list.serials.contains(it.serial) && is_his(list)) {
             return Some(REVOKED);
         }
         if above.is_empty() && is_self_issued(it) {
@@ -335,6 +347,7 @@ fn lists(files: [&[u8]; 2], authorities: &[CertificateDer<'_>]) -> Result<Vec<Li
             serials: list.serials().map(<[u8]>::to_vec).collect(),
             is_partial: list.is_partial,
             scope: list.scope.map(<[u8]>::to_vec),
+            key_id: list.key_id.map(<[u8]>::to_vec),
         })
     });
     lists.collect()

@@ -79,6 +79,8 @@ pub struct RevocationList<'a> {
     pub is_partial: bool,
     /// For which certificates of its issuer it is, if not for all: see [`Certificate::is_in_scope`].
     pub scope: Option<&'a [u8]>,
+    /// Which key of its issuer has signed it, if it tells: see [`Certificate::key_id`].
+    pub key_id: Option<&'a [u8]>,
     entries: &'a [u8],
 }
 
@@ -405,9 +407,13 @@ impl<'a> Certificate<'a> {
     /// is not looked at.
     pub fn names_issuer(&self, issuer: &Certificate<'_>) -> bool {
         let wanted = || expect(expect(self.extension(&[0x55, 0x1d, 0x23])?, SEQUENCE)?.0, 0x80);
-        let own = || expect(issuer.extension(&[0x55, 0x1d, 0x0e])?, 4);
         self.issuer.plain() == issuer.subject.plain()
-            && wanted().zip(own()).is_none_or(|((wanted, _), (own, _))| wanted == own)
+            && wanted().zip(issuer.key_id()).is_none_or(|((wanted, _), own)| wanted == own)
+    }
+
+    /// The identifier of its key, if it tells one.
+    pub fn key_id(&self) -> Option<&'a [u8]> {
+        Some(expect(self.extension(&[0x55, 0x1d, 0x0e])?, 4)?.0)
     }
 
     /// The object identifiers of the extensions that must be understood.
@@ -511,6 +517,7 @@ impl<'a> RevocationList<'a> {
         let (entries, rest) = optional(rest, SEQUENCE);
         let extensions = expect(rest, 0xa0).and_then(|(it, _)| expect(it, SEQUENCE));
         let extensions = extensions.map_or(&[][..], |(all, _)| all);
+        let key_id = || expect(expect(extension(extensions, AUTHORITY_KEY)?, SEQUENCE)?.0, 0x80);
         Some(Self {
             name: issuer,
             signature: algorithm(expect(algorithm_used, 6)?.0),
@@ -518,6 +525,7 @@ impl<'a> RevocationList<'a> {
             until: short.or(long),
             is_partial: critical(extensions).any(|it| it != SCOPE && it != AUTHORITY_KEY),
             scope: extension(extensions, SCOPE),
+            key_id: key_id().map(|(id, _)| id),
             entries: entries.unwrap_or_default(),
         })
     }
