@@ -35,7 +35,7 @@ pub(super) fn unloaded_lists(config: &Config, in_force: &[LoadedList]) -> Vec<Pa
     paths
 }
 
-/// Files of `crl-file` in which the newest list of an authority has expired, where that keeps clients or servers out.
+/// Files of `crl-file` with an expired list that no other one replaces, where that keeps clients or servers out.
 pub(super) fn lists<'a>(
     config: &'a Config,
     binds: impl Iterator<Item = &'a Bind>,
@@ -59,13 +59,20 @@ pub(super) fn lists<'a>(
     let verified = servers.filter_map(|it| it.tls.as_ref()).filter(|it| it.verify != Verify::None);
     files.extend(verified.filter_map(|it| it.revoked.as_ref()).map(|it| (&*it.path, &*it.pem)));
     let is_expired = |pem: &[u8]| {
-        let mut newest = BTreeMap::new();
-        for list in blocks(pem, "X509 CRL").iter().filter_map(|der| RevocationList::parse(der)) {
-            let until = list.until.and_then(x509::seconds).unwrap_or(i64::MAX);
-            let end = newest.entry(list.name.plain()).or_insert(until);
-            *end = until.max(*end);
-        }
-        newest.into_values().any(|end| end < now)
+        let all = blocks(pem, "X509 CRL");
+        let all = all.iter().filter_map(|der| RevocationList::parse(der));
+        let (old, new): (Vec<_>, Vec<_>) =
+            all.partition(|it| it.until.and_then(x509::seconds).is_some_and(|end| end < now));
+        old.iter().any(|old| !new.iter().any(|new| replaces(new, old)))
     };
     files.into_iter().filter(|(_, pem)| is_expired(pem)).map(|(path, _)| path.into()).collect()
+}
+
+/// A list speaks for all certificates that another one spoke for. A delta list does not, nor does one for another part
+/// of them or of another key.
+fn replaces(new: &RevocationList<'_>, old: &RevocationList<'_>) -> bool {
+    !new.is_partial
+        && (new.scope.is_none() || new.scope == old.scope)
+        && new.key_id.zip(old.key_id).is_none_or(|(new, old)| new == old)
+        && new.name.plain() == old.name.plain()
 }

@@ -477,6 +477,9 @@ fn expired(stage: &mut Stage) {
         $ca -cert new.crt -in own.csr -days 99 -out own.crt
         $ca -cert new.crt -gencrl -crl_lastupdate 20200101000000Z -crl_nextupdate 20210101000000Z -out old.crl
         $ca -cert new.crt -gencrl -crldays 9 -out new.crl
+        printf '[delta]\n2.5.29.27=critical,DER:020101\n[part]\n2.5.29.28=critical,DER:30038201ff\n' >>ca.cnf
+        for kind in delta part; do $ca -cert new.crt -gencrl -crldays 9 -crlexts $kind | cat old.crl - >$kind.crl; done
+        cat old.crl new.crl >both.crl
         for age in old new; do cat own.crt $age.crt own.key >$age.pem; done";
     stage.lab.node(1).feed(&["sh"], script).expect("openssl");
     for (chain, list, more, told) in [
@@ -484,6 +487,9 @@ fn expired(stage: &mut Stage) {
         ("old", "new", "", [true, false]),
         ("new", "old", "", [false, true]),
         ("new", "old", "crt-ignore-err 12", [false, false]),
+        ("new", "both", "", [false, false]),
+        ("new", "delta", "", [false, true]),
+        ("new", "part", "", [false, true]),
     ] {
         let clients =
             format!("verify required ca-file /run/new.crt crl-file /run/{list}.crl {more}");
