@@ -7,6 +7,7 @@ pub(crate) mod frame;
 mod line;
 mod way;
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::pin::pin;
@@ -30,6 +31,7 @@ use crate::rules::{self, Received, set_variable};
 use crate::session::{End, Session};
 use crate::slot::{Slot, within_after_hold};
 use crate::state::{Counted, ProxyState, Rate, ServerState, World, count, lock};
+use crate::timer::Timer;
 use crate::transaction::Transaction;
 use crate::worker::here;
 pub use frame::frames;
@@ -44,6 +46,8 @@ const LEAST_RESERVE: usize = 1024;
 const OVERHEAD: (usize, usize) = (72, 8);
 /// Between two warnings of messages that are too large: any client can cause them.
 const WARNING_PAUSE: Millis = 60_000;
+/// An answer whose client has given its stream up is awaited no longer than this.
+const LONGEST_IN_VAIN: Millis = 5000;
 
 /// An engine of a proxy at work.
 #[derive(Debug)]
@@ -237,8 +241,8 @@ impl From<Status> for Code {
 /// When the question had been sent, and when the answer was there; in milliseconds from the beginning.
 #[derive(Debug, Default)]
 struct Times {
-    sent: Option<Millis>,
-    answered: Option<Millis>,
+    sent: Cell<Option<Millis>>,
+    answered: Cell<Option<Millis>>,
 }
 
 impl Session {
@@ -317,10 +321,16 @@ impl Session {
         let busy = Busy::begin(&engine.busy);
         let back = self.txn.world.backend(&config.backend).map(Arc::as_ref);
         let limit = clock::span(config.timeouts[2].or_else(|| back?.config.timeouts.server));
-        let mut times = Times::default();
+        let times = Times::default();
         let answer = {
-            let asking = pin!(ask(&self.txn, engine, &payload, &mut times));
-            within_after_hold(back, &mut self.timer, limit, asking).await.unwrap_or(Err(Code::TIME))
+            let mut asking = pin!(ask(&self.txn, engine, &payload, &times));
+            let mut heard = within_after_hold(back, &mut self.timer, limit, asking.as_mut()).await;
+            // A question that is dropped costs its connection. A client could use up `maxconnrate` so, and pass unjudged.
+            if heard.is_err() && self.is_given_up() && times.sent.get().is_some() {
+                let deadline = began.saturating_add(limit).min(clock::now() + LONGEST_IN_VAIN);
+                heard = Timer::default().within(deadline, asking).await;
+            }
+            heard.unwrap_or(Err(Code::TIME))
         };
         drop(busy);
         // That is no failure of the agent: with `maxerrrate` it would not be asked about others.
@@ -457,7 +467,8 @@ impl Session {
         let since = |at: Option<Millis>, from: Option<Millis>| {
             at.zip(from).map_or(-1, |(at, from)| (at - from) as i64)
         };
-        let (queued, waited) = (since(times.sent, Some(began)), since(times.answered, times.sent));
+        let (sent, answered) = (times.sent.get(), times.answered.get());
+        let (queued, waited) = (since(sent, Some(began)), since(answered, sent));
         let back = self.txn.world.backend(&config.backend);
         let servers = back.into_iter().flat_map(|it| &it.servers);
         let idle: u32 = servers.map(|server| server.idle.count()).sum();
@@ -467,7 +478,7 @@ impl Session {
             config.agent,
             self.txn.record.number,
             status.0,
-            if times.answered.is_some() { 0 } else { -1 },
+            if answered.is_some() { 0 } else { -1 },
             clock::now() - began,
         );
         // Writing to a string cannot fail.
@@ -514,7 +525,7 @@ async fn ask(
     txn: &Transaction,
     engine: &Arc<EngineState>,
     payload: &[u8],
-    times: &mut Times,
+    times: &Times,
 ) -> Result<Vec<Action>, Code> {
     let world = &txn.world;
     let back = world.backend(&engine.config.backend).ok_or(Code::TIME)?;
@@ -529,7 +540,7 @@ async fn ask(
         let since = (closed == MOST_CLOSED).then_some(began);
         let way = Search { txn, engine, back, since }.find().await?;
         let is_new = since.is_some() || matches!(&way, Way::Own(link, _) if !link.reused);
-        times.sent = Some(clock::now());
+        times.sent.set(Some(clock::now()));
         let answer = match way {
             Way::Shared(line) => ask_shared(&line).await,
             Way::Own(link, slot) if link.agreed.pipelines => {
@@ -541,7 +552,7 @@ async fn ask(
                 ask_alone(engine, link, &slot, request, payload).await
             }
         };
-        times.answered = answer.is_ok().then(clock::now);
+        times.answered.set(answer.is_ok().then(clock::now));
         match answer {
             Err(code) if code.is_closing() && !is_new => closed += 1,
             answer => return answer,
