@@ -112,6 +112,25 @@ fn a_webhook_goes_to_another_address_after_one_has_hung_up() {
 }
 
 #[test]
+fn mail_goes_to_another_address_after_one_has_refused_or_stayed_silent() {
+    with_resolver("nameserver 127.0.0.1\n", || {
+        for (port, greeting) in [(25, "421 busy\r\n"), (26, "")] {
+            let listener = TcpListener::bind(("0.0.0.0", port)).unwrap();
+            let mut global = Global::default();
+            global.mail.server = Some(("two.example.net".into(), port));
+            global.mail.recipients.push("ops@example.net".into());
+            global.mail.timeout = Duration::from_secs(2);
+            let mailer = Mailer::start(MailConfig::of(&global).unwrap(), Box::new(|| {})).unwrap();
+            mailer.send(Mail::new("subject", "body"));
+            let mut first = accept(listener.try_clone().unwrap());
+            let address = first.local_addr().unwrap();
+            first.write_all(greeting.as_bytes()).unwrap();
+            assert_ne!(accept(listener).local_addr().unwrap(), address, "{greeting:?}");
+        }
+    });
+}
+
+#[test]
 fn greeting_and_sender_have_the_domain_from_dns() {
     with_resolver("nameserver 127.0.0.1\nsearch example.net\n", || {
         let [greeting, sender] = commands(Global::default());

@@ -40,13 +40,34 @@ pub(crate) async fn deliver(config: &MailConfig, to: &[String], message: &[u8]) 
     attempt
 }
 
-/// Connects with the configured security: if the server does not support it this fails, and never
-/// continues with less.
+/// Tries the addresses of the name one after the other, until a server is ready for a message.
 async fn connect(config: &MailConfig) -> Result<Session, String> {
+    let (mut refused, mut unreached) = (None, "its name has no address".to_owned());
+    for address in look_up(config.server.0.as_str(), config.server.1).await? {
+        match dial(address, config.timeout).await {
+            Ok(stream) => match introduce(config, address, stream).await {
+                Ok(session) => return Ok(session),
+                Err(why) => refused = refused.or(Some(why)),
+            },
+            Err(why) => unreached = why,
+        }
+    }
+    // What a server has said tells more than an address where there is none.
+    Err(refused.unwrap_or(unreached))
+}
+
+/// Begins a session with the configured security: if the server does not support it this fails, and never
+/// continues with less.
+async fn introduce(
+    config: &MailConfig,
+    address: SocketAddr,
+    stream: TcpStream,
+) -> Result<Session, String> {
     let named = |fault: Fault| fault.to_string();
     let name = word(&config.helo);
     let ehlo = format!("EHLO {name}");
-    let (mut session, mut peer) = open(config).await?;
+    let peer = address.ip();
+    let mut session = open(config, peer, stream).await?;
     let mut answer = session.command(&ehlo).await;
     // A server that knows only HELO (RFC 5321, 4.1.1.1). It may have hung up, also without an answer.
     let helo_suffices = config.security != MailSecurity::StartTls && config.login.is_none();
@@ -54,7 +75,7 @@ async fn connect(config: &MailConfig) -> Result<Session, String> {
         || (helo_suffices && matches!(answer, Err(Fault::Broken(_))))
     {
         drop(session);
-        (session, peer) = open(config).await?;
+        session = open(config, peer, dial(address, config.timeout).await?).await?;
         answer = session.command(&format!("HELO {name}")).await;
     }
     let mut extensions = answer.map_err(named)?;
@@ -111,16 +132,15 @@ fn login(extensions: &[String], user: &str, password: &[u8]) -> Result<Vec<Strin
     }
 }
 
-/// Connects, with TLS if that comes first, and awaits the greeting. Also returns the server's address.
-async fn open(config: &MailConfig) -> Result<(Session, IpAddr), String> {
-    let (stream, peer) = dial((config.server.0.as_str(), config.server.1), config.timeout).await?;
+/// Begins TLS if that comes first, and awaits the greeting.
+async fn open(config: &MailConfig, peer: IpAddr, stream: TcpStream) -> Result<Session, String> {
     let mut session = if config.security == MailSecurity::Tls {
-        secure(config, peer.ip(), Box::new(stream)).await?
+        secure(config, peer, Box::new(stream)).await?
     } else {
         Session::new(Box::new(stream), config.timeout)
     };
     session.exchange(b"", config.timeout).await.map_err(|fault| fault.to_string())?;
-    Ok((session, peer.ip()))
+    Ok(session)
 }
 
 /// Begins TLS, and verifies the server.
@@ -137,28 +157,23 @@ async fn secure(
     Ok(Session::new(Box::new(stream), limit))
 }
 
-/// Tries the addresses of the name one after the other.
-async fn dial(
-    (host, port): (&str, u16),
-    limit: Duration,
-) -> Result<(TcpStream, SocketAddr), String> {
-    let addresses = match tokio::time::timeout(LOOK_UP, sys::blocking::look_up(host, port)).await {
-        Ok(Ok(addresses)) => addresses,
-        Ok(Err(error)) => return Err(format!("its name: {}", one_line(&error.to_string()))),
-        Err(_) => return Err("its name was not resolved in time".to_owned()),
-    };
-    let mut why = "its name has no address".to_owned();
-    for address in addresses {
-        match tokio::time::timeout(limit, sys::blocking::connect([address])).await {
-            Ok(Ok(stream)) => {
-                sys::closing::by_reset(&stream);
-                return Ok((stream, address));
-            }
-            Ok(Err(error)) => why = one_line(&error.to_string()),
-            Err(_) => why = Fault::Late.to_string(),
-        }
+async fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    match tokio::time::timeout(LOOK_UP, sys::blocking::look_up(host, port)).await {
+        Ok(Ok(addresses)) => Ok(addresses),
+        Ok(Err(error)) => Err(format!("its name: {}", one_line(&error.to_string()))),
+        Err(_) => Err("its name was not resolved in time".to_owned()),
     }
-    Err(why)
+}
+
+async fn dial(address: SocketAddr, limit: Duration) -> Result<TcpStream, String> {
+    match tokio::time::timeout(limit, sys::blocking::connect([address])).await {
+        Ok(Ok(stream)) => {
+            sys::closing::by_reset(&stream);
+            Ok(stream)
+        }
+        Ok(Err(error)) => Err(one_line(&error.to_string())),
+        Err(_) => Err(Fault::Late.to_string()),
+    }
 }
 
 fn is_this_host(ip: IpAddr) -> bool {
