@@ -5,6 +5,7 @@
 //! `/etc/resolv.conf` or `/etc/hosts` apply at once. Nothing is cached.
 
 mod name_servers;
+mod scope;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::pending;
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
 pub use self::name_servers::NameServers;
+pub use self::scope::Scoped;
 use crate::core::{Answer, Input, Lookup};
 
 /// Minimum interval between two lookups of a name, whatever its TTL.

@@ -47,6 +47,6 @@ mod store;
 mod upkeep;
 
 pub use balancer::{Replacements, run, run_with};
-pub use dns::{NameServers, Source};
+pub use dns::{NameServers, Scoped, Source};
 pub use ipvs::{BoxedIpvs, Opener, Unavailable};
 pub use leftovers::take_away;

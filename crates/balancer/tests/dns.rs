@@ -8,13 +8,13 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hickory_resolver::TokioResolver;
+use hickory_resolver::Resolver;
 use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolverConfig};
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{A, AAAA, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
-use standfast_balancer::{NameServers, Source};
+use standfast_balancer::{NameServers, Scoped, Source};
 use status::api::ServerOrder;
 use support::{Scene, Stage, eventually};
 
@@ -113,13 +113,13 @@ fn searching(servers: Vec<SocketAddr>, domains: &[&str]) -> Box<dyn FnOnce() -> 
     Box::new(move || Rc::new(source))
 }
 
-fn resolver(server: SocketAddr) -> TokioResolver {
+fn resolver(server: SocketAddr) -> Resolver<Scoped<TokioRuntimeProvider>> {
     let mut connection = ConnectionConfig::udp();
     connection.port = server.port();
     let server = NameServerConfig::new(server.ip(), true, vec![connection]);
     let config = ResolverConfig::from_name_servers(vec![server]);
-    let runtime = TokioRuntimeProvider::default();
-    let mut builder = TokioResolver::builder_with_config(config, runtime);
+    let runtime = Scoped::<TokioRuntimeProvider>::default();
+    let mut builder = Resolver::builder_with_config(config, runtime);
     let options = builder.options_mut();
     options.cache_size = 0;
     options.timeout = Duration::from_secs(2);

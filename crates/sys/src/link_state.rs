@@ -47,6 +47,11 @@ pub fn has_link(name: &str, preferred: Option<Method>) -> io::Result<bool> {
     last
 }
 
+/// The index of an interface, if there is one with this name.
+pub fn index_of(name: &str) -> Option<u32> {
+    nix::net::if_::if_nametoindex(name).ok()
+}
+
 /// `struct mii_ioctl_data`
 #[repr(C)]
 #[derive(Clone, Copy)]

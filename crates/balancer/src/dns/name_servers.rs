@@ -1,24 +1,25 @@
 //! The name servers and the domains of a `resolv.conf`, asked as the C library asks them. Left to itself, the resolver
 //! would believe the faster of two name servers, and go on to the next domain after a failure of one.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_resolver::config::{ResolveHosts, ResolverConfig};
+use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{Name, RecordType};
-use hickory_resolver::{TokioResolver, system_conf};
+use hickory_resolver::{Resolver, system_conf};
 
-use super::{HEAD_START, system_hosts};
+use super::{HEAD_START, Scoped, system_hosts};
 
 /// Whom a lookup asks, and for which names.
 #[derive(Clone, Debug)]
 pub struct NameServers {
     /// One for each name server, in their order; at least one.
-    pub resolvers: Vec<TokioResolver>,
+    pub resolvers: Vec<Resolver<Scoped<TokioRuntimeProvider>>>,
     /// The domains in which a name without a final dot is sought.
     pub search: Vec<Name>,
 }
@@ -27,18 +28,19 @@ impl NameServers {
     /// Those in the text of a `resolv.conf`; where it has none, this machine.
     pub(super) fn parse(text: &str) -> Result<Self, NetError> {
         let text = text.lines().map(with_valid_domains).collect::<Vec<_>>().join("\n");
-        let (config, mut options) = system_conf::parse_resolv_conf(&text).or_else(|_| {
-            system_conf::parse_resolv_conf(format!("{text}\nnameserver 127.0.0.1\n"))
-        })?;
+        // The resolver refuses a file without a name server. Those that are asked come from `addresses`.
+        let (config, mut options) =
+            system_conf::parse_resolv_conf(format!("{text}\nnameserver 127.0.0.1\n"))?;
         options.timeout = options.timeout.max(Duration::from_secs(1));
         options.cache_size = 0;
         options.use_hosts_file = ResolveHosts::Never;
-        let (configs, search) = split(config);
+        let search = domains(config);
         let hosts = Arc::new(system_hosts());
         let mut resolvers = Vec::new();
-        for config in configs {
-            let mut builder =
-                TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+        for (ip, scope) in addresses(&text) {
+            let config = ResolverConfig::from_name_servers(vec![NameServerConfig::udp_and_tcp(ip)]);
+            let runtime = Scoped::new(TokioRuntimeProvider::default(), scope);
+            let mut builder = Resolver::builder_with_config(config, runtime);
             builder.options_mut().clone_from(&options);
             let mut resolver = builder.build()?;
             resolver.set_hosts(Arc::clone(&hosts));
@@ -111,7 +113,7 @@ impl NameServers {
 /// A line of `resolv.conf` without invalid domains, for which the resolver would refuse the whole file. A leading dot is
 /// ignored, as in the C library.
 fn with_valid_domains(line: &str) -> String {
-    let words: Vec<_> = line.split(['#', ';']).take(1).flat_map(str::split_whitespace).collect();
+    let words: Vec<_> = words(line).collect();
     if !matches!(words[..], ["search" | "domain", _, ..]) {
         return line.to_owned();
     }
@@ -125,30 +127,98 @@ fn with_valid_domains(line: &str) -> String {
     format!("{} {domains}", words[0])
 }
 
-/// A configuration for each name server, and the domains to search.
-fn split(config: ResolverConfig) -> (Vec<ResolverConfig>, Vec<Name>) {
-    let (domain, mut search, servers) = config.into_parts();
+/// The words of a line before its comment.
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split(['#', ';']).take(1).flat_map(str::split_whitespace)
+}
+
+/// The name servers, or else this machine, each with the index of the interface after its `%`, or 0. The resolver would
+/// drop the interface, and the whole line for a name such as `br-lan`.
+fn addresses(text: &str) -> Vec<(IpAddr, u32)> {
+    let mut found: Vec<(IpAddr, u32)> = text.lines().filter_map(address).collect();
+    if found.is_empty() {
+        found.push((Ipv4Addr::LOCALHOST.into(), 0));
+    }
+    found
+}
+
+fn address(line: &str) -> Option<(IpAddr, u32)> {
+    let mut words = words(line);
+    let word = words.next().filter(|word| *word == "nameserver").and(words.next())?;
+    let Some((ip, interface)) = word.split_once('%') else {
+        return Some((word.parse().ok()?, 0));
+    };
+    let scope = sys::link_state::index_of(interface).or_else(|| interface.parse().ok());
+    Some((IpAddr::V6(ip.parse().ok()?), scope.unwrap_or(0)))
+}
+
+/// The domains to search.
+fn domains(config: ResolverConfig) -> Vec<Name> {
+    let (domain, mut search, _) = config.into_parts();
     // A `search` line replaces the domain of this machine's name.
     if search.is_empty() {
         search.extend(domain);
     }
-    let alone = |server| ResolverConfig::from_name_servers(vec![server]);
-    (servers.into_iter().map(alone).collect(), search)
+    search
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::{SocketAddrV6, UdpSocket};
+    use std::process::Command;
+
+    use nix::sched::{CloneFlags, unshare};
+
     use super::*;
 
     #[test]
     fn name_servers_keep_their_order() {
         let text = "nameserver 203.0.113.2\nnameserver 203.0.113.1\n";
-        let (configs, _) = split(system_conf::parse_resolv_conf(text).unwrap().0);
-        assert_eq!(configs.len(), 2);
-        for (config, ip) in configs.iter().zip(["203.0.113.2", "203.0.113.1"]) {
-            let asked: Vec<_> = config.name_servers().iter().map(|it| it.ip.to_string()).collect();
-            assert_eq!(asked, [ip]);
-        }
+        let asked: Vec<_> = addresses(text).iter().map(|(ip, _)| ip.to_string()).collect();
+        assert_eq!(asked, ["203.0.113.2", "203.0.113.1"]);
+    }
+
+    #[test]
+    fn a_link_local_name_server_is_asked_on_its_interface() {
+        // The namespace is the thread's, and that of the threads that it starts.
+        let thread = std::thread::spawn(|| {
+            if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
+                eprintln!("skipped: no namespaces to be had ({error})");
+                return;
+            }
+            let ip = |words: &str| {
+                assert!(Command::new("ip").args(words.split(' ')).status().unwrap().success());
+            };
+            ip("link set lo up");
+            ip("link add eth1 type veth peer name br-lan");
+            for name in ["eth1", "br-lan"] {
+                ip(&format!("link set {name} up"));
+                ip(&format!("addr add fe80::53/64 dev {name} nodad"));
+            }
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            for name in ["eth1", "br-lan"] {
+                let scope = sys::link_state::index_of(name).unwrap();
+                let address = SocketAddrV6::new("fe80::53".parse().unwrap(), 53, 0, scope);
+                let socket = UdpSocket::bind(address).unwrap();
+                // It denies one name.
+                std::thread::spawn(move || {
+                    let mut message = [0_u8; 512];
+                    let (length, from) = socket.recv_from(&mut message).unwrap();
+                    message[2..4].copy_from_slice(&[0x81, 0x83]);
+                    socket.send_to(&message[..length], from).unwrap();
+                });
+                let answer = runtime.block_on(async {
+                    let text = format!("nameserver fe80::53%{name}\n");
+                    let servers = NameServers::parse(&text).unwrap();
+                    let sought: Name = "web.example.net.".parse().unwrap();
+                    servers.records(&sought, RecordType::A).await
+                });
+                let is_denied = matches!(answer, Err(NetError::Dns(DnsError::NoRecordsFound(_))));
+                assert!(is_denied, "{name}: {answer:?}");
+            }
+        });
+        thread.join().unwrap();
     }
 
     #[tokio::test]
