@@ -128,6 +128,9 @@ impl Role {
                     self.address_log(&address, "removed from");
                     addresses_changed |= self.may_be_source(address.ip);
                     self.kernel.address_removed(&address, by, now);
+                    if address.ip.is_ipv6() {
+                        self.check_ipv6_soon();
+                    }
                 }
                 MonitorEvent::RouteRemoved(route) => self.kernel.route_removed(&route, by, now),
                 MonitorEvent::RuleRemoved(rule) => self.kernel.rule_removed(&rule, by, now),
@@ -161,6 +164,14 @@ impl Role {
     pub(crate) fn check_path_filters_soon(&mut self) {
         let intervals = self.model.vrrp.iter().map(|it| it.advert_interval);
         self.timers.path_filter = Some(self.now().mono + intervals.fold(SYSCTL_RUN, Duration::min));
+    }
+
+    /// The kernel does not tell that IPv6 is switched off. The signs are that addresses go, and that a BACKUP hears
+    /// nobody and takes over.
+    pub(crate) fn check_ipv6_soon(&mut self) {
+        if self.devices.has_ipv6() && self.timers.path_filter.is_none() {
+            self.check_path_filters_soon();
+        }
     }
 
     /// Whether a router may speak from this address.

@@ -58,6 +58,7 @@ impl Role {
                     withdrawn.retain(|withdrawn| *withdrawn != router);
                     self.kernel.hold(Owner::Router(router));
                     self.begin_extra(router);
+                    self.check_ipv6_soon();
                     details.push((router, "setting"));
                     taken.insert(router);
                 }

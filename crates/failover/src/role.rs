@@ -123,7 +123,7 @@ pub(crate) struct Timers {
     /// Until when a MASTER keeps a source address that is gone.
     pub(crate) source: Option<Time>,
     /// When each `rp_filter` is looked at: somebody has switched on that of `all`, or may have done so unnoticed.
-    /// Postponed kernel settings are tried again then too.
+    /// Postponed kernel settings are tried again then too, and `disable_ipv6` of our interfaces is looked at.
     pub(crate) path_filter: Option<Time>,
     /// Routers whose addresses are removed shortly after a successor took over.
     pub(crate) lingering: Vec<(Time, RouterId)>,
@@ -385,6 +385,7 @@ impl Role {
             // Not before: `all/rp_filter` cannot be read during a shortage either.
             if !self.devices.has_postponed() {
                 self.devices.lift_path_filters(&self.model, &self.kernel);
+                self.devices.restore_ipv6();
             }
             self.keep_devices();
         }

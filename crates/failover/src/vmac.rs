@@ -317,6 +317,26 @@ impl Devices {
         }
     }
 
+    /// Whether [`Self::restore_ipv6`] has anything to look at.
+    pub(crate) fn has_ipv6(&self) -> bool {
+        !self.with_ipv6.is_empty()
+    }
+
+    /// Each write of `all/disable_ipv6 = 1` reaches our interfaces too, and nobody else switches them on again. They
+    /// would take no address, and neither send nor hear adverts.
+    pub(crate) fn restore_ipv6(&mut self) {
+        let names: Vec<String> =
+            self.with_ipv6.iter().filter(|it| self.made(it)).cloned().collect();
+        for name in names {
+            let key = format!("net/ipv6/conf/{name}/disable_ipv6");
+            if sys::sysctl::read(&key).is_ok_and(|it| it != "0") && self.set(&key, "0", false) {
+                log::warn!(
+                    "{name}: somebody has set disable_ipv6, which stops its IPv6 addresses: 0 again"
+                );
+            }
+        }
+    }
+
     /// The kernel uses the maximum of `all/rp_filter` and an interface's own setting, so ours need 0 in both. All
     /// other interfaces, also those that come later, get the value of `all` as their own: they go on dropping
     /// packets with forged sources.

@@ -72,6 +72,7 @@ fn main() -> ExitCode {
         ("what_stood_before_is_there_after", kernel::what_stood_before_is_there_after),
         ("ipv6_gets_its_address_back", kernel::ipv6_that_was_off_gets_its_address_back),
         ("a_virtual_mac_keeps_ipv6", kernel::a_virtual_mac_keeps_ipv6),
+        ("a_virtual_mac_gets_ipv6_back", kernel::settings::vmac_gets_ipv6_back),
         ("a_virtual_mac_leaves_others_their_rp_filter", kernel::others_keep_their_rp_filter),
         ("a_backups_virtual_mac_takes_no_default_rp_filter", kernel::backup_takes_no_default),
         ("a_backups_virtual_mac_keeps_no_loose_rp_filter", kernel::backup_keeps_no_loose_filter),

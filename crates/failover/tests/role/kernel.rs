@@ -3,6 +3,8 @@
 
 #[path = "overrun.rs"]
 pub(crate) mod overrun;
+#[path = "settings.rs"]
+pub(crate) mod settings;
 
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::process::Command;
