@@ -18,6 +18,8 @@ use crate::kernel::{KernelState, Owner};
 
 /// `disable_local_igmp`
 const LOCAL_IGMP: &str = "net/ipv4/igmp_link_local_mcast_reports";
+/// The kernel uses the maximum of this and an interface's own `rp_filter`.
+const ALL_FILTER: &str = "net/ipv4/conf/all/rp_filter";
 /// Settings that the interface below a VMAC of IPv4 needs.
 const BELOW: [&str; 2] = ["arp_ignore", "arp_filter"];
 
@@ -272,7 +274,7 @@ impl Devices {
             self.lift_own_path_filter(name);
         }
         if let Some(name) = names.first()
-            && let Some(level) = path_filter("net/ipv4/conf/all/rp_filter")
+            && let Some(level) = path_filter(ALL_FILTER)
         {
             log::info!(
                 "{name}: somebody has set all/rp_filter to {level}, which may drop clients and adverts: 0 again, and {level} for the other interfaces"
@@ -350,7 +352,17 @@ impl Devices {
                 self.set(&key(name), &all.to_string(), true);
             }
         }
-        self.set(&key("all"), "0", true);
+        // A stop restores what was asked for last.
+        self.changed.retain(|(known, _)| known != ALL_FILTER);
+        self.set(ALL_FILTER, "0", true);
+    }
+
+    /// An interface whose `rp_filter` is above the former one of `all` has it from somebody else, and keeps it.
+    fn leave_raised_filters(&mut self) {
+        let all = self.changed.iter().find(|(key, _)| key == ALL_FILTER);
+        let Some(all) = all.and_then(|(_, value)| value.parse::<u32>().ok()) else { return };
+        let level = |key: &str| sys::sysctl::read(key).ok()?.parse::<u32>().ok();
+        self.changed.retain(|(key, _)| !key.ends_with("/rp_filter") || level(key) <= Some(all));
     }
 
     /// `disable_local_igmp`: switches report the virtual MAC of a BACKUP otherwise.
@@ -512,6 +524,7 @@ impl Devices {
         let all_gone = self.delete_all(kernel, self.names());
         let needed = self.needed_by_others(kernel);
         self.changed.retain(|(key, _)| !needed.contains(key));
+        self.leave_raised_filters();
         for (key, value) in self.changed.drain(..).rev() {
             if let Err(error) = swap(&key, &value) {
                 log::debug!("kernel setting {key} = {value}: {error}");

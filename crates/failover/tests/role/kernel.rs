@@ -333,6 +333,7 @@ pub(crate) fn others_keep_their_rp_filter() {
     node.order(&ToRole::Stop, &[]);
     node.await_end();
     assert_eq!(levels(["all", "default", "near", "far"]), ["1", "0", "0", "2"]);
+    settings::a_loosened_filter_outlasts_a_stop();
 }
 
 /// A BACKUP with a VMAC, and what tells the `rp_filter` of that.

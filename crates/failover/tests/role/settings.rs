@@ -26,3 +26,22 @@ pub(crate) fn vmac_gets_ipv6_back() {
     switch_off();
     master.await_address("fe80::7", true);
 }
+
+/// A strict filter that came back with a stop would drop what comes by asymmetric routes.
+pub(crate) fn a_loosened_filter_outlasts_a_stop() {
+    let key = |name: &str| format!("net/ipv4/conf/{name}/rp_filter");
+    let level = |name: &str| sys::sysctl::read(&key(name)).unwrap();
+    let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
+    for (loosened, after) in [("all", ["2", "0"]), ("near", ["1", "2"])] {
+        for (name, value) in [("near", "0"), ("all", "1")] {
+            sys::sysctl::write(&key(name), value).unwrap();
+        }
+        let mut node = Node::start(&text);
+        node.await_address("198.51.100.100", true);
+        sys::sysctl::write(&key(loosened), "2").unwrap();
+        node.await_that(|_| level("all") == "0");
+        node.order(&ToRole::Stop, &[]);
+        node.await_end();
+        assert_eq!(["all", "near"].map(level), after, "{loosened}");
+    }
+}
