@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol};
 use crate::link::Held;
-use crate::state::{World, lock};
+use crate::state::{Counters, ProxyState, World, lock};
 use crate::worker::here;
 
 /// So many lists a server has; where there are more threads, some share one.
@@ -296,23 +296,44 @@ impl Idle {
 static LINGERING: AtomicU64 = AtomicU64::new(0);
 /// How many there are: a quarter of the descriptors.
 static MOST_LINGERING: AtomicU64 = AtomicU64::new(u64::MAX);
+/// How many of them are taken for no backend.
+static LINGERING_BESIDE: AtomicU32 = AtomicU32::new(0);
 
 /// A place for a connection that stays open for its server's sake when its client has been served. The `maxconn` of
 /// process and frontend do not count it.
 #[derive(Debug)]
-pub(crate) struct Lingering(());
+pub(crate) struct Lingering(Option<Arc<Counters>>);
 
 impl Lingering {
-    /// `None`: all are taken.
+    /// One of the share that belongs to no backend. `None`: that is used up.
     pub(crate) fn begin() -> Option<Self> {
-        let (before, place) = (LINGERING.fetch_add(1, Ordering::Relaxed), Self(()));
-        (before < MOST_LINGERING.load(Ordering::Relaxed)).then_some(place)
+        Self::take(None)
+    }
+
+    /// One of this backend's share.
+    pub(crate) fn of(back: &ProxyState) -> Option<Self> {
+        Self::take(Some(Arc::clone(&back.back)))
+    }
+
+    /// A share is four fifths of what the others leave.
+    fn take(owner: Option<Arc<Counters>>) -> Option<Self> {
+        let place = Self(owner);
+        let all = LINGERING.fetch_add(1, Ordering::Relaxed);
+        let own = place.share().fetch_add(1, Ordering::Relaxed);
+        let free = MOST_LINGERING.load(Ordering::Relaxed).saturating_sub(all);
+        (u64::from(own / 4) < free).then_some(place)
+    }
+
+    /// How many places its owner has.
+    fn share(&self) -> &AtomicU32 {
+        self.0.as_ref().map_or(&LINGERING_BESIDE, |owner| &owner.lingering)
     }
 }
 
 impl Drop for Lingering {
     fn drop(&mut self) {
         LINGERING.fetch_sub(1, Ordering::Relaxed);
+        self.share().fetch_sub(1, Ordering::Relaxed);
     }
 }
 

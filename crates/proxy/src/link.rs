@@ -19,6 +19,7 @@ use sample::inputs::{Connection, Tls};
 use socket2::SockRef;
 use sys::accept::Choice;
 use tokio::net::{TcpSocket, UnixStream};
+use tokio::sync::Semaphore;
 
 pub(crate) use together::connect_or_join;
 
@@ -29,7 +30,6 @@ use crate::datagrams;
 use crate::flow::Side;
 use crate::h2::upstream::{self, Ending, Visitor, Waits};
 use crate::h2::{Codec, Greeting};
-use crate::idle::Lingering;
 use crate::log::level;
 use crate::own;
 use crate::slot::Slot;
@@ -46,6 +46,8 @@ use crate::worker::here;
 static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
 /// So many other ports of a range are tried, spread over all of it.
 const PORT_TRIES: u16 = 256;
+/// Room for the streams of [`let_end`]: each takes memory, and a descriptor may carry any number.
+static LATE: Semaphore = Semaphore::const_new(1 << 17);
 
 /// A connection that goes from hand to hand, without its bytes being moved.
 pub(crate) type Held = Box<Link>;
@@ -174,10 +176,11 @@ pub(crate) fn let_end(
     back: &ProxyState,
     patience: Millis,
 ) {
-    if !matches!(&link.side.stream, Stream::Http2(stream) if stream.is_unended()) {
-        return;
-    }
-    let Some(place) = Lingering::begin() else { return };
+    let place = match &link.side.stream {
+        Stream::Http2(stream) if stream.is_unended() => stream.linger(back),
+        _ => return,
+    };
+    let Some(place) = place.zip(LATE.try_acquire().ok()) else { return };
     let World { process, generation, .. } = &*txn.world;
     let served = process.clients.enter(*generation, &txn.front, None, txn.client.source, here());
     served.goes_to(back, slot.as_ref().map(|slot| &**slot.server()));

@@ -16,7 +16,7 @@ mod stream;
 pub(crate) mod upstream;
 pub(crate) mod websocket;
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
 
 use haproxy_cfg::model::global::Tune;
@@ -30,6 +30,7 @@ pub(crate) use stream::{Greeting, Stream};
 use crate::client_list::Served;
 use crate::clock::{self, Millis};
 use crate::flow::Side;
+use crate::idle::Lingering;
 use crate::state::lock;
 use crate::stream::Disconnect;
 
@@ -101,6 +102,8 @@ struct Shared {
     held: bool,
     /// A request was left without an answer, and none has come for another one since.
     is_given_up: bool,
+    /// See [`Stream::linger`].
+    lingering: Weak<Lingering>,
 }
 
 impl Shared {
@@ -274,6 +277,7 @@ impl Carrier {
             took: 0,
             held: false,
             is_given_up: false,
+            lingering: Weak::new(),
         }));
         Self { side, shared, calm: clock::now(), unflushed: false, closed: false, hears_out: false }
     }

@@ -16,7 +16,8 @@ use super::{Codec, Shared};
 use crate::buffer::Text;
 use crate::client_list::Served;
 use crate::clock::{self, Millis};
-use crate::state::lock;
+use crate::idle::Lingering;
+use crate::state::{ProxyState, lock};
 use crate::stream::Disconnect;
 
 /// A chunk needs so much room beside its data: its size, and two line ends.
@@ -237,6 +238,14 @@ impl Stream {
         }
         wait(&mut lock(&self.shared), self.id, context);
         Poll::Pending
+    }
+
+    /// The place of its connection, which all streams share that stay for their server's sake. `None`: there is none.
+    pub(crate) fn linger(&self, back: &ProxyState) -> Option<Arc<Lingering>> {
+        let mut shared = lock(&self.shared);
+        let place = shared.lingering.upgrade().or_else(|| Lingering::of(back).map(Arc::new))?;
+        shared.lingering = Arc::downgrade(&place);
+        Some(place)
     }
 
     /// Takes a head that came.

@@ -81,6 +81,8 @@ pub struct Counters {
     pub(crate) numbered_lines: AtomicU64,
     /// How many of `sessions` a reload has [left behind](crate::former).
     pub(crate) former: AtomicU32,
+    /// A backend's places of [`Lingering`](crate::idle::Lingering).
+    pub(crate) lingering: AtomicU32,
 }
 
 impl Counters {
