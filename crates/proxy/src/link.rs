@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use together::connect_or_join;
 
+use crate::accept::Awaited;
 use crate::client_list::Listed;
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol, To};
@@ -168,7 +169,7 @@ pub(crate) fn keep(mut link: Held, server: &ServerState) {
 
 /// Lets go of a stream whose answer is whole. Its server may end it only when its work is done: a reset would break
 /// that work off, and servers close connections that bring many. Nobody waits for that end, which may take `patience`.
-/// Until then it keeps its `slot`, and is a session that ends with the others of its server.
+/// Until then it keeps its `slot`, and is a session: it ends with the others of its server, and a soft stop waits for it.
 pub(crate) fn let_end(
     link: Held,
     slot: Option<Slot>,
@@ -187,11 +188,12 @@ pub(crate) fn let_end(
     let mut timer = Timer::default();
     timer.served = Some(Arc::clone(&served));
     let listed = Listed::new(Arc::clone(process), served);
+    let awaited = Awaited::begin(process);
     tokio::task::spawn_local(async move {
         let Stream::Http2(stream) = &link.side.stream else { return };
         let ended = poll_fn(|context| stream.poll_ended(context));
         let _ = timer.within(clock::now().saturating_add(patience), ended).await;
-        drop((link, slot, place, listed));
+        drop((link, slot, place, listed, awaited));
     });
 }
 

@@ -156,7 +156,8 @@ pub struct Process {
     pub connections: AtomicU32,
     /// Those of them that a reload has left behind.
     pub(crate) former: crate::former::Former,
-    /// Sockets on which clients are accepted, and clients of the runtime API who are owed an answer.
+    /// Sockets on which clients are accepted, clients of the runtime API who are owed an answer, and streams that their
+    /// servers have yet to end.
     pub(crate) awaited: AtomicU32,
     pub(crate) connections_total: AtomicU64,
     pub(crate) maxconn: AtomicU32,
