@@ -134,6 +134,21 @@ impl Events {
         self.tell(|| backend_event(proxy, is_empty));
     }
 
+    /// An order has made a frontend take no new connections, or that has ended.
+    pub(crate) fn tell_pause(&self, front: &ProxyState, paused: bool) {
+        let (kind, text) = match paused {
+            true => ("frontend-paused", "takes no new connections: `disable frontend`"),
+            false => ("frontend-resumed", "takes new connections again"),
+        };
+        self.tell(|| event(Severity::Info, Some(&*front.config.name), kind, text, None));
+    }
+
+    /// An order has closed the sockets of a frontend.
+    pub(crate) fn tell_shutdown(&self, front: &ProxyState) {
+        let (name, text) = (&*front.config.name, "has closed its sockets: `shutdown frontend`");
+        self.tell(|| event(Severity::Info, Some(name), "frontend-shut-down", text, None));
+    }
+
     /// From now on there is a journal. `keep` may wait: it has a thread of its own.
     ///
     /// # Errors

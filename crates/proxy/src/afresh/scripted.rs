@@ -73,6 +73,7 @@ pub(crate) fn end_orders(world: &World, listeners: &Listeners) {
                 if accept::pause(front, world, listeners, false) {
                     world.process.watchers.tell();
                     world.log_pause(front, false);
+                    world.process.events.tell_pause(front, false);
                 }
             });
         }

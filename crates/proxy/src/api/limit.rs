@@ -47,6 +47,7 @@ pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
         Ok(frontend) => {
             call.world.process.watchers.tell();
             call.world.log_pause(&frontend, paused);
+            call.world.process.events.tell_pause(&frontend, paused);
             Ok(String::new())
         }
         Err(answer) => Err(answer),
@@ -71,6 +72,7 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
             });
             closed.map_err(|error| error + "\n")?;
             accept::give_up(&frontend, &call.proxy.listeners());
+            call.world.process.events.tell_shutdown(&frontend);
             Ok(String::new())
         }
         Err(answer) => Err(answer),

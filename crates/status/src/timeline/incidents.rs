@@ -37,9 +37,8 @@ fn rank(moment: &Moment) -> Rank {
         | "check-down" | "check-up" | "removed-by-others" | "firewall-drops" | "second-master"
         | "rejected" | "same-priority" | "ipvs-lost" | "ipvs-found" | "name-changed"
         | "server-maintained" | "server-released" | "server-drained" | "server-undrained"
-        | "server-stopping" | "drain-began" | "disabled" | "enabled" | "ordered-weight" => {
-            Rank::Cause
-        }
+        | "server-stopping" | "drain-began" | "disabled" | "enabled" | "ordered-weight"
+        | "frontend-paused" | "frontend-resumed" | "frontend-shut-down" => Rank::Cause,
         "transition" | "priority-changed" | "group-transition" | "advert-timeout" | "yielding"
         | "yielded" | "handed-over" | "reclaimed" | "handover-failed" | "resumed" | "restarted"
         | "stopped" | "server-up" | "server-down" | "quorum-gained" | "quorum-lost"
