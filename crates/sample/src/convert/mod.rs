@@ -112,6 +112,12 @@ impl Converter {
     /// What is wrong with arguments beyond their types.
     pub(crate) fn check(self, args: &[Arg]) -> Result<(), String> {
         let Self::Row(row) = self else { return Ok(()) };
+        if let [Arg::Map(_, kind), Arg::Text(default)] = args
+            && mapped(default, *kind).is_none()
+        {
+            let wanted = if *kind == Type::Int { "a whole number" } else { "an address" };
+            return Err(format!("the default is not {wanted}"));
+        }
         match row.names[0] {
             "word" | "field" if args.int(0) == Some(0) => {
                 Err("the index is 1 or more, or -1 or less".to_owned())
@@ -190,12 +196,15 @@ impl Converter {
 
 /// What a map says, as the type that it is to have.
 pub(crate) fn mapped(text: &[u8], kind: Type) -> Option<Value<'_>> {
-    let text = Value::text(text);
+    let value = Value::text(text);
     match kind {
-        Type::Int if text.bytes().is_empty() => Some(Value::Int(0)),
-        Type::Int => std::str::from_utf8(&text.into_bytes()).ok()?.parse().ok().map(Value::Int),
-        Type::Text => Some(text),
-        kind => text.cast(kind),
+        // As in HAProxy no digits are 0, and too many are the largest number.
+        Type::Int => {
+            let digits = text.strip_prefix(b"-").or_else(|| text.strip_prefix(b"+"));
+            let digits = digits.unwrap_or(text);
+            digits.iter().all(u8::is_ascii_digit).then(|| Value::Int(value.to_int().unwrap_or(0)))
+        }
+        _ => value.cast(kind),
     }
 }
 
