@@ -165,7 +165,11 @@ pub(crate) fn rule(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Sti
     } else {
         crate::rule::list::REQUEST
     };
-    let key = context.next_expression(args)?;
+    context.missing =
+        if kind == StickKind::StoreResponse { Needs::empty() } else { Needs::RESPONSE };
+    let key = context.next_expression(args);
+    context.missing = Needs::empty();
+    let key = key?;
     let table = if args.flag("table") { Some(context.table(args)?) } else { None };
     context.missing =
         if kind == StickKind::StoreResponse { Needs::REQUEST } else { Needs::empty() };
