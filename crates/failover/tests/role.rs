@@ -7,6 +7,8 @@ mod kernel;
 mod mail;
 #[path = "role/reload.rs"]
 mod reload;
+#[path = "role/settings.rs"]
+mod settings;
 
 use std::fs::{File, OpenOptions};
 use std::net::IpAddr;
@@ -72,13 +74,6 @@ fn main() -> ExitCode {
         ("what_stood_before_is_there_after", kernel::what_stood_before_is_there_after),
         ("ipv6_gets_its_address_back", kernel::ipv6_that_was_off_gets_its_address_back),
         ("a_virtual_mac_keeps_ipv6", kernel::a_virtual_mac_keeps_ipv6),
-        ("a_virtual_mac_gets_ipv6_back", kernel::settings::vmac_gets_ipv6_back),
-        ("a_virtual_mac_leaves_others_their_rp_filter", kernel::others_keep_their_rp_filter),
-        ("a_backups_virtual_mac_takes_no_default_rp_filter", kernel::backup_takes_no_default),
-        ("a_backups_virtual_mac_keeps_no_loose_rp_filter", kernel::backup_keeps_no_loose_filter),
-        ("an_inherited_virtual_mac_keeps_no_rp_filter", kernel::inherited_vmac_keeps_no_filter),
-        ("another_daemon_keeps_its_arp_settings", kernel::another_daemon_keeps_its_arp_settings),
-        ("lost_events_leave_no_rp_filter", kernel::lost_events_leave_no_filter),
         ("lost_events_leave_no_deaf_socket", kernel::overrun::no_deaf_socket),
         ("settings_outlast_a_shortage", kernel::overrun::settings_outlast_a_shortage),
         ("an_owner_in_fault_keeps_no_leftovers", kernel::an_owner_in_fault_keeps_no_leftovers),
@@ -110,6 +105,7 @@ fn main() -> ExitCode {
     ];
     let trials = tests
         .into_iter()
+        .chain(settings::TESTS.iter().copied())
         .map(|(name, test)| {
             Trial::test(name, move || {
                 unshare(CloneFlags::CLONE_NEWNET).map_err(|error| error.to_string())?;

@@ -3,8 +3,6 @@
 
 #[path = "overrun.rs"]
 pub(crate) mod overrun;
-#[path = "settings.rs"]
-pub(crate) mod settings;
 
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::process::Command;
@@ -13,10 +11,7 @@ use std::time::{Duration, Instant};
 use netlink::Kernel as _;
 use netlink::nftables::Watch;
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, socket};
-use nix::sys::wait::{WaitPidFlag, waitpid};
-use nix::unistd::Pid;
 use status::control::{FromRole, Launch, Options, ToRole};
 use sys::channel::Incoming;
 
@@ -302,117 +297,6 @@ fn virtual_macs_are_silent(remove: fn(&mut Node)) {
     let mut frame = [0; 80];
     while recv(frames.as_raw_fd(), &mut frame, MsgFlags::MSG_DONTWAIT).is_ok() {
         assert_ne!(frame[6..11], [0, 0, 0x5e, 0, 2], "{frame:02x?}");
-    }
-}
-
-/// A VMAC needs `all/rp_filter` to be 0, and other interfaces depend on that setting.
-pub(crate) fn others_keep_their_rp_filter() {
-    let key = |name| format!("net/ipv4/conf/{name}/rp_filter");
-    let levels = |names: [&'static str; 4]| names.map(|it| sys::sysctl::read(&key(it)).unwrap());
-    for (name, level) in [("default", "0"), ("near", "0"), ("far", "2"), ("all", "1")] {
-        sys::sysctl::swap(&key(name), level).unwrap();
-    }
-    let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
-    let mut node = Node::start(&text.replace("advert_int 0.1", "advert_int 0.25"));
-    node.await_address("198.51.100.100", true);
-    assert_eq!(levels(["all", "default", "near", "far"]), ["0", "1", "1", "2"]);
-    // As `sysctl -p` does.
-    sys::sysctl::swap(&key("all"), "1").unwrap();
-    node.await_that(|_| levels(["all", "default", "near", "far"]) == ["0", "1", "1", "2"]);
-    assert_eq!(sys::sysctl::read(&key("vrrp.51")).unwrap(), "0");
-    // As `sysctl --system` does, if a later file takes back what the distribution's says.
-    sys::sysctl::swap(&key("near"), "0").unwrap();
-    let began = Instant::now();
-    sys::sysctl::swap(&key("all"), "1").unwrap();
-    std::thread::sleep(Duration::from_millis(20));
-    sys::sysctl::swap(&key("all"), "0").unwrap();
-    if began.elapsed() < Duration::from_millis(200) {
-        std::thread::sleep(Duration::from_millis(500));
-        assert_eq!(levels(["all", "default", "near", "far"]), ["0", "1", "0", "2"]);
-    }
-    node.order(&ToRole::Stop, &[]);
-    node.await_end();
-    assert_eq!(levels(["all", "default", "near", "far"]), ["1", "0", "0", "2"]);
-    settings::a_loosened_filter_outlasts_a_stop();
-}
-
-/// A BACKUP with a VMAC, and what tells the `rp_filter` of that.
-fn backup_with_vmac() -> (Node, impl Fn() -> Option<String>) {
-    let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
-    let mut node = Node::start(&text.replace("advert_int 0.1", "advert_int 40"));
-    let of_vmac = |key: &str| sys::sysctl::read(&format!("net/ipv4/conf/vrrp.51/{key}")).ok();
-    // The answer comes in a later turn than the settings.
-    node.await_that(|_| of_vmac("arp_ignore").is_some_and(|it| it == "1"));
-    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
-    node.await_word(&FromRole::RefusalNoted);
-    (node, move || of_vmac("rp_filter"))
-}
-
-/// The kernel copies `default` to interfaces that never had an address, and tells nobody. The BACKUP would be deaf.
-pub(crate) fn backup_takes_no_default() {
-    sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "0").unwrap();
-    let (_node, level) = backup_with_vmac();
-    sys::sysctl::swap("net/ipv4/conf/default/rp_filter", "1").unwrap();
-    assert_eq!(level().unwrap(), "0");
-    // As MASTER it would not answer ARP.
-    sys::sysctl::swap("net/ipv4/conf/default/arp_filter", "1").unwrap();
-    assert_eq!(sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_filter").unwrap(), "0");
-}
-
-/// On an interface without addresses a loose filter drops what a strict one does: the adverts of the MASTER.
-pub(crate) fn backup_keeps_no_loose_filter() {
-    let (mut node, _) = backup_with_vmac();
-    for name in ["vrrp.51", "all"] {
-        let key = format!("net/ipv4/conf/{name}/rp_filter");
-        sys::sysctl::swap(&key, "2").unwrap();
-        node.await_that(|_| sys::sysctl::read(&key).unwrap() == "0");
-    }
-    assert_eq!(sys::sysctl::read("net/ipv4/conf/near/rp_filter").unwrap(), "2");
-}
-
-/// Switches the filters on while the role stands still, and awaits their end after `then`.
-fn filters_are_lifted(before: impl FnOnce(), then: impl FnOnce(&mut Node, Pid)) {
-    let (mut node, _) = backup_with_vmac();
-    let keys = ["vrrp.51", "all"].map(|name| format!("net/ipv4/conf/{name}/rp_filter"));
-    let role = Pid::from_raw(node.role.id().try_into().unwrap());
-    kill(role, Signal::SIGSTOP).unwrap();
-    waitpid(role, Some(WaitPidFlag::WUNTRACED)).unwrap();
-    before();
-    for key in &keys {
-        sys::sysctl::swap(key, "1").unwrap();
-    }
-    then(&mut node, role);
-    node.await_that(|_| keys.iter().all(|key| sys::sysctl::read(key).unwrap() == "0"));
-}
-
-/// `sysctl --system` has run between two processes.
-pub(crate) fn inherited_vmac_keeps_no_filter() {
-    let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
-    filters_are_lifted(|| (), |node, _| node.crash(&text.replace("int 0.1", "int 40")));
-}
-
-pub(crate) fn lost_events_leave_no_filter() {
-    let flood = || {
-        for level in ["1", "0"].repeat(30_000) {
-            sys::sysctl::write("net/ipv4/conf/far/rp_filter", level).unwrap();
-        }
-    };
-    filters_are_lifted(flood, |_, role| kill(role, Signal::SIGCONT).unwrap());
-}
-
-/// Without them the interface below would answer for the addresses on that daemon's VMAC. Other macvlans need none.
-pub(crate) fn another_daemon_keeps_its_arp_settings() {
-    let keys = ["arp_ignore", "arp_filter"].map(|key| format!("net/ipv4/conf/near/{key}"));
-    ip("link add link near name other type macvlan");
-    for is_vmac in ["0", "1"] {
-        sys::sysctl::write("net/ipv4/conf/other/accept_local", is_vmac).unwrap();
-        for key in &keys {
-            sys::sysctl::write(key, "0").unwrap();
-        }
-        let (mut node, _) = backup_with_vmac();
-        node.order(&ToRole::Stop, &[]);
-        node.await_end();
-        assert_eq!(keys.each_ref().map(|key| sys::sysctl::read(key).unwrap()), [is_vmac; 2]);
     }
 }
 
