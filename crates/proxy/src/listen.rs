@@ -13,6 +13,7 @@ use std::time::Duration;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Endpoint, Network, Permissions};
 use haproxy_cfg::model::proxy::Proxy;
+use nix::sys::socket::{getsockopt, sockopt};
 use nix::sys::stat::fstat;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 use sys::readiness::Readiness;
@@ -274,8 +275,10 @@ pub fn bind_again(
 }
 
 /// Whether an open socket has what cannot be changed any more: the versions of IP that it hears, and a file.
+/// One that QUIC has used suits nobody else.
 fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
     let address = match endpoint {
+        Endpoint::Datagram(_) if bind.quic.is_none() && is_set_for_quic(socket) => return false,
         Endpoint::Ip(address) | Endpoint::Datagram(address) => address,
         Endpoint::Unix(path) => return unix::is_bound(path),
         Endpoint::Abstract(_) | Endpoint::Descriptor(_) => return true,
@@ -283,6 +286,11 @@ fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
     let hears_both = address.is_ipv6() && address.ip().is_unspecified();
     let is_same = || Ok(SockRef::from(socket).only_v6()? == is_only_v6(bind));
     !hears_both || sys::netns::within(bind.network.namespace.as_deref(), is_same).unwrap_or(false)
+}
+
+/// The library of QUIC makes a socket join datagrams that come in a row, tell more about each, and send no fragments.
+fn is_set_for_quic(socket: &OwnedFd) -> bool {
+    getsockopt(socket, sockopt::UdpGroSegment).unwrap_or(false)
 }
 
 /// Without `v6only` and `v4v6`, `net.ipv6.bindv6only` decides: a new socket tells it.

@@ -225,8 +225,11 @@ impl Work {
             let (world, workers) = (Arc::clone(now), Arc::clone(workers));
             let context = Rc::new(ListenerContext { bound, world, workers });
             let before = before.remove(&number).filter(|(task, shared)| {
-                // The number may be that of another socket by now.
-                let same = Arc::ptr_eq(&shared.borrow().bound.socket, &context.bound.socket);
+                let old = shared.borrow();
+                let is_quic = |it: &ListenerContext| it.bound.bind_state.bind.quic.is_some();
+                // The number may be that of another socket by now. And QUIC has another task than `mode udp`.
+                let same = Arc::ptr_eq(&old.bound.socket, &context.bound.socket)
+                    && is_quic(&old) == is_quic(&context);
                 if !same {
                     task.end();
                 }
