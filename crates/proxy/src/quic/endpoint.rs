@@ -30,6 +30,7 @@ use super::window::{self, Window};
 use super::{Connection, Gate, Handshake, Message, Told};
 use crate::accept::{
     ListenerContext, SharedContext, admission, admit, current, free_places, is_privileged, refuse,
+    tell_limit,
 };
 use crate::datagrams;
 use crate::listen::persist;
@@ -379,6 +380,7 @@ impl Socket {
         // Nobody waits in a queue: who gets no answer asks again.
         let room = free_places(&context);
         if room == 0 {
+            tell_limit(&context, "get no answer");
             return self.ways.endpoint.ignore(incoming);
         }
         let (bind, tune) = (&context.bound.bind_state.bind, &context.world.config.global.tune);
