@@ -24,6 +24,19 @@ pub enum Version {
     Http3,
 }
 
+impl Version {
+    /// As logs, scripts and applications see it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Http10 => "HTTP/1.0",
+            Self::Http11 => "HTTP/1.1",
+            Self::Http2 => "HTTP/2.0",
+            Self::Http3 => "HTTP/3.0",
+        }
+    }
+}
+
 /// A place in the buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Place {

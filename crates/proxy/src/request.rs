@@ -414,12 +414,8 @@ impl Session {
         line.extend_from_slice(request.method());
         line.push(b' ');
         line.extend_from_slice(request.target());
-        line.extend_from_slice(match request.version() {
-            http::Version::Http10 => b" HTTP/1.0",
-            http::Version::Http2 => b" HTTP/2.0",
-            http::Version::Http3 => b" HTTP/3.0",
-            _ => b" HTTP/1.1",
-        });
+        line.push(b' ');
+        line.extend_from_slice(request.version().name().as_bytes());
         line.truncate(most);
         txn.record.request_line = Some(line.into());
         txn.record.to_proxy = front.config.options.use_proxy_header

@@ -170,15 +170,7 @@ impl Told<'_> {
     /// Who speaks with whom, and how.
     fn ends(&self, request: &Head, to: &mut Writer<'_>) {
         to.add("REQUEST_METHOD", request.method());
-        to.add(
-            "SERVER_PROTOCOL",
-            match request.version() {
-                Version::Http10 => b"HTTP/1.0",
-                Version::Http11 => b"HTTP/1.1",
-                Version::Http2 => b"HTTP/2.0",
-                Version::Http3 => b"HTTP/3.0",
-            },
-        );
+        to.add("SERVER_PROTOCOL", request.version().name().as_bytes());
         let address = self.server.map(|server| server.ip().to_canonical().to_string());
         match (request.get(b"host"), address) {
             (Some(host), _) => to.add("SERVER_NAME", host),

@@ -456,17 +456,8 @@ fn look(
     }])
 }
 
-/// The version of a message, as scripts see it.
-pub(super) fn version(head: &Head) -> &'static str {
-    match head.version() {
-        http::Version::Http10 => "HTTP/1.0",
-        http::Version::Http2 => "HTTP/2.0",
-        _ => "HTTP/1.1",
-    }
-}
-
 fn start_line(head: &Head) -> Datum {
-    let (status, version) = (head.status(), ("version", version(head).into()));
+    let (status, version) = (head.status(), ("version", head.version().name().into()));
     match status {
         0 => words([("method", head.method().into()), ("uri", head.target().into()), version]),
         _ => {

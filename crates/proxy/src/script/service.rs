@@ -236,7 +236,7 @@ impl Applet {
             // As in HAProxy, what has come so far: scripts read no body whose length is 0.
             _ => crate::headers::payload(self.side.input.bytes(), framing).len() as i64,
         };
-        let version = super::host::version(request);
+        let version = request.version().name();
         Ok(Datum::Table(vec![
             ("method".into(), request.method().into()),
             ("version".into(), version.into()),
