@@ -206,7 +206,9 @@ fn add(entry: &mut Entry, key: &ServiceKey, server: SocketAddr, wanted: Destinat
     let Some(address) = destination(key, server, wanted.forwarding) else { return };
     let there = entry.get(&address).map(|there| there.weight);
     // In the order of the file, as Keepalived adds them: then both send a client to the same server.
-    if there.is_none() && matches!(entry.service.scheduler.as_str(), "sh" | "dh" | "mh") {
+    // `fo` and `ovf` prefer the last one among equal weights.
+    let by_order = matches!(entry.service.scheduler.as_str(), "sh" | "dh" | "mh" | "fo" | "ovf");
+    if there.is_none() && by_order {
         entry.put_next(address);
     }
     if there.is_none_or(|weight| weight < wanted.weight) {

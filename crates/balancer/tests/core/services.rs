@@ -287,11 +287,14 @@ fn a_group_with_a_member_without_a_port_is_persistent() {
 }
 
 #[test]
-fn hashing_schedulers_get_their_servers_in_the_order_of_the_file() {
-    let world = World::new(&vs(&format!("lb_algo sh\n{}{}{}", rs(12, ""), rs(13, ""), rs(11, ""))));
-    let (_, service) = world.core.desired().services().next().unwrap();
-    let order: Vec<_> = service.in_order().map(|(address, _)| address.to_string()).collect();
-    assert_eq!(order, [B, C, A]);
+fn schedulers_that_choose_by_place_get_their_servers_in_the_order_of_the_file() {
+    let servers = [12, 13, 11].map(|host| rs(host, "")).concat();
+    for scheduler in ["sh", "fo", "ovf"] {
+        let world = World::new(&vs(&format!("lb_algo {scheduler}\n{servers}")));
+        let (_, service) = world.core.desired().services().next().unwrap();
+        let order: Vec<_> = service.in_order().map(|(address, _)| address.to_string()).collect();
+        assert_eq!(order, [B, C, A], "{scheduler}");
+    }
 }
 
 #[test]

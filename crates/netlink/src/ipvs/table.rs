@@ -116,7 +116,7 @@ impl Entry {
         }
     }
 
-    /// Registers a destination that the kernel is to get after those that were registered before. Hashing
+    /// Registers a destination that the kernel is to get after those that were registered before. Some
     /// schedulers share clients out by that order. Either all destinations are registered, each once, or none.
     pub fn put_next(&mut self, address: SocketAddr) {
         self.order.push(plain(address));
