@@ -1,8 +1,9 @@
 //! Accepting connections and dealing them out: each goes to the thread that has the fewest. What is
 //! more than allowed stays in the system's queue.
 
+mod counters;
+
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
@@ -21,6 +22,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+pub(crate) use self::counters::SocketCounters;
 use crate::client_list::Served;
 use crate::clock;
 use crate::datagrams::Talk;
@@ -135,21 +137,6 @@ impl Drop for Admitted {
         self.process.clients.leave(&self.served);
         self.process.room.notify_waiters();
         upstream::leave(self.served.number);
-    }
-}
-
-/// How many clients each socket has whose line has a `maxconn`, by its address: a reload forgets only those that it
-/// leaves behind.
-#[derive(Debug, Default)]
-pub(crate) struct SocketCounters(Mutex<HashMap<Endpoint, Arc<AtomicU32>>>);
-
-impl SocketCounters {
-    /// The counter for one address of a line.
-    pub(crate) fn of(&self, bind: &Bind, endpoint: &Endpoint) -> Arc<AtomicU32> {
-        match bind.maxconn {
-            Some(_) => Arc::clone(lock(&self.0).entry(endpoint.clone()).or_default()),
-            None => Arc::default(),
-        }
     }
 }
 
@@ -669,31 +656,4 @@ pub(crate) fn refuse(
 /// Serves a connection on this thread.
 pub(crate) fn serve(arrived: Box<(Arrival, Admitted)>) {
     tokio::task::spawn_local(session::serve(arrived));
-}
-
-#[cfg(test)]
-mod tests {
-    use haproxy_cfg::Memory;
-
-    use super::*;
-
-    #[test]
-    fn a_socket_with_a_limit_counts_its_clients_over_a_reload() {
-        let file = std::path::PathBuf::from("/haproxy.cfg");
-        let here = Memory::new().with(&file, "frontend f\n bind :80-81 maxconn 3\n bind :82\n");
-        let options = haproxy_cfg::Options::default();
-        let counters = SocketCounters::default();
-        let counts = || {
-            let loaded = haproxy_cfg::load(std::slice::from_ref(&file), &options, &here);
-            let config = loaded.config.unwrap();
-            let mut counts = Vec::new();
-            for bind in config.proxies.iter().flat_map(|proxy| &proxy.binds) {
-                for endpoint in &bind.endpoints {
-                    counts.push(counters.of(bind, endpoint).fetch_add(1, Ordering::Relaxed));
-                }
-            }
-            counts
-        };
-        assert_eq!((counts(), counts()), (vec![0, 0, 0], vec![1, 1, 0]));
-    }
 }

@@ -658,6 +658,7 @@ fn openings(
     }
     let mut left = listeners.clone();
     let mut openings = Vec::new();
+    let mut counter = counters.in_turn();
     for (place, bind_state) in entrances(config)? {
         for endpoint in &bind_state.bind.endpoints {
             let found = left.take(endpoint, &bind_state.bind.network);
@@ -666,7 +667,7 @@ fn openings(
                 return Err(format!("proxy {name}: nobody listens on {}", address(endpoint)));
             };
             let bind_state = Arc::clone(&bind_state);
-            let connections = counters.of(&bind_state.bind, endpoint);
+            let connections = counter(&bind_state.bind, endpoint);
             let endpoint = endpoint.clone();
             openings.push(Opening { socket, endpoint, bind_state, connections, place });
         }
