@@ -197,25 +197,27 @@ pub(crate) struct Copying {
 impl Copying {
     /// How long the body will be, as far as its server says.
     pub(crate) fn begin(&mut self, framing: Framing) {
-        let length = match framing {
-            Framing::Length(length) => usize::try_from(length).unwrap_or(usize::MAX),
-            _ => 0,
-        };
         if let Some(object) = &mut self.object {
             object.framing = framing;
         }
-        self.make_room(length);
+        self.make_room(0);
     }
 
-    /// Sees to it that so many more bytes have room, or gives up.
+    /// Sees to it that so many more bytes have room, or gives up. Other objects make way only as the body comes: its
+    /// client may never read it.
     fn make_room(&mut self, more: usize) {
         let Some(object) = &mut self.object else { return };
         let (size, largest) = (object.size(), self.cache.settings.largest);
-        let fits = size.saturating_add(more) <= largest;
         let length = object.body.len();
+        let whole = match object.framing {
+            Framing::Length(whole) => Some(usize::try_from(whole).unwrap_or(usize::MAX)),
+            _ => None,
+        };
+        let rest = whole.map(|whole| whole.saturating_sub(length).max(more));
+        let fits = size.saturating_add(rest.unwrap_or(more)) <= largest;
         if fits && (object.body.capacity() - length < more || object.claim.blocks == 0) {
-            // A body of unknown length grows by half of what is there, or there would be a copy for each piece.
-            let room = if length == 0 { more } else { more.max(length / 2).min(largest - size) };
+            // A body grows by half of what is there, or there would be a copy for each piece.
+            let room = more.max(length / 2).min(rest.unwrap_or(largest - size));
             if self.cache.claim(&mut object.claim, size + room) {
                 object.body.reserve_exact(room);
                 return;
