@@ -28,7 +28,7 @@ use crate::clock;
 use crate::datagrams::Talk;
 use crate::h2::upstream;
 use crate::listen::{Listeners, persist};
-use crate::session::{self, Accepted, BindState};
+use crate::session::{self, Accepted, BindState, is_session_at_once};
 use crate::state::{Counted, NOBODY, Process, ProxyState, World, count, lock};
 use crate::stream::{self, Stream};
 use crate::worker::{BoundSocket, Order, Worker, here};
@@ -45,6 +45,8 @@ pub(crate) struct Arrival {
     served: Arc<Served>,
     /// See [`ProxyState::arriving`].
     _arriving: Option<Arc<()>>,
+    /// See [`Process::expect_session`].
+    _expected: [Option<Arc<()>>; 2],
 }
 
 /// What a client is heard through.
@@ -535,9 +537,12 @@ pub(crate) fn admit(
     process.connections.fetch_add(1, Ordering::Relaxed);
     count(&process.connections_total);
     process.connection_rate.count();
-    if is_session_at_once(&bound.front, &bound.bind_state) {
+    let expected = if is_session_at_once(&bound.front, &bound.bind_state) {
         process.count_session(bound.bind_state.tls.is_some());
-    }
+        [None, None]
+    } else {
+        process.expect_session(bound.bind_state.tls.is_some())
+    };
     bound.front.front.connection_rate.count();
     count(&bound.front.front.connections_total);
     bound.connections.fetch_add(1, Ordering::Relaxed);
@@ -569,6 +574,7 @@ pub(crate) fn admit(
         counted: Counted::arrive(&bound.front.front),
         served,
         _arriving: bound.front.config.session_rate.map(|_| Arc::clone(&bound.front.arriving)),
+        _expected: expected,
     };
     let arrived = Box::new((arrival, admitted));
     if worker.number == here() {
@@ -576,12 +582,6 @@ pub(crate) fn admit(
     } else {
         let _ = worker.orders.send(Order::Serve(arrived));
     }
-}
-
-/// Whether a client counts as a session when it is accepted: the next ones are accepted before it is served. It does
-/// not where a rule can refuse it, or where it may ask in somebody else's name.
-pub(crate) fn is_session_at_once(front: &ProxyState, line: &BindState) -> bool {
-    front.config.connection_rules.is_empty() && line.bind.quic.is_none_or(|quic| quic.proof)
 }
 
 /// What is known of a connection that has just begun.

@@ -17,7 +17,7 @@ use pin_project_lite::pin_project;
 use sample::Needs;
 use sample::inputs::{Bytes, Connection};
 
-pub(crate) use self::begin::begin;
+pub(crate) use self::begin::{begin, is_session_at_once};
 use crate::accept::{Admitted, Arrival};
 use crate::answer::Body;
 use crate::choose::Affinity;

@@ -173,6 +173,8 @@ pub struct Process {
     pub connection_rate: Rate,
     pub(crate) session_rate: Rate,
     pub(crate) tls_rate: Rate,
+    /// For these two: see [`Self::expect_session`].
+    expected: [Arc<()>; 2],
     /// Those of them that needed a new key: their client did not go on with an earlier session.
     pub key_rate: Rate,
     /// It was told to stop softly, and says so to who asks. With `grace` it serves as before for a while.
@@ -258,13 +260,25 @@ impl Process {
         }
     }
 
+    /// A client was accepted whom rules have yet to let in. Until its shares are dropped it counts for `maxsessrate` and
+    /// `maxsslrate`: the next ones are accepted before it is served.
+    pub(crate) fn expect_session(&self, tls: bool) -> [Option<Arc<()>>; 2] {
+        let share = |at: usize| {
+            let is_limited = self.rate_limits[at + 1].load(Ordering::Relaxed) > 0;
+            is_limited.then(|| Arc::clone(&self.expected[at]))
+        };
+        [share(0), if tls { share(1) } else { None }]
+    }
+
     /// More new connections than `maxconnrate` and its siblings allow came in the last second.
     pub fn is_hurried(&self, tls: bool) -> bool {
         let rates = [&self.connection_rate, &self.session_rate, &self.tls_rate];
         let counted = if tls { 3 } else { 2 };
-        rates.into_iter().zip(&self.rate_limits).take(counted).any(|(rate, most)| {
+        let [sessions, secured] = self.expected.each_ref().map(|it| Arc::strong_count(it) - 1);
+        let rates = rates.into_iter().zip([0, sessions, secured]);
+        rates.zip(&self.rate_limits).take(counted).any(|((rate, expected), most)| {
             let most = most.load(Ordering::Relaxed);
-            most > 0 && rate.reaches(most)
+            most > 0 && rate.reaches(most.saturating_sub(expected as u32))
         })
     }
 

@@ -5,17 +5,22 @@ use std::sync::Arc;
 use sample::Needs;
 
 use super::{BindState, ClientProtocol, Session};
-use crate::accept::is_session_at_once;
 use crate::clock::{self, Millis};
 use crate::flow::Side;
 use crate::phase::boxed;
 use crate::preface::{NoHeader, Preface};
 use crate::rules::{self, Verdict};
-use crate::state::Counted;
+use crate::state::{Counted, ProxyState};
 use crate::stream::Stream;
 use crate::timer::{Elapsed, Timer};
 use crate::tls;
 use crate::transaction::{Stage, Transaction};
+
+/// Whether a client counts as a session when it is accepted: the next ones are accepted before it is served. It does
+/// not where a rule can refuse it, or where it may ask in somebody else's name.
+pub(crate) fn is_session_at_once(front: &ProxyState, line: &BindState) -> bool {
+    front.config.connection_rules.is_empty() && line.bind.quic.is_none_or(|quic| quic.proof)
+}
 
 /// Everything that comes before the first byte of data. `None`: the connection ended there.
 pub(crate) async fn begin(
