@@ -19,7 +19,16 @@ use crate::transaction::{Stage, Transaction};
 /// Whether a client counts as a session when it is accepted: the next ones are accepted before it is served. It does
 /// not where a rule can refuse it, or where it may ask in somebody else's name.
 pub(crate) fn is_session_at_once(front: &ProxyState, line: &BindState) -> bool {
-    front.config.connection_rules.is_empty() && line.bind.quic.is_none_or(|quic| quic.proof)
+    front.config.connection_rules.is_empty()
+        && !is_judged_at_once(front, line)
+        && line.bind.quic.is_none_or(|quic| quic.proof)
+}
+
+/// Whether `tcp-request session` can refuse a client before any header or handshake. As in HAProxy, it then counts for no
+/// `maxsessrate`.
+fn is_judged_at_once(front: &ProxyState, line: &BindState) -> bool {
+    let has_header = line.bind.accept_proxy || line.bind.accept_netscaler.is_some();
+    !front.config.session_rules.is_empty() && line.tls.is_none() && !has_header
 }
 
 /// Everything that comes before the first byte of data. `None`: the connection ended there.
@@ -70,8 +79,10 @@ pub(crate) async fn begin(
     // Before the handshake: its packets may be routed by the mark.
     stream.mark(std::mem::take(&mut txn.marks));
 
+    let counts_later =
+        is_judged_at_once(&front, bind_state) && !preface.proxy && preface.netscaler.is_none();
     // All others were counted when they were accepted.
-    if !is_session_at_once(&front, bind_state) {
+    if !counts_later && !is_session_at_once(&front, bind_state) {
         process.count_session(bind_state.tls.is_some());
     }
 
@@ -102,6 +113,9 @@ pub(crate) async fn begin(
             stream.end_on_drop(verdict.disconnect());
             return None;
         }
+    }
+    if counts_later {
+        process.count_session(false);
     }
     // The first request begins like all others: without variables of its own scopes.
     txn.end_request();
