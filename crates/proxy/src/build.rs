@@ -25,7 +25,7 @@ use crate::edit::Edit;
 use crate::spoe::EngineState;
 use crate::state::{
     Access, Counters, Entrances, Label, Listening, Process, ProxyState, ServerState, Servers,
-    Waiters, World, lock,
+    Waiters, World, limit_for, lock,
 };
 use crate::transaction::time;
 
@@ -309,7 +309,7 @@ fn state(
         // What an operator set counts until the file says something else.
         maxconn: match front.filter(|old| old.config.maxconn == proxy.maxconn) {
             Some(old) if proxy.maxconn.is_some() || !has_other_limit => Arc::clone(&old.maxconn),
-            _ => Arc::new(AtomicU32::new(proxy.maxconn.unwrap_or(0))),
+            _ => Arc::new(AtomicU32::new(limit_for(proxy.maxconn))),
         },
         arriving: Arc::default(),
         // One that is shut down or `disabled` leaves its former self paused, and listens when a reload brings it back.

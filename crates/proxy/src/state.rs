@@ -147,6 +147,11 @@ impl World {
 /// The limit of a frontend to which nobody may come. 0 is no limit.
 pub const NOBODY: u32 = u32::MAX;
 
+/// The limit of a frontend for a `maxconn`. The largest number must not stand for [`NOBODY`].
+pub(crate) fn limit_for(maxconn: Option<u32>) -> u32 {
+    maxconn.unwrap_or(0).min(NOBODY - 1)
+}
+
 /// The process itself.
 #[derive(Debug, Default)]
 pub struct Process {

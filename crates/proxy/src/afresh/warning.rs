@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{is_emptied, member};
-use crate::state::{NOBODY, World, lock};
+use crate::state::{NOBODY, World, limit_for, lock};
 
 /// Names what orders still keep from clients after a reload, or in service: a script may count on that to undo them.
 pub(crate) fn warn_of_orders(world: &World) {
@@ -48,7 +48,7 @@ fn limited(world: &World) -> Vec<String> {
     let is_lower = |now: u32, written: u32| now > 0 && (written == 0 || now < written);
     for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
         let (name, now) = (&proxy.config.name, proxy.maxconn.load(Ordering::Relaxed));
-        if now != NOBODY && is_lower(now, proxy.config.maxconn.unwrap_or(0)) {
+        if now != NOBODY && is_lower(now, limit_for(proxy.config.maxconn)) {
             all.push(format!("frontend {name} (maxconn {now})"));
         }
         // An agent may have set the limit, which then ends by itself.

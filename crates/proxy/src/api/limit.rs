@@ -82,7 +82,8 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
 /// `set maxconn frontend`
 pub(super) fn maxconn_frontend(call: &mut Call<'_>) -> Answer {
     match frontend(call) {
-        Ok(frontend) => match call.word(1).parse() {
+        Ok(frontend) => match call.word(1).parse::<u32>() {
+            Ok(NOBODY) => Err("Value out of range.\n".to_owned()),
             Ok(maxconn) => {
                 frontend.maxconn.store(if maxconn == 0 { NOBODY } else { maxconn }, Relaxed);
                 call.world.process.room.notify_waiters();
