@@ -10,7 +10,7 @@ use std::time::Duration;
 use keepalived_conf::model::vrrp::OwnDevice;
 use keepalived_conf::model::{Address, Instance, Outside, Route, Rule, SyncGroup, Tracked, Tracks};
 use keepalived_conf::model::{BfdInstance, Model, Network};
-use netlink::Groups;
+use netlink::{Groups, Link};
 use notify::resolve::Resolver;
 use notify::settings::WorkerConfig;
 use vrrp::{Auth, Family, GroupConfig, Interface, RouterConfig, Track, TrackKind};
@@ -332,6 +332,12 @@ fn is_exclusive(instance: &Instance, address: &Address) -> bool {
 
 /// The source address for an instance's adverts, if it exists.
 pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
+    // Below this MTU an interface has no IPv6, nor has a VMAC on it. A configured or made address would hide that: the
+    // router would stay MASTER without its addresses, and keep its sync group here.
+    let mtu = instance.interface.as_deref().and_then(|name| machine.mtu(name));
+    if instance.family == Family::V6 && mtu.is_some_and(|mtu| mtu < Link::IPV6_MTU) {
+        return None;
+    }
     // An ipvlan with its own address uses it as source.
     if let Some(OwnDevice::Ipvlan { address: Some(own), .. }) = &instance.own_device
         && instance.source.is_none()

@@ -27,6 +27,9 @@ pub struct Link {
 }
 
 impl Link {
+    /// The smallest MTU that IPv6 permits.
+    pub const IPV6_MTU: u32 = 1280;
+
     /// Whether traffic can flow: administratively up, with carrier. This is Keepalived's
     /// "interface up".
     #[must_use]
@@ -37,7 +40,7 @@ impl Link {
     /// Whether its MTU is enough for IPv6. If not, the kernel drops its IPv6 addresses, settings and multicast groups.
     #[must_use]
     pub fn fits_ipv6(&self) -> bool {
-        self.mtu >= 1280
+        self.mtu >= Self::IPV6_MTU
     }
 
     /// The routing table of a VRF.

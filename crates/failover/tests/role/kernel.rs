@@ -83,19 +83,24 @@ pub(crate) fn ipv6_that_was_off_gets_its_address_back() {
 }
 
 /// At first new interfaces have no IPv6 here. The device follows its parent's MTU down, and nobody but us takes
-/// it up again.
+/// it up again. Meanwhile the sync group has to leave: another node takes over all of it or nothing.
 pub(crate) fn a_virtual_mac_keeps_ipv6() {
     let off = "net/ipv6/conf/default/disable_ipv6";
     sys::sysctl::swap(off, "1").unwrap();
     let vips = "fe80::7\n }\n use_vmac\n virtual_ipaddress_excluded {\n 2001:db8::7/64";
-    let mut node = Node::start(&instance("A", 51, vips));
+    let text = "vrrp_sync_group G {\n group {\n A\n B\n }\n}\n".to_owned()
+        + &instance("A", 51, vips)
+        + &instance("B", 52, "198.51.100.100/24");
+    let mut node = Node::start(&text);
     node.await_address("2001:db8::7", true);
+    node.await_address("198.51.100.100", true);
     let arp_ignore = sys::sysctl::read("net/ipv4/conf/vrrp.51/arp_ignore").unwrap();
     assert_eq!(arp_ignore, "1", "it answers for the machine's IPv4 address");
     // The parent too gets the default when its MTU is back.
     sys::sysctl::swap(off, "0").unwrap();
     ip("link set near mtu 1200");
     node.await_address("2001:db8::7", false);
+    node.await_address("198.51.100.100", false);
     ip("link set near mtu 1500");
     node.await_address("2001:db8::7", true);
 }
