@@ -185,6 +185,7 @@ mod tests {
             parent: None,
             master: None,
             group: 0,
+            is_proto_down: false,
         }
     }
 

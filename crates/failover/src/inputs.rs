@@ -96,6 +96,7 @@ impl Role {
                             || old.name != link.name
                             || old.hw_address != link.hw_address
                             || old.flags != link.flags
+                            || old.is_proto_down != link.is_proto_down
                             || old.mtu != link.mtu
                             || (old.kind, old.master) != (link.kind, link.master)
                     });

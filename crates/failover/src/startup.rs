@@ -286,10 +286,10 @@ impl Role {
     pub(crate) fn interface_news(&mut self, name: &str) {
         let now = self.now();
         // One of our interfaces is not reported as running immediately; it has the carrier of its
-        // parent, which is watched too.
+        // parent, which is watched too, unless somebody has taken that away.
         let works = |link: &netlink::Link| {
-            link.is_running()
-                || (link.flags.contains(netlink::LinkFlags::UP) && self.devices.made(&link.name))
+            let is_on = link.flags.contains(netlink::LinkFlags::UP) && !link.is_proto_down;
+            link.is_running() || (is_on && self.devices.made(&link.name))
         };
         let up = self.kernel.link(name).is_some_and(works) && !self.linkbeat.is_lost(name);
         if let Some(up) = self.interfaces.set(name, up, now.mono) {

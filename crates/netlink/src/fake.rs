@@ -499,5 +499,6 @@ fn ethernet(index: u32, name: String) -> Link {
         parent: None,
         master: None,
         group: 0,
+        is_proto_down: false,
     }
 }

@@ -24,6 +24,8 @@ pub struct Link {
     pub master: Option<u32>,
     /// Its group, which rules can name; 0 by default.
     pub group: u32,
+    /// Somebody has taken its carrier away: `ip link set NAME protodown on`.
+    pub is_proto_down: bool,
 }
 
 impl Link {

@@ -11,6 +11,7 @@ use crate::{Node, PATIENCE, instance, ip};
 
 pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_gets_ipv6_back", vmac_gets_ipv6_back),
+    ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
     ("a_virtual_mac_leaves_others_their_rp_filter", others_keep_their_rp_filter),
     ("a_backups_virtual_mac_takes_no_default_rp_filter", backup_takes_no_default),
@@ -39,6 +40,17 @@ fn vmac_gets_ipv6_back() {
     master.await_address("fe80::7", true);
     switch_off();
     master.await_address("fe80::7", true);
+}
+
+/// The VMAC sends nothing, while adverts go on by the interface below.
+fn protodown_is_a_fault() {
+    let vips = "198.51.100.100/24\n }\n use_vmac\n vmac_xmit_base\n track_script {";
+    let mut node = Node::start(&instance("A", 51, vips));
+    node.await_address("198.51.100.100", true);
+    ip("link set vrrp.51 protodown on");
+    node.await_address("198.51.100.100", false);
+    ip("link set vrrp.51 protodown off");
+    node.await_address("198.51.100.100", true);
 }
 
 /// A strict filter that came back with a stop would drop what comes by asymmetric routes.

@@ -20,6 +20,7 @@ const IFLA_LINKINFO: u16 = 18;
 const IFLA_AF_SPEC: u16 = 26;
 const IFLA_GROUP: u16 = 27;
 const IFLA_EXT_MASK: u16 = 29;
+const IFLA_PROTO_DOWN: u16 = 39;
 const IFLA_INFO_KIND: u16 = 1;
 const IFLA_INFO_DATA: u16 = 2;
 /// Mode of a macvlan or an IPVLAN.
@@ -161,6 +162,7 @@ pub(crate) fn parse(message: &Message<'_>) -> Option<Link> {
         parent: None,
         master: None,
         group: 0,
+        is_proto_down: false,
     };
     for attribute in attributes {
         match attribute.kind {
@@ -170,6 +172,7 @@ pub(crate) fn parse(message: &Message<'_>) -> Option<Link> {
             IFLA_LINK => link.parent = attribute.u32().filter(|index| *index != 0),
             IFLA_MASTER => link.master = attribute.u32(),
             IFLA_GROUP => link.group = attribute.u32().unwrap_or(0),
+            IFLA_PROTO_DOWN => link.is_proto_down = attribute.u8().is_some_and(|it| it != 0),
             IFLA_WIRELESS => return None,
             IFLA_LINKINFO => {
                 let kind = attribute.nested().find(|it| it.kind == IFLA_INFO_KIND);
