@@ -68,7 +68,9 @@ impl Role {
 
     pub(crate) fn sync_firewall(&mut self) {
         let done = self.firewall.sync(&self.model, &self.kernel);
-        self.devices.enable_ipv6(&self.model);
+        if !self.devices.enable_ipv6(&self.model) {
+            self.check_ipv6_soon();
+        }
         let is_settled = self
             .firewall
             .begin_watch(|watch| self.events.register(watch, FIREWALL, Interest::Readable));

@@ -385,7 +385,9 @@ impl Role {
             // Not before: `all/rp_filter` cannot be read during a shortage either.
             if !self.devices.has_postponed() {
                 self.devices.lift_path_filters(&self.model, &self.kernel);
-                self.devices.restore_ipv6();
+                if self.devices.restore_ipv6() {
+                    self.feed_sources();
+                }
             }
             self.keep_devices();
         }

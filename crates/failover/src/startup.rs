@@ -376,7 +376,10 @@ impl Role {
         let now = self.now();
         let mut has_kept = false;
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
-            let mut address = plan::source(&plan.model, &self.kernel);
+            let device = plan.model.own_device.as_ref();
+            let lacks_ipv6 = device.is_some_and(|it| self.devices.lacks_ipv6(it.name()));
+            let mut address =
+                plan::source(&plan.model, &self.kernel).filter(|ip| ip.is_ipv4() || !lacks_ipv6);
             // An address that is back in time may still have to pass duplicate address detection.
             let is_patient = !plan.model.track_source
                 && plan.model.source.is_some_and(|ip| may_keep || self.kernel.is_verifying(ip));

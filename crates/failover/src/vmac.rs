@@ -1,6 +1,7 @@
 //! Interfaces that belong to virtual routers: macvlans with a virtual MAC (`use_vmac`, `use_vmac_addr`) and
 //! ipvlans (`use_ipvlan`), and the kernel settings that they need.
 
+mod ipv6;
 mod names;
 mod wanted;
 
@@ -38,6 +39,8 @@ pub(crate) struct Devices {
     created: BTreeSet<String>,
     /// Those on which this process has switched IPv6 on.
     with_ipv6: HashSet<String>,
+    /// Those on which the kernel has refused that.
+    refused_ipv6: HashSet<String>,
     /// Indexes of interfaces that have appeared since the last [`Self::create`].
     appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.
@@ -232,11 +235,7 @@ impl Devices {
         self.set(&format!("net/ipv6/conf/{name}/accept_ra"), "0", false);
         // With IPv6 it sends reports. A VMAC must not do so before `enable_ipv6`.
         let is_off = !has_ipv6 || device.is_vmac();
-        self.set(
-            &format!("net/ipv6/conf/{name}/disable_ipv6"),
-            if is_off { "1" } else { "0" },
-            false,
-        );
+        self.set(&ipv6::key(name), if is_off { "1" } else { "0" }, false);
         self.with_ipv6.remove(*name);
         // Also one for IPv6 would answer for the machine's own IPv4 addresses.
         self.pin(&format!("net/ipv4/conf/{name}/arp_ignore"), "1");
@@ -305,36 +304,6 @@ impl Devices {
         if device.is_vmac() && device.families.contains(&Family::V4) {
             for key in BELOW {
                 self.set(&format!("net/ipv4/conf/{}/{key}", device.parent), "1", true);
-            }
-        }
-    }
-
-    /// Switches IPv6 on where it is needed, once the packet filter knows the interfaces. A router's kernel reports its
-    /// multicast groups at once, and switches would learn the virtual MAC at a BACKUP's port.
-    pub(crate) fn enable_ipv6(&mut self, model: &Model) {
-        for device in wanted(model).iter().filter(|it| it.families.contains(&Family::V6)) {
-            if self.made(device.name) && self.with_ipv6.insert(device.name.to_owned()) {
-                self.set(&format!("net/ipv6/conf/{}/disable_ipv6", device.name), "0", false);
-            }
-        }
-    }
-
-    /// Whether [`Self::restore_ipv6`] has anything to look at.
-    pub(crate) fn has_ipv6(&self) -> bool {
-        !self.with_ipv6.is_empty()
-    }
-
-    /// Each write of `all/disable_ipv6 = 1` reaches our interfaces too, and nobody else switches them on again. They
-    /// would take no address, and neither send nor hear adverts.
-    pub(crate) fn restore_ipv6(&mut self) {
-        let names: Vec<String> =
-            self.with_ipv6.iter().filter(|it| self.made(it)).cloned().collect();
-        for name in names {
-            let key = format!("net/ipv6/conf/{name}/disable_ipv6");
-            if sys::sysctl::read(&key).is_ok_and(|it| it != "0") && self.set(&key, "0", false) {
-                log::warn!(
-                    "{name}: somebody has set disable_ipv6, which stops its IPv6 addresses: 0 again"
-                );
             }
         }
     }

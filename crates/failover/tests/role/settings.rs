@@ -1,7 +1,11 @@
 //! Kernel settings that an administrator changes while the role runs.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
@@ -11,6 +15,7 @@ use crate::{Node, PATIENCE, instance, ip};
 
 pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_gets_ipv6_back", vmac_gets_ipv6_back),
+    ("a_virtual_mac_that_cannot_have_ipv6_is_a_fault", refused_ipv6_is_a_fault),
     ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
     ("a_virtual_mac_leaves_others_their_rp_filter", others_keep_their_rp_filter),
@@ -40,6 +45,31 @@ fn vmac_gets_ipv6_back() {
     master.await_address("fe80::7", true);
     switch_off();
     master.await_address("fe80::7", true);
+}
+
+/// In a container IPv6 cannot be switched on. The sync group has to leave, or its address of IPv6 is on no node.
+fn refused_ipv6_is_a_fault() {
+    // The mounts are those of this thread, and end with it.
+    let container = || {
+        unshare(CloneFlags::CLONE_NEWNS).unwrap();
+        let outside = File::options().write(true).open("/proc/sys/net/ipv6/conf/all/disable_ipv6");
+        let outside = outside.unwrap();
+        for arguments in ["--make-rprivate /", "-o bind,ro /proc/sys /proc/sys"] {
+            assert!(Command::new("mount").args(arguments.split(' ')).status().unwrap().success());
+        }
+        let text = "vrrp_sync_group G {\n group {\n A\n B\n }\n}\n".to_owned()
+            + &instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {")
+            + &instance("B", 52, "198.51.100.100/24");
+        let mut node = Node::start(&text);
+        node.await_address("fe80::7", true);
+        for (setting, holds) in [(b"1", false), (b"0", true)] {
+            node.await_address("198.51.100.100", !holds);
+            outside.write_all_at(setting, 0).unwrap();
+            node.await_address("198.51.100.100", holds);
+        }
+        node.await_address("fe80::7", true);
+    };
+    std::thread::spawn(container).join().unwrap();
 }
 
 /// The VMAC sends nothing, while adverts go on by the interface below.

@@ -286,7 +286,7 @@ impl Cluster {
             }
             Some(Ill::SmallMtu) => {
                 if ipv6 {
-                    Part::Apart
+                    Part::Out
                 } else {
                     Part::Plays
                 }
@@ -360,9 +360,7 @@ impl Cluster {
             SERVICES.iter().find_map(|service| {
                 let holds = self.holds(number, service.address);
                 let state = state(&status, service.instance);
-                let ill = self.ills[number - 1];
-                let apart = ill == Some(Ill::SmallMtu) && service.address == SIX;
-                (!apart && holds != (state == Some("MASTER"))).then(|| {
+                (holds != (state == Some("MASTER"))).then(|| {
                     let name = service.instance;
                     format!(
                         "n{number}: status says {name} is {state:?}, holds its address: {holds}"
