@@ -292,7 +292,11 @@ impl Judge {
         };
         let lists = all.iter().filter(|list| list.issuer == name).filter(may_be_his);
         // With a new key an authority may use its numbers again.
-        let is_his = |list: &List| issuers.is_empty() || issuers.iter().any(|by| !list.disowns(by));
+        let is_his = |list: &List| {
+            issuers.is_empty()
+                || it.issuer_key_id().is_some_and(|id| list.key_id.as_deref() == Some(id))
+                || issuers.iter().any(|by| !list.disowns(by))
+        };
         if lists.clone().any(|list| list.serials.contains(it.serial) && is_his(list)) {
             return Some(REVOKED);
         }

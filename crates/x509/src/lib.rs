@@ -22,6 +22,8 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
 );
+/// The extension that says which key has signed. The signature tells that too.
+const AUTHORITY_KEY: &[u8] = &[0x55, 0x1d, 0x23];
 
 /// Something that an authority has signed: a certificate or a revocation list.
 #[derive(Clone, Copy, Debug)]
@@ -143,6 +145,11 @@ fn flattened(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
         der = &der[der.len() - rest.len() - inner..];
         Some((tag, &content[inner..]))
     })
+}
+
+/// What `authorityKeyIdentifier` among these extensions says of the key.
+fn signing_key_id(extensions: &[u8]) -> Option<&[u8]> {
+    Some(expect(expect(extension(extensions, AUTHORITY_KEY)?, SEQUENCE)?.0, 0x80)?.0)
 }
 
 /// The value of one of these extensions, by its object identifier.
@@ -406,9 +413,13 @@ impl<'a> Certificate<'a> {
     /// It says that this one has issued it: by the name, and by the key if both tell an identifier for that. The signature
     /// is not looked at.
     pub fn names_issuer(&self, issuer: &Certificate<'_>) -> bool {
-        let wanted = || expect(expect(self.extension(&[0x55, 0x1d, 0x23])?, SEQUENCE)?.0, 0x80);
         self.issuer.plain() == issuer.subject.plain()
-            && wanted().zip(issuer.key_id()).is_none_or(|((wanted, _), own)| wanted == own)
+            && self.issuer_key_id().zip(issuer.key_id()).is_none_or(|(wanted, own)| wanted == own)
+    }
+
+    /// The identifier of the key that has signed it, if it tells one.
+    pub fn issuer_key_id(&self) -> Option<&'a [u8]> {
+        signing_key_id(self.extensions)
     }
 
     /// The identifier of its key, if it tells one.
@@ -505,8 +516,6 @@ impl<'a> RevocationList<'a> {
     pub fn parse(der: &'a [u8]) -> Option<Self> {
         // The issuing distribution point.
         const SCOPE: &[u8] = &[0x55, 0x1d, 0x1c];
-        // Which key has signed it: the signature tells that too.
-        const AUTHORITY_KEY: &[u8] = &[0x55, 0x1d, 0x23];
         let (rest, _) = expect(Signed::parse(der)?.content, SEQUENCE)?;
         let (_, rest) = optional(rest, 2);
         let (algorithm_used, rest) = expect(rest, SEQUENCE)?;
@@ -517,7 +526,6 @@ impl<'a> RevocationList<'a> {
         let (entries, rest) = optional(rest, SEQUENCE);
         let extensions = expect(rest, 0xa0).and_then(|(it, _)| expect(it, SEQUENCE));
         let extensions = extensions.map_or(&[][..], |(all, _)| all);
-        let key_id = || expect(expect(extension(extensions, AUTHORITY_KEY)?, SEQUENCE)?.0, 0x80);
         Some(Self {
             name: issuer,
             signature: algorithm(expect(algorithm_used, 6)?.0),
@@ -525,7 +533,7 @@ impl<'a> RevocationList<'a> {
             until: short.or(long),
             is_partial: critical(extensions).any(|it| it != SCOPE && it != AUTHORITY_KEY),
             scope: extension(extensions, SCOPE),
-            key_id: key_id().map(|(id, _)| id),
+            key_id: signing_key_id(extensions),
             entries: entries.unwrap_or_default(),
         })
     }
