@@ -137,7 +137,7 @@ fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
                 format!("a revocation list in {} has expired", path.display()),
                 "Every client or server with a certificate of that authority is refused, revoked or not.",
             )
-            .mend("put the authority's present list there")
+            .mend("put the authority's present list there, and take out those of keys that it no longer uses")
             .mend(&reload),
         );
     }
