@@ -21,7 +21,9 @@ impl Devices {
     pub(crate) fn enable_ipv6(&mut self, model: &Model) -> bool {
         let mut is_done = true;
         for device in wanted(model).iter().filter(|it| it.families.contains(&Family::V6)) {
-            if self.made(device.name) && self.with_ipv6.insert(device.name.to_owned()) {
+            if self.made(device.name) && !self.with_ipv6.contains_key(device.name) {
+                let below = (!is_off(device.parent)).then(|| device.parent.to_owned());
+                self.with_ipv6.insert(device.name.to_owned(), below);
                 is_done &= self.set(&key(device.name), "0", false);
             }
         }
@@ -34,12 +36,15 @@ impl Devices {
     }
 
     /// Each write of `all/disable_ipv6 = 1` reaches our interfaces too, and nobody else switches them on again.
+    /// Not while the interface below has lost IPv6 too: the routes to the clients have gone with it.
     /// Returns whether [`Self::lacks_ipv6`] has other answers now.
     pub(crate) fn restore_ipv6(&mut self) -> bool {
         let before = std::mem::take(&mut self.refused_ipv6);
-        let off = self.with_ipv6.iter().filter(|it| self.made(it) && is_off(it));
-        for name in off.cloned().collect::<Vec<_>>() {
-            if self.set(&key(&name), "0", false) {
+        let off = self.with_ipv6.iter().filter(|(name, _)| self.made(name) && is_off(name));
+        let off: Vec<_> = off.map(|(name, below)| (name.clone(), below.clone())).collect();
+        for (name, below) in off {
+            let lost_below = below.filter(|it| is_off(it));
+            if lost_below.is_none() && self.set(&key(&name), "0", false) {
                 log::warn!(
                     "{name}: somebody has set disable_ipv6, which stops its IPv6 addresses: 0 again"
                 );
@@ -48,7 +53,7 @@ impl Devices {
             if !before.contains(&name) {
                 log::error!(
                     "{name} has no IPv6, so its router has no source address: set {} to 0, and reload",
-                    key(&name)
+                    key(lost_below.as_deref().unwrap_or(&name))
                 );
             }
             self.refused_ipv6.insert(name);
@@ -56,7 +61,13 @@ impl Devices {
         self.refused_ipv6 != before
     }
 
-    /// Whether IPv6 is off for one of our interfaces, and we cannot switch it on, as in a container.
+    /// Whether one of ours on this interface is left without IPv6.
+    pub(crate) fn lacks_ipv6_above(&self, parent: &str) -> bool {
+        let below = |name: &String| self.with_ipv6.get(name).and_then(Option::as_deref);
+        self.refused_ipv6.iter().any(|name| below(name) == Some(parent))
+    }
+
+    /// Whether IPv6 is off for one of our interfaces, and [`Self::restore_ipv6`] has not switched it on.
     pub(crate) fn lacks_ipv6(&self, name: &str) -> bool {
         self.refused_ipv6.contains(name) && is_off(name)
     }

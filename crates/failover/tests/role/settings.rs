@@ -16,6 +16,7 @@ use crate::{Node, PATIENCE, instance, ip};
 pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_gets_ipv6_back", vmac_gets_ipv6_back),
     ("a_virtual_mac_that_cannot_have_ipv6_is_a_fault", refused_ipv6_is_a_fault),
+    ("a_virtual_mac_whose_parent_loses_ipv6_too_is_a_fault", ipv6_lost_below_is_a_fault),
     ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
     ("a_virtual_mac_leaves_others_their_rp_filter", others_keep_their_rp_filter),
@@ -26,9 +27,16 @@ pub(crate) const TESTS: &[(&str, fn())] = &[
     ("another_daemon_keeps_its_arp_settings", another_daemon_keeps_its_arp_settings),
 ];
 
+fn disable_ipv6(name: &str, value: &str) {
+    sys::sysctl::write(&format!("net/ipv6/conf/{name}/disable_ipv6"), value).unwrap();
+}
+
 /// `sysctl -p` writes `all/disable_ipv6` again. A BACKUP would be deaf, and a MASTER without its addresses.
 fn vmac_gets_ipv6_back() {
-    let switch_off = || sys::sysctl::write("net/ipv6/conf/all/disable_ipv6", "1").unwrap();
+    let switch_off = || {
+        disable_ipv6("all", "1");
+        disable_ipv6("near", "0");
+    };
     let text = instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {");
     ip("address add fe80::1/64 dev near nodad");
     let mut backup = Node::start(&text.replace("advert_int 0.1", "advert_int 40"));
@@ -45,6 +53,21 @@ fn vmac_gets_ipv6_back() {
     master.await_address("fe80::7", true);
     switch_off();
     master.await_address("fe80::7", true);
+}
+
+/// The machine's routes have gone too. A MASTER would keep its addresses, and answer nobody beyond their subnet.
+fn ipv6_lost_below_is_a_fault() {
+    let text = "vrrp_sync_group G {\n group {\n A\n B\n }\n}\n".to_owned()
+        + &instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {")
+        + &instance("B", 52, "198.51.100.100/24");
+    let mut node = Node::start(&text);
+    node.await_address("fe80::7", true);
+    node.await_address("198.51.100.100", true);
+    disable_ipv6("all", "1");
+    node.await_address("198.51.100.100", false);
+    disable_ipv6("near", "0");
+    ip("address add fe80::1/64 dev near nodad");
+    node.await_address("fe80::7", true);
 }
 
 /// In a container IPv6 cannot be switched on. The sync group has to leave, or its address of IPv6 is on no node.
