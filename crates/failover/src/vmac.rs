@@ -45,6 +45,8 @@ pub(crate) struct Devices {
     appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.
     changed: Vec<(String, String)>,
+    /// The highest `all/rp_filter` that we have spread, and that somebody has replaced since.
+    replaced_filter: Option<u32>,
     /// Settings that have failed for want of descriptors or memory.
     postponed: Vec<Setting>,
     /// Failures to create or remove interfaces.
@@ -322,14 +324,19 @@ impl Devices {
             }
         }
         // A stop restores what was asked for last.
+        self.replaced_filter = self.replaced_filter.max(self.former_filter());
         self.changed.retain(|(known, _)| known != ALL_FILTER);
         self.set(ALL_FILTER, "0", true);
     }
 
-    /// An interface whose `rp_filter` is above the former one of `all` has it from somebody else, and keeps it.
+    /// The `all/rp_filter` that a stop restores.
+    fn former_filter(&self) -> Option<u32> {
+        self.changed.iter().find(|(key, _)| key == ALL_FILTER)?.1.parse().ok()
+    }
+
+    /// An interface whose `rp_filter` is above every former one of `all` has it from somebody else, and keeps it.
     fn leave_raised_filters(&mut self) {
-        let all = self.changed.iter().find(|(key, _)| key == ALL_FILTER);
-        let Some(all) = all.and_then(|(_, value)| value.parse::<u32>().ok()) else { return };
+        let Some(all) = self.former_filter().max(self.replaced_filter) else { return };
         let level = |key: &str| sys::sysctl::read(key).ok()?.parse::<u32>().ok();
         self.changed.retain(|(key, _)| !key.ends_with("/rp_filter") || level(key) <= Some(all));
     }

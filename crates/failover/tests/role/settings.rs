@@ -19,6 +19,7 @@ pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_whose_parent_loses_ipv6_too_is_a_fault", ipv6_lost_below_is_a_fault),
     ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
+    ("a_tightened_filter_outlasts_a_stop", a_tightened_filter_outlasts_a_stop),
     ("a_virtual_mac_leaves_others_their_rp_filter", others_keep_their_rp_filter),
     ("a_backups_virtual_mac_takes_no_default_rp_filter", backup_takes_no_default),
     ("a_backups_virtual_mac_keeps_no_loose_rp_filter", backup_keeps_no_loose_filter),
@@ -123,6 +124,21 @@ fn a_loosened_filter_outlasts_a_stop() {
         node.await_end();
         assert_eq!(["all", "near"].map(level), after, "{loosened}");
     }
+}
+
+/// The loose filter that the other interfaces have from us would count for more than the strict one of `all`.
+fn a_tightened_filter_outlasts_a_stop() {
+    let key = |name: &str| format!("net/ipv4/conf/{name}/rp_filter");
+    let level = |name: &str| sys::sysctl::read(&key(name)).unwrap();
+    for (name, value) in [("default", "0"), ("near", "0"), ("all", "2")] {
+        sys::sysctl::write(&key(name), value).unwrap();
+    }
+    let (mut node, _) = backup_with_vmac();
+    sys::sysctl::write(&key("all"), "1").unwrap();
+    node.await_that(|_| level("all") == "0");
+    node.order(&ToRole::Stop, &[]);
+    node.await_end();
+    assert_eq!(["all", "default", "near"].map(level), ["1", "0", "0"]);
 }
 
 /// A VMAC needs `all/rp_filter` to be 0, and other interfaces depend on that setting.
