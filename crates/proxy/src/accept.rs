@@ -458,9 +458,11 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
     let ListenerContext { bound, world, .. } = context;
     let (process, front) = (&world.process, &bound.front);
     let is_secured = bound.bind_state.tls.is_some();
+    // A datagram that finds no place is lost.
+    let can_wait = !matches!(bound.listening.endpoint, Endpoint::Datagram(_));
     if front.paused.load(Ordering::Relaxed)
         || front.maxconn.load(Ordering::Relaxed) == NOBODY
-        || process.is_hurried(is_secured)
+        || process.is_hurried(is_secured, can_wait)
         || front.config.session_rate.is_some_and(|most| {
             let arriving = Arc::strong_count(&front.arriving) as u32 - 1;
             front.front.session_rate.reaches(most.saturating_sub(arriving))

@@ -275,11 +275,13 @@ impl Process {
         [share(0), if tls { share(1) } else { None }]
     }
 
-    /// More new connections than `maxconnrate` and its siblings allow came in the last second.
-    pub fn is_hurried(&self, tls: bool) -> bool {
+    /// More new connections than `maxconnrate` and its siblings allow came in the last second. Those that are
+    /// [expected](Self::expect_session) count only against who `can_wait`: rules may refuse them all.
+    pub fn is_hurried(&self, tls: bool, can_wait: bool) -> bool {
         let rates = [&self.connection_rate, &self.session_rate, &self.tls_rate];
         let counted = if tls { 3 } else { 2 };
-        let [sessions, secured] = self.expected.each_ref().map(|it| Arc::strong_count(it) - 1);
+        let ahead = |shares: &Arc<()>| if can_wait { Arc::strong_count(shares) - 1 } else { 0 };
+        let [sessions, secured] = self.expected.each_ref().map(ahead);
         let rates = rates.into_iter().zip([0, sessions, secured]);
         rates.zip(&self.rate_limits).take(counted).any(|((rate, expected), most)| {
             let most = most.load(Ordering::Relaxed);
