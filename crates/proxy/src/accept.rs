@@ -402,15 +402,13 @@ pub(crate) fn pause(front: &ProxyState, world: &World, listeners: &Listeners, pa
     if pause {
         front.paused.store(true, Ordering::Relaxed);
     }
-    for bind in &front.config.binds {
-        for listener in listeners.iter().filter(|it| it.is_of(bind)) {
-            let socket = SockRef::from(&*listener.socket);
-            match listener.endpoint {
-                // Others have this socket too: it is not enough to close it. A unix socket would never listen again.
-                Endpoint::Ip(_) if pause => stop_listening(&socket),
-                Endpoint::Ip(_) => listen(&socket, bind, front, world),
-                _ => {}
-            }
+    for (listener, bind) in listeners.of(&front.config, &world.config) {
+        let socket = SockRef::from(&*listener.socket);
+        match listener.endpoint {
+            // Others have this socket too: it is not enough to close it. A unix socket would never listen again.
+            Endpoint::Ip(_) if pause => stop_listening(&socket),
+            Endpoint::Ip(_) => listen(&socket, bind, front, world),
+            _ => {}
         }
     }
     front.paused.store(pause, Ordering::Relaxed);
@@ -418,15 +416,14 @@ pub(crate) fn pause(front: &ProxyState, world: &World, listeners: &Listeners, pa
 }
 
 /// Nobody listens for a frontend that is shut down, until a reload: neither others who have its sockets too (the master),
-/// nor threads that have yet to get to an earlier configuration.
-pub(crate) fn give_up(front: &ProxyState, listeners: &Listeners) {
+/// nor threads that have yet to get to an earlier configuration. All arguments are from before that.
+pub(crate) fn give_up(front: &ProxyState, world: &World, listeners: &Listeners) {
     let _alone = lock(&SWITCHING);
     front.paused.store(true, Ordering::Relaxed);
-    for listener in listeners.iter() {
+    for (listener, _) in listeners.of(&front.config, &world.config) {
         let socket = SockRef::from(&*listener.socket);
         // Those of other protocols would never work again.
-        let is_tcp = socket.protocol().is_ok_and(|it| it == Some(Protocol::TCP));
-        if is_tcp && front.config.binds.iter().any(|bind| listener.is_of(bind)) {
+        if socket.protocol().is_ok_and(|it| it == Some(Protocol::TCP)) {
             stop_listening(&socket);
         }
     }

@@ -42,8 +42,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Whether it is a socket of that line. Other lines may have the same address on other interfaces.
-    pub(crate) fn is_of(&self, bind: &Bind) -> bool {
+    /// Whether it has an address of that line. Other lines may have the same address on other interfaces.
+    fn is_of(&self, bind: &Bind) -> bool {
         bind.endpoints.contains(&self.endpoint) && bind.network == self.network
     }
 
@@ -427,6 +427,29 @@ impl Listeners {
     pub fn take(&mut self, endpoint: &Endpoint, network: &Network) -> Option<Listener> {
         let same = |it: &Listener| it.endpoint == *endpoint && it.network == *network;
         self.0.iter().position(same).and_then(|at| self.0.swap_remove_front(at))
+    }
+
+    /// The sockets of a frontend, with their lines. Of those with the same address each line has one, in their order.
+    pub(crate) fn of<'a>(&self, front: &Proxy, config: &'a Config) -> Vec<(Listener, &'a Bind)> {
+        let alike = self.iter().filter(|it| front.binds.iter().any(|bind| it.is_of(bind)));
+        let (mut left, mut own) = (Self(alike.cloned().collect()), Vec::new());
+        for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+            if left.0.is_empty() {
+                break;
+            }
+            for bind in &proxy.binds {
+                let taken = bind.endpoints.iter().filter_map(|it| left.take(it, &bind.network));
+                own.extend(taken.filter(|_| proxy.name == front.name).map(|it| (it, bind)));
+            }
+        }
+        own
+    }
+
+    /// Puts the sockets of a frontend last: without its lines, others with the same address keep theirs.
+    pub(crate) fn set_aside(&mut self, front: &Proxy, config: &Config) {
+        let own: HashSet<_> =
+            self.of(front, config).iter().map(|(it, _)| Arc::as_ptr(&it.socket)).collect();
+        self.0.make_contiguous().sort_by_key(|it| own.contains(&Arc::as_ptr(&it.socket)));
     }
 
     /// Adds one.

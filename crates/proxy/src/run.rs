@@ -383,9 +383,15 @@ impl Shared {
         if self.process.stopping.load(Ordering::Relaxed) {
             return Err("the process is stopping".to_owned());
         }
-        let mut config = (*self.world().config).clone();
+        let before = Arc::clone(&self.world().config);
+        let mut config = (*before).clone();
         change(&mut config);
-        let listeners = lock(&self.listeners).clone();
+        let mut listeners = lock(&self.listeners).clone();
+        for (old, new) in before.proxies.iter().zip(&config.proxies) {
+            if new.is_shut_down && !old.is_shut_down {
+                listeners.set_aside(old, &before);
+            }
+        }
         self.go_over(config, listeners, Cause::Order, None)
     }
 

@@ -61,7 +61,7 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
             Err("Frontend was already shut down.\n".to_owned())
         }
         Ok(frontend) => {
-            let name = &frontend.config.name;
+            let (name, listeners) = (&frontend.config.name, call.proxy.listeners());
             let closed = call.proxy.amend(&mut |config| {
                 let all = config.proxies.iter_mut();
                 for proxy in all.filter(|it| it.kind.is_frontend() && it.name == *name) {
@@ -71,7 +71,7 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
                 }
             });
             closed.map_err(|error| error + "\n")?;
-            accept::give_up(&frontend, &call.proxy.listeners());
+            accept::give_up(&frontend, &call.world, &listeners);
             call.world.process.events.tell_shutdown(&frontend);
             Ok(String::new())
         }
