@@ -461,7 +461,10 @@ pub(crate) fn free_places(context: &ListenerContext) -> u32 {
         || front.maxconn.load(Ordering::Relaxed) == NOBODY
         || process.is_hurried(is_secured, can_wait)
         || front.config.session_rate.is_some_and(|most| {
-            let arriving = Arc::strong_count(&front.arriving) as u32 - 1;
+            // Rules may refuse all who are arriving.
+            let are_counted = can_wait || is_session_at_once(front, &bound.bind_state);
+            let arriving =
+                if are_counted { Arc::strong_count(&front.arriving) as u32 - 1 } else { 0 };
             front.front.session_rate.reaches(most.saturating_sub(arriving))
         })
     {
