@@ -27,7 +27,10 @@ impl Role {
                     self.sync_firewall();
                 }
                 Goal::Firewall => self.sync_firewall(),
-                Goal::Sockets => self.open_sockets(),
+                Goal::Sockets => {
+                    self.open_sockets();
+                    self.feed_sources();
+                }
                 // The kernel state handles these itself.
                 Goal::Present(..) | Goal::Absent(_) => {}
             }

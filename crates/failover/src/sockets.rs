@@ -26,6 +26,18 @@ pub(crate) struct ReceiverKey {
 }
 
 impl ReceiverKey {
+    fn of(router: &RouterConfig, device: Option<String>) -> Self {
+        Self {
+            interface: router.interface.as_ref().map(|i| i.name.clone()),
+            device,
+            family: router.family,
+            protocol: match router.auth {
+                vrrp::Auth::Ah(_) => ah::PROTOCOL,
+                _ => PROTOCOL,
+            },
+        }
+    }
+
     fn listens_on(&self) -> Option<&str> {
         self.device.as_deref().or(self.interface.as_deref())
     }
@@ -52,15 +64,7 @@ pub(crate) fn wanted<'a>(
 ) -> HashMap<ReceiverKey, ReceiverSettings> {
     let mut out: HashMap<ReceiverKey, ReceiverSettings> = HashMap::new();
     for router in routers {
-        let place = ReceiverKey {
-            interface: router.interface.as_ref().map(|i| i.name.clone()),
-            device: device_of(router),
-            family: router.family,
-            protocol: match router.auth {
-                vrrp::Auth::Ah(_) => ah::PROTOCOL,
-                _ => PROTOCOL,
-            },
-        };
+        let place = ReceiverKey::of(router, device_of(router));
         // A packet without AH must be seen and rejected where AH is configured, and vice versa; the
         // other protocol is received only where a router needs it.
         let entry = out.entry(place).or_default();
@@ -217,6 +221,12 @@ impl Sockets {
     /// Whether all receivers are open whose interfaces exist.
     pub(crate) fn is_complete(&self) -> bool {
         self.failed.is_empty()
+    }
+
+    /// Whether the receiver of a router, with this VMAC, could not be opened.
+    pub(crate) fn has_failed(&self, router: &RouterConfig, device: Option<&str>) -> bool {
+        !self.is_complete()
+            && self.failed.contains_key(&ReceiverKey::of(router, device.map(str::to_owned)))
     }
 
     /// The kernel has dropped the multicast groups of an interface: the next [`Self::sync`] joins them anew.

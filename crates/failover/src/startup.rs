@@ -387,6 +387,13 @@ impl Role {
                 address = self.engine.source(router);
                 has_kept |= address.is_some();
             }
+            // Who cannot listen would take its own deafness for the end of the master. A MASTER goes on.
+            let has_failed = |config: &vrrp::RouterConfig| {
+                self.adverts.sockets.has_failed(config, plan.transmit.as_deref())
+            };
+            if !self.engine.holds(router) && self.engine.config(router).is_some_and(has_failed) {
+                address = None;
+            }
             self.engine.handle(Input::SourceAddress { router, address }, now);
         }
         has_kept

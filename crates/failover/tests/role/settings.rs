@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_that_cannot_have_ipv6_is_a_fault", refused_ipv6_is_a_fault),
     ("a_virtual_mac_whose_parent_loses_ipv6_too_is_a_fault", ipv6_lost_below_is_a_fault),
     ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
+    ("who_cannot_listen_does_not_take_over", who_cannot_listen_does_not_take_over),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
     ("a_tightened_filter_outlasts_a_stop", a_tightened_filter_outlasts_a_stop),
     ("a_virtual_mac_leaves_others_their_rp_filter", others_keep_their_rp_filter),
@@ -104,6 +105,18 @@ fn protodown_is_a_fault() {
     ip("link set vrrp.51 protodown on");
     node.await_address("198.51.100.100", false);
     ip("link set vrrp.51 protodown off");
+    node.await_address("198.51.100.100", true);
+}
+
+/// It would be a second MASTER, and its announcements would draw the clients of the first.
+fn who_cannot_listen_does_not_take_over() {
+    let memberships = "/proc/sys/net/ipv4/igmp_max_memberships";
+    std::fs::write(memberships, "0").unwrap();
+    let mut node = Node::start(&instance("A", 51, "198.51.100.100/24"));
+    std::thread::sleep(Duration::from_secs(1));
+    let has_taken_over = node.has("198.51.100.100");
+    std::fs::write(memberships, "20").unwrap();
+    assert!(!has_taken_over);
     node.await_address("198.51.100.100", true);
 }
 
