@@ -249,7 +249,7 @@ fn missing_interfaces<'a>(
         let mut diagnostic = if dynamic {
             Addresses::NoInterface
                 .advice(format!("there is no interface {name}"))
-                .help("`dynamic_interfaces` is set: the instance waits in FAULT until it appears")
+                .help("`dynamic_interfaces` is set: it is taken up when it appears")
         } else {
             Addresses::NoInterface
                 .error(format!("there is no interface {name}"))
