@@ -277,7 +277,7 @@ impl Process {
 
     /// More new connections than `maxconnrate` and its siblings allow came in the last second. Those that are
     /// [expected](Self::expect_session) count only against who `can_wait`: rules may refuse them all.
-    pub fn is_hurried(&self, tls: bool, can_wait: bool) -> bool {
+    pub(crate) fn is_hurried(&self, tls: bool, can_wait: bool) -> bool {
         let rates = [&self.connection_rate, &self.session_rate, &self.tls_rate];
         let counted = if tls { 3 } else { 2 };
         let ahead = |shares: &Arc<()>| if can_wait { Arc::strong_count(shares) - 1 } else { 0 };
