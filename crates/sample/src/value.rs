@@ -195,8 +195,11 @@ fn leading_number(text: &[u8]) -> Option<i64> {
     };
     let digits = digits.iter().take_while(|byte| byte.is_ascii_digit());
     let value = digits
-        .fold(0_i64, |sum, &byte| sum.saturating_mul(10).saturating_add(i64::from(byte - b'0')));
-    Some(if negative { -value } else { value })
+        .fold(0_u64, |sum, &byte| sum.saturating_mul(10).saturating_add(u64::from(byte - b'0')));
+    Some(match negative {
+        true => 0_i64.saturating_sub_unsigned(value),
+        false => 0_i64.saturating_add_unsigned(value),
+    })
 }
 
 impl<'a> From<Value<'a>> for Found<'a> {
