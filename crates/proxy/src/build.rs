@@ -2,7 +2,7 @@
 
 mod server;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use balance::select::{self, Member, Pool};
 use balance::stick::{Data, Store, Table};
 use haproxy_cfg::States;
-use haproxy_cfg::model::bind::ServerTls;
+use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
 use haproxy_cfg::model::proxy::{BackendChoice, ServerState as StateFile};
 use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::stick::StickTable;
@@ -425,11 +425,21 @@ fn own_pool(
     (Arc::new(Mutex::new(pool)), Arc::default())
 }
 
-/// Numbers its sockets; those that were there count on.
+/// The addresses of its `bind` lines, each with its line.
+fn sockets(proxy: &Proxy) -> impl Iterator<Item = (&Bind, &Endpoint)> {
+    proxy.binds.iter().flat_map(|bind| bind.endpoints.iter().map(move |it| (bind, it)))
+}
+
+/// Numbers its sockets; those that were there count on, in their order if they have the same address.
 fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>> {
     let used: Vec<u32> = proxy.binds.iter().filter_map(|bind| bind.id).collect();
+    let mut known = HashMap::<_, VecDeque<_>>::new();
+    let before = old.into_iter().flat_map(|old| sockets(&old.config).zip(&old.listening));
+    for ((bind, endpoint), socket) in before {
+        known.entry((endpoint, &bind.network)).or_default().push_back(socket);
+    }
     let mut next = 1;
-    let all = proxy.binds.iter().flat_map(|bind| bind.endpoints.iter().map(move |it| (bind, it)));
+    let all = sockets(proxy);
     all.map(|(bind, endpoint)| {
         let id = bind.id.unwrap_or_else(|| {
             while used.contains(&next) {
@@ -438,7 +448,7 @@ fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>
             next
         });
         next += 1;
-        let old = old.and_then(|old| old.listening.iter().find(|it| it.endpoint == *endpoint));
+        let old = known.get_mut(&(endpoint, &bind.network)).and_then(VecDeque::pop_front);
         Arc::new(Listening {
             id,
             name: bind.name.clone().map(Arc::new),

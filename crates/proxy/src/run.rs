@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
-use haproxy_cfg::model::bind::Endpoint;
 
 use crate::accept::SocketCounters;
 use crate::acme::{Authorities, Keeper, stapling};
@@ -22,7 +21,7 @@ use crate::listen::{Listener, Listeners, address};
 use crate::log::forward;
 use crate::retired::{self, Retired};
 use crate::session::BindState;
-use crate::state::{Access, Process, World, lock};
+use crate::state::{Process, World, lock};
 use crate::worker::{self, BoundSocket, Order, Worker, runtime};
 use crate::{
     accept, afresh, api, clock, guarded, health, peers, restore, script, tls, unheeded, watchers,
@@ -575,21 +574,20 @@ impl api::Running for Handle {
 /// A listening socket with the settings of its line, before it is known what its proxy counts.
 struct Opening {
     socket: Arc<OwnedFd>,
-    endpoint: Endpoint,
     bind_state: Arc<BindState>,
     connections: Arc<AtomicU32>,
     /// The place of the proxy in the configuration.
     place: usize,
+    /// Its place among the sockets of that proxy. Several may have the same address.
+    number: usize,
 }
 
 impl Opening {
     fn belongs_to(self, world: &World) -> Option<BoundSocket> {
-        let Self { socket, endpoint, bind_state, connections, place } = self;
+        let Self { socket, bind_state, connections, place, number } = self;
         let front = Arc::clone(&world.proxies[place]);
-        let access = Access::of(&bind_state.bind);
-        let mut all = front.listening.iter();
-        let listening = all.find(|it| it.endpoint == endpoint && it.access == access).cloned();
-        Some(BoundSocket { socket, listening: listening?, bind_state, connections, front })
+        let listening = Arc::clone(front.listening.get(number)?);
+        Some(BoundSocket { socket, listening, bind_state, connections, front })
     }
 }
 
@@ -663,7 +661,7 @@ fn openings(
         tls::gather_entropy();
     }
     let mut left = listeners.clone();
-    let mut openings = Vec::new();
+    let mut openings: Vec<Opening> = Vec::new();
     let mut counter = counters.in_turn();
     for (place, bind_state) in entrances(config)? {
         for endpoint in &bind_state.bind.endpoints {
@@ -674,8 +672,9 @@ fn openings(
             };
             let bind_state = Arc::clone(&bind_state);
             let connections = counter(&bind_state.bind, endpoint);
-            let endpoint = endpoint.clone();
-            openings.push(Opening { socket, endpoint, bind_state, connections, place });
+            let number =
+                openings.last().filter(|it| it.place == place).map_or(0, |it| it.number + 1);
+            openings.push(Opening { socket, bind_state, connections, place, number });
         }
     }
     Ok(openings)
