@@ -347,6 +347,7 @@ impl Session {
         rest: &mut Rest,
     ) -> Asked {
         // Nobody reads the request's body.
+        self.count_unsent(rest.body);
         let mut up = Flow::message(Framing::None);
         if !headers::consume(&mut self.client.input, std::mem::take(&mut rest.body)) {
             up.abandon();

@@ -126,6 +126,7 @@ impl Session {
         if let Err(end) = passed {
             // The client never saw the server's answer: no time belongs to it.
             self.txn.record.response = -1;
+            self.txn.record.bytes_uploaded += up.data;
             // The rest of the request's body must not be taken for the next request.
             rest.keep_alive &= up.is_whole();
             rest.unread |= !up.is_whole();

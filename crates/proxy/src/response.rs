@@ -338,6 +338,7 @@ impl Session {
 
     /// Sends an answer of our own.
     pub(crate) async fn answer(&mut self, end: End, rest: &mut Rest) {
+        self.count_unsent(rest.body);
         let before = self.txn.response.status();
         let End::Answer(Some(body)) = self.own_rules(end) else {
             // A stream that just closes counts as refused, and its client sends again what a server has carried out.
@@ -396,6 +397,12 @@ impl Session {
             rest.unread |= self.client.has_said_more();
         }
         self.conclude(0, counted);
+    }
+
+    /// What has come of a body counts as uploaded, although no server gets it.
+    pub(crate) fn count_unsent(&mut self, body: Framing) {
+        let came = headers::payload(self.client.input.bytes(), body);
+        self.txn.record.bytes_uploaded += came.len() as u64;
     }
 
     /// Sends all of it to the client, who may be slow, but not silent. `false`: it has gone.
