@@ -91,6 +91,8 @@ pub struct Facts {
     pub expired_chains: Vec<PathBuf>,
     /// Files of `crl-file`, by which clients or servers are judged, with a list that has expired.
     pub expired_lists: Vec<PathBuf>,
+    /// Such files, each with the names of the trusted authorities of which it has no list.
+    pub missing_lists: BTreeMap<PathBuf, BTreeSet<String>>,
     /// Files of `crl-file` with a newer list than the running proxy has.
     pub unloaded_lists: Vec<PathBuf>,
     /// Variables of haproxy.cfg that were written for the proxy's service after its start.

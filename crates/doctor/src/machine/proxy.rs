@@ -141,6 +141,23 @@ fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
             .mend(&reload),
         );
     }
+    for (path, authorities) in &facts.missing_lists {
+        let Some(first) = authorities.first() else { continue };
+        let others = match authorities.len() - 1 {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        found.push(
+            Complaint::warning(
+                "revocation-list-missing",
+                format!("{} has no revocation list of the authority '{first}'{others}", path.display()),
+                "With a `crl-file`, each authority of a chain needs a list, the root too. Every client or server below \
+                 one that has none is refused.",
+            )
+            .mend("add a list that is signed with the authority's present key, or take the authority out of `ca-file`")
+            .mend(&reload),
+        );
+    }
     for path in &facts.unloaded_lists {
         found.push(
             Complaint::warning(

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use haproxy_cfg::model::Config;
-use haproxy_cfg::model::bind::{Bind, Verify};
+use haproxy_cfg::model::bind::{Bind, PemFile, ServerTls, Verify};
 use status::proxy::LoadedList;
+use x509::judge::{certificates, has_signed};
 use x509::{Certificate, RevocationList, blocks};
 
 /// Files of certificates in which the issuer has expired. Those above it do not count: chains keep old
@@ -35,37 +36,114 @@ pub(super) fn unloaded_lists(config: &Config, in_force: &[LoadedList]) -> Vec<Pa
     paths
 }
 
+/// OpenSSL's numbers, as `crt-ignore-err` has them.
+const NO_LIST: u32 = 3;
+const LIST_EXPIRED: u32 = 12;
+
+/// A `crl-file`, and the files of the authorities that it goes with.
+type Files<'a> = (&'a PemFile, [Option<&'a PemFile>; 2]);
+
+/// Those by which clients or servers are judged, each once. A `bind` line that `forgives` does not count.
+fn in_use<'a>(
+    config: &'a Config,
+    binds: impl Iterator<Item = &'a Bind>,
+    forgives: impl Fn(&ServerTls) -> bool,
+) -> impl Iterator<Item = Files<'a>> {
+    let mut all = BTreeMap::new();
+    let mut add = |lists: Option<&'a PemFile>, trusted: [Option<&'a PemFile>; 2]| {
+        let paths = trusted.map(|it| it.map(|it| &it.path));
+        all.extend(lists.map(|lists| ((&lists.path, paths), (lists, trusted))));
+    };
+    for tls in binds.filter_map(|it| it.tls.as_ref()).filter(|it| !forgives(it)) {
+        for own in tls.certificates.iter().map(|it| it.settings.as_deref()) {
+            if own.and_then(|it| it.verify).unwrap_or(tls.verify) == Verify::None {
+                continue;
+            }
+            let named = own.and_then(|it| it.authorities.as_ref()).or(tls.authorities.as_ref());
+            let unnamed = own.and_then(|it| it.unnamed_authorities.as_ref());
+            let lists = own.and_then(|it| it.revoked.as_ref()).or(tls.revoked.as_ref());
+            add(lists, [named, unnamed.or(tls.unnamed_authorities.as_ref())]);
+        }
+    }
+    let servers = config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.servers);
+    for tls in servers.filter_map(|it| it.tls.as_ref()).filter(|it| it.verify != Verify::None) {
+        add(tls.revoked.as_ref(), [tls.authorities.as_ref(), None]);
+    }
+    all.into_values()
+}
+
+/// Whether `crt-ignore-err` or `ca-ignore-err` has this error. An empty list is `all`.
+fn ignores(errors: Option<&[u32]>, error: u32) -> bool {
+    errors.is_some_and(|errors| errors.is_empty() || errors.contains(&error))
+}
+
+/// The certificates of the authorities and all lists, in DER. Lists count in `ca-file` too.
+fn contents((lists, trusted): Files<'_>) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
+    let trusted = trusted.into_iter().flatten();
+    let authorities = trusted.clone().flat_map(|it| certificates(it).unwrap_or_default());
+    let authorities = authorities.map(|it| it.to_vec());
+    (authorities.collect(), trusted.chain([lists]).flat_map(|it| blocks(it, "X509 CRL")).collect())
+}
+
 /// Files of `crl-file` with an expired list that no other one replaces, where that keeps clients or servers out.
 pub(super) fn lists<'a>(
     config: &'a Config,
     binds: impl Iterator<Item = &'a Bind>,
     now: i64,
 ) -> Vec<PathBuf> {
-    /// OpenSSL's number, as `crt-ignore-err` has it.
-    const LIST_EXPIRED: u32 = 12;
-    let is_ignored = |errors: &Vec<u32>| errors.is_empty() || errors.contains(&LIST_EXPIRED);
-    let mut files = BTreeMap::new();
-    for tls in binds.filter_map(|it| it.tls.as_ref()) {
-        if tls.ignored_errors.as_ref().is_some_and(is_ignored) {
-            continue;
-        }
-        for own in tls.certificates.iter().map(|it| it.settings.as_deref()) {
-            let verify = own.and_then(|it| it.verify).unwrap_or(tls.verify);
-            let file = own.and_then(|it| it.revoked.as_ref()).or(tls.revoked.as_ref());
-            files.extend(file.filter(|_| verify != Verify::None).map(|it| (&*it.path, &*it.pem)));
+    let is_expired = |files: &Files<'_>| {
+        let (authorities, all) = contents(*files);
+        let authorities: Vec<_> =
+            authorities.iter().filter_map(|der| Certificate::parse(der)).collect();
+        let all = all.iter().filter_map(|der| Some((RevocationList::parse(der)?, der)));
+        let (old, new): (Vec<_>, Vec<_>) =
+            all.partition(|(it, _)| it.until.and_then(x509::seconds).is_some_and(|end| end < now));
+        old.iter().any(|(old, der)| {
+            !new.iter().any(|(new, _)| replaces(new, old)) && !is_retired(old, der, &authorities)
+        })
+    };
+    let forgives = |tls: &ServerTls| ignores(tls.ignored_errors.as_deref(), LIST_EXPIRED);
+    let files = in_use(config, binds, forgives).filter(is_expired);
+    let mut paths: Vec<PathBuf> = files.map(|(lists, _)| (*lists.path).into()).collect();
+    paths.dedup();
+    paths
+}
+
+/// A root of its name is trusted, but not with the key that has signed it. Of an intermediate nobody can tell: the other
+/// side may bring the former certificate along.
+fn is_retired(list: &RevocationList<'_>, der: &[u8], authorities: &[Certificate<'_>]) -> bool {
+    let name = list.name.plain();
+    let mut named = authorities.iter().filter(|it| it.subject.plain() == name).peekable();
+    named.peek().is_some() && named.all(|it| it.issuer.plain() == name && !has_signed(it, der))
+}
+
+/// Files of `crl-file`, each with the names of the authorities of which it has no list.
+pub(super) fn missing_lists<'a>(
+    config: &'a Config,
+    binds: impl Iterator<Item = &'a Bind>,
+    now: i64,
+) -> BTreeMap<PathBuf, BTreeSet<String>> {
+    let forgives = |tls: &ServerTls| {
+        [&tls.ignored_errors, &tls.ignored_ca_errors]
+            .iter()
+            .any(|it| ignores(it.as_deref(), NO_LIST))
+    };
+    let mut missing = BTreeMap::<_, BTreeSet<_>>::new();
+    for files in in_use(config, binds, forgives) {
+        let (authorities, all) = contents(files);
+        let all = all.iter().filter_map(|der| Some((RevocationList::parse(der)?, der)));
+        let whole: Vec<_> = all.filter(|(list, _)| !list.is_partial).collect();
+        let authorities = authorities.iter().filter_map(|der| Certificate::parse(der));
+        for it in authorities.filter(Certificate::may_sign) {
+            let name = it.subject.plain();
+            let has_list =
+                whole.iter().any(|(list, der)| list.name.plain() == name && has_signed(&it, der));
+            if !has_list && x509::seconds(it.not_after).is_some_and(|end| now <= end) {
+                missing.entry((*files.0.path).into()).or_default().insert(it.subject.spaced());
+            }
         }
     }
-    let servers = config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.servers);
-    let verified = servers.filter_map(|it| it.tls.as_ref()).filter(|it| it.verify != Verify::None);
-    files.extend(verified.filter_map(|it| it.revoked.as_ref()).map(|it| (&*it.path, &*it.pem)));
-    let is_expired = |pem: &[u8]| {
-        let all = blocks(pem, "X509 CRL");
-        let all = all.iter().filter_map(|der| RevocationList::parse(der));
-        let (old, new): (Vec<_>, Vec<_>) =
-            all.partition(|it| it.until.and_then(x509::seconds).is_some_and(|end| end < now));
-        old.iter().any(|old| !new.iter().any(|new| replaces(new, old)))
-    };
-    files.into_iter().filter(|(_, pem)| is_expired(pem)).map(|(path, _)| path.into()).collect()
+    missing
 }
 
 /// A list speaks for all certificates that another one spoke for. A delta list does not, nor does one for another part

@@ -80,6 +80,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         facts.certificates = certificates(config);
         facts.expired_chains = expired::chains(binds(config), facts.now);
         facts.expired_lists = expired::lists(config, binds(config), facts.now);
+        facts.missing_lists = expired::missing_lists(config, binds(config), facts.now);
         facts.unloaded_lists =
             expired::unloaded_lists(config, &client::proxies::revocation_lists());
         facts.missing_folders = folders(config);

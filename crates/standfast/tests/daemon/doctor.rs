@@ -480,6 +480,10 @@ fn expired(stage: &mut Stage) {
         printf '[delta]\n2.5.29.27=critical,DER:020101\n[part]\n2.5.29.28=critical,DER:30038201ff\n' >>ca.cnf
         for kind in delta part; do $ca -cert new.crt -gencrl -crldays 9 -crlexts $kind | cat old.crl - >$kind.crl; done
         cat old.crl new.crl >both.crl
+        $new -x509 -keyout next.key -subj /CN=ca -days 99 -out next.crt
+        printf '[key]\nauthorityKeyIdentifier=keyid:always\n' >>ca.cnf
+        $ca -cert new.crt -gencrl -crlexts key -crl_lastupdate 20200101000000Z -crl_nextupdate 20210101000000Z -out keys.crl
+        openssl ca -config ca.cnf -md sha256 -keyfile next.key -cert next.crt -gencrl -crlexts key -crldays 9 >>keys.crl
         for age in old new; do cat own.crt $age.crt own.key >$age.pem; done";
     stage.lab.node(1).feed(&["sh"], script).expect("openssl");
     for (chain, list, more, told) in [
@@ -502,6 +506,18 @@ fn expired(stage: &mut Stage) {
             told,
             "{said}"
         );
+    }
+    // The authority has a new key, `next`.
+    for (files, told) in [
+        ("ca-file /run/next.crt crl-file /run/keys.crl", [false, false]),
+        ("ca-file /run/next.crt ca-verify-file /run/new.crt crl-file /run/keys.crl", [true, false]),
+        ("ca-file /run/next.crt crl-file /run/new.crl", [false, true]),
+        ("ca-file /run/next.crt crl-file /run/new.crl crt-ignore-err 3", [false, false]),
+    ] {
+        let config =
+            format!("listen web\n bind :443 ssl crt /run/new.pem verify required {files}\n");
+        let said = with_proxy(stage, &config);
+        assert_eq!(["list-expired", "list-missing"].map(|it| said.contains(it)), told, "{said}");
     }
     for (verify, told) in [("required", true), ("none", false)] {
         let server = format!("ssl verify {verify} ca-file /run/new.crt crl-file /run/old.crl");
