@@ -11,15 +11,15 @@ use status::control::ToRole;
 
 use super::{Node, PATIENCE, instance, ip, passed, wait};
 
-struct Fifo {
+pub(crate) struct Fifo {
     file: File,
     /// The block that names it.
-    setting: String,
+    pub(crate) setting: String,
     _directory: tempfile::TempDir,
 }
 
 impl Fifo {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("fifo");
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -31,7 +31,7 @@ impl Fifo {
     }
 
     /// What comes until all these words have.
-    fn told_until(&self, words: &[&str]) -> String {
+    pub(crate) fn told_until(&self, words: &[&str]) -> String {
         let deadline = Instant::now() + PATIENCE;
         let mut told = String::new();
         while !words.iter().all(|word| told.contains(word)) {

@@ -11,6 +11,7 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use status::control::{FromRole, ToRole};
 
+use crate::reload::Fifo;
 use crate::{Node, PATIENCE, instance, ip};
 
 pub(crate) const TESTS: &[(&str, fn())] = &[
@@ -112,11 +113,12 @@ fn protodown_is_a_fault() {
 fn who_cannot_listen_does_not_take_over() {
     let memberships = "/proc/sys/net/ipv4/igmp_max_memberships";
     std::fs::write(memberships, "0").unwrap();
-    let mut node = Node::start(&instance("A", 51, "198.51.100.100/24"));
-    std::thread::sleep(Duration::from_secs(1));
-    let has_taken_over = node.has("198.51.100.100");
+    let fifo = Fifo::new();
+    let text = fifo.setting.clone() + &instance("A", 51, "198.51.100.100/24");
+    let mut node = Node::start(&text);
+    let told = fifo.told_until(&["\"A\" FAULT"]);
+    assert!(!told.contains("MASTER") && !node.has("198.51.100.100"), "{told}");
     std::fs::write(memberships, "20").unwrap();
-    assert!(!has_taken_over);
     node.await_address("198.51.100.100", true);
 }
 
