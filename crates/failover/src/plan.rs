@@ -330,12 +330,18 @@ fn is_exclusive(instance: &Instance, address: &Address) -> bool {
     address.vmac.as_deref().is_some_and(is_silent) || address.ip().is_ipv6() && is_checked
 }
 
+/// Says so if the MTU of an instance's interface is too small for its IPv6. A VMAC on it has none either.
+pub(crate) fn small_mtu(instance: &Instance, machine: &dyn Machine) -> Option<String> {
+    let name = instance.interface.as_deref().filter(|_| instance.family == Family::V6)?;
+    let is_small = machine.mtu(name)? < Link::IPV6_MTU;
+    is_small.then(|| format!("{name} has no IPv6: its MTU is below {}", Link::IPV6_MTU))
+}
+
 /// The source address for an instance's adverts, if it exists.
 pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAddr> {
-    // Below this MTU an interface has no IPv6, nor has a VMAC on it. A configured or made address would hide that: the
-    // router would stay MASTER without its addresses, and keep its sync group here.
-    let mtu = instance.interface.as_deref().and_then(|name| machine.mtu(name));
-    if instance.family == Family::V6 && mtu.is_some_and(|mtu| mtu < Link::IPV6_MTU) {
+    // A configured or made address would hide that there is no IPv6: the router would stay MASTER without its
+    // addresses, and keep its sync group here.
+    if small_mtu(instance, machine).is_some() {
         return None;
     }
     // An ipvlan with its own address uses it as source.

@@ -223,10 +223,12 @@ impl Sockets {
         self.failed.is_empty()
     }
 
-    /// Whether the receiver of a router, with this VMAC, could not be opened.
-    pub(crate) fn has_failed(&self, router: &RouterConfig, device: Option<&str>) -> bool {
-        !self.is_complete()
-            && self.failed.contains_key(&ReceiverKey::of(router, device.map(str::to_owned)))
+    /// Why the receiver of a router, with this VMAC, could not be opened.
+    pub(crate) fn failure(&self, router: &RouterConfig, device: Option<&str>) -> Option<String> {
+        if self.is_complete() {
+            return None;
+        }
+        self.failed.get(&ReceiverKey::of(router, device.map(str::to_owned))).cloned()
     }
 
     /// The kernel has dropped the multicast groups of an interface: the next [`Self::sync`] joins them anew.

@@ -376,10 +376,12 @@ impl Role {
         let now = self.now();
         let mut has_kept = false;
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
-            let device = plan.model.own_device.as_ref();
-            let lacks_ipv6 = device.is_some_and(|it| self.devices.lacks_ipv6(it.name()));
+            let is_ipv6 = plan.model.family == vrrp::Family::V6;
+            let device = plan.model.own_device.as_ref().filter(|_| is_ipv6);
+            let mut obstacle = plan::small_mtu(&plan.model, &self.kernel)
+                .or_else(|| self.devices.lack_of_ipv6(device?.name()));
             let mut address =
-                plan::source(&plan.model, &self.kernel).filter(|ip| ip.is_ipv4() || !lacks_ipv6);
+                plan::source(&plan.model, &self.kernel).filter(|_| obstacle.is_none());
             // An address that is back in time may still have to pass duplicate address detection.
             let is_patient = !plan.model.track_source
                 && plan.model.source.is_some_and(|ip| may_keep || self.kernel.is_verifying(ip));
@@ -388,13 +390,16 @@ impl Role {
                 has_kept |= address.is_some();
             }
             // Who cannot listen would take its own deafness for the end of the master. A MASTER goes on.
-            let has_failed = |config: &vrrp::RouterConfig| {
-                self.adverts.sockets.has_failed(config, plan.transmit.as_deref())
-            };
-            if !self.engine.holds(router) && self.engine.config(router).is_some_and(has_failed) {
-                address = None;
+            if obstacle.is_none() && !self.engine.holds(router) {
+                let failure = |it| self.adverts.sockets.failure(it, plan.transmit.as_deref());
+                obstacle = self.engine.config(router).and_then(failure);
             }
-            self.engine.handle(Input::SourceAddress { router, address }, now);
+            let is_kept = address.is_some() && self.engine.holds(router);
+            let input = match obstacle {
+                Some(text) if !is_kept => Input::Obstacle { router, text },
+                _ => Input::SourceAddress { router, address },
+            };
+            self.engine.handle(input, now);
         }
         has_kept
     }

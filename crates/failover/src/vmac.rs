@@ -39,8 +39,8 @@ pub(crate) struct Devices {
     created: BTreeSet<String>,
     /// Those on which this process has switched IPv6 on, each with the interface below if that had IPv6 then.
     with_ipv6: HashMap<String, Option<String>>,
-    /// Those on which it stays off: the kernel refuses, or the interface below has lost it too.
-    refused_ipv6: HashSet<String>,
+    /// Those on which it stays off, with what to tell: the kernel refuses, or the interface below has lost it too.
+    refused_ipv6: HashMap<String, String>,
     /// Indexes of interfaces that have appeared since the last [`Self::create`].
     appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.

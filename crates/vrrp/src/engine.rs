@@ -79,7 +79,8 @@ impl Engine {
             Input::Start => self.start(),
             Input::Packet { interface, datagram } => self.packet(interface, datagram),
             Input::Tracker { id, state } => self.tracker(id, state),
-            Input::SourceAddress { router, address } => self.source_address(router, address),
+            Input::SourceAddress { router, address } => self.source_address(router, address, None),
+            Input::Obstacle { router, text } => self.source_address(router, None, Some(text)),
             Input::Path { path, state } => self.path(path, state),
             Input::Reload(config) => self.reload(*config),
             Input::Stop if !self.stopping => self.stop(),
@@ -249,10 +250,10 @@ impl Engine {
         }
     }
 
-    fn source_address(&mut self, id: RouterId, address: Option<IpAddr>) {
+    fn source_address(&mut self, id: RouterId, address: Option<IpAddr>, obstacle: Option<String>) {
         let Some(router) = self.routers.get_mut(id) else { return };
         let address = address.filter(|address| Family::of(address) == router.config.family);
-        if router.source == address {
+        if router.source == address && router.obstacle == obstacle {
             return;
         }
         if address.is_none() && router.holds() && router.yielding.is_none() && !self.stopping {
@@ -260,6 +261,7 @@ impl Engine {
             self.resign(id);
         }
         self.routers[id].source = address;
+        self.routers[id].obstacle = obstacle;
         if !self.stopping {
             self.reassess(id);
             self.watch_master(id);

@@ -489,6 +489,11 @@ pub enum FaultReason {
     },
     /// There is no source address for adverts.
     NoSourceAddress,
+    /// [`Input::Obstacle`](crate::Input::Obstacle)
+    Obstacle {
+        /// Why.
+        text: String,
+    },
     /// Unicast without a peer.
     NoPeers,
     /// Another router uses the same VRID on the same interface.

@@ -37,6 +37,14 @@ pub enum Input<'a> {
         /// The address, if any.
         address: Option<IpAddr>,
     },
+    /// The machine keeps a router from taking part. It has no source address until the next
+    /// [`Input::SourceAddress`], whatever a reload says.
+    Obstacle {
+        /// Which.
+        router: RouterId,
+        /// Why: the reason that its FAULT shows.
+        text: String,
+    },
     /// What became of a path that [`Output::Watch`] named. All routers with this path are concerned.
     Path {
         /// Which.

@@ -82,7 +82,9 @@ impl Engine {
         if let Some(other) = &router.duplicate_of {
             now.faults.push(FaultReason::DuplicateVrid { other: other.clone() });
         }
-        if router.source.is_none() {
+        if let Some(text) = &router.obstacle {
+            now.faults.push(FaultReason::Obstacle { text: text.clone() });
+        } else if router.source.is_none() {
             now.faults.push(FaultReason::NoSourceAddress);
         }
         if matches!(&router.config.transport, Transport::Unicast { peers } if peers.is_empty()) {

@@ -97,6 +97,13 @@ pub enum Step {
         /// The address.
         address: Option<IpAddr>,
     },
+    /// [`Input::Obstacle`]
+    Obstacle {
+        /// Whose.
+        router: usize,
+        /// Why.
+        text: String,
+    },
     /// [`Input::Path`]
     Path {
         /// Which.
@@ -193,6 +200,11 @@ impl Engine {
         let step = Step::Begin { config: Box::new(config), routers, trackers };
         let mut steps = self.recorder.take().map(|old| old.steps).unwrap_or_default();
         steps.push_back(Recorded { time: self.now, step });
+        for (router, &id) in self.order.iter().enumerate() {
+            if let Some(text) = self.routers[id].obstacle.clone() {
+                steps.push_back(Recorded { time: self.now, step: Step::Obstacle { router, text } });
+            }
+        }
         let spent = (0, self.now.mono);
         let intervals = self.order.iter().map(|&id| self.routers[id].config.advert_interval / 8);
         let late = intervals.min().unwrap_or(LATE).min(LATE);
@@ -248,10 +260,17 @@ impl Engine {
                 is_news.then_some(Step::Tracker { id: *id, state: *state })
             }
             Input::SourceAddress { router, address } => {
-                let known = self.routers.get(*router).map(|router| router.source);
-                let is_news = known.is_some_and(|known| known != *address);
+                let known = self.routers.get(*router);
+                let is_news =
+                    known.is_some_and(|it| it.source != *address || it.obstacle.is_some());
                 let router = place(router).filter(|_| is_news);
                 router.map(|router| Step::SourceAddress { router, address: *address })
+            }
+            Input::Obstacle { router, text } => {
+                let known = self.routers.get(*router);
+                let is_news = known.is_some_and(|it| it.obstacle.as_ref() != Some(text));
+                let router = place(router).filter(|_| is_news);
+                router.map(|router| Step::Obstacle { router, text: text.clone() })
             }
             Input::Path { path, state } => {
                 let is_news =

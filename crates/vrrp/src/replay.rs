@@ -118,6 +118,9 @@ impl<'a> Replay<'a> {
             Step::SourceAddress { router: place, address } => {
                 router(place).map(|router| Input::SourceAddress { router, address })
             }
+            Step::Obstacle { router: place, text } => {
+                router(place).map(|router| Input::Obstacle { router, text })
+            }
             Step::Path { path, state } => Some(Input::Path { path, state }),
             Step::Reload { config } => Some(Input::Reload(config)),
             Step::Stop => Some(Input::Stop),

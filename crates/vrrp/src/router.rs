@@ -41,6 +41,8 @@ pub(crate) struct Router {
     pub(crate) stopped: bool,
     pub(crate) timers: Timers,
     pub(crate) source: Option<IpAddr>,
+    /// Why it has no source, if not for want of an address.
+    pub(crate) obstacle: Option<String>,
     pub(crate) effective: u8,
     /// When that last fell while it was MASTER.
     pub(crate) fell_at: Option<Time>,
@@ -144,6 +146,7 @@ impl Router {
             stopped: false,
             timers: Timers::default(),
             source: config.source,
+            obstacle: None,
             effective: config.priority.get(),
             fell_at: None,
             total: i64::from(config.priority.get()),
@@ -196,7 +199,7 @@ impl Router {
             best.ours = 0;
         }
         self.config = normalise(config);
-        self.source = self.config.source.or(self.source);
+        self.source = self.config.source.or(self.source).filter(|_| self.obstacle.is_none());
         self.peers.configure(&self.config.transport);
         if self.config.version == Version::V2 || self.master.is_none() {
             self.master_interval = self.config.advert_interval;

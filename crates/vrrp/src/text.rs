@@ -515,6 +515,7 @@ impl fmt::Display for FaultReason {
                 }
             }
             Self::NoSourceAddress => write!(f, "there is no source address for adverts"),
+            Self::Obstacle { text } => f.write_str(text),
             Self::NoPeers => write!(f, "there are no unicast peers"),
             Self::DuplicateVrid { other } => {
                 write!(f, "({other}) has the same virtual router id in the same place")

@@ -119,6 +119,24 @@ fn faults_say_what_is_broken() {
 }
 
 #[test]
+fn an_obstacle_is_named_and_outlasts_a_reload() {
+    let mut lan = lan(vec![router_v2(0, 150)]);
+    told(&mut lan, 0);
+    let router = lan.id(0, V);
+    lan.input(0, Input::Obstacle { router, text: "cannot listen".to_owned() });
+    assert_eq!(told(&mut lan, 0), ["(V) Entering FAULT STATE | cannot listen"]);
+    let faults = |lan: &Lan| -> Vec<String> {
+        let view = lan.nodes[0].engine.as_ref().unwrap().router(router).unwrap();
+        view.faults.iter().map(ToString::to_string).collect()
+    };
+    let config = Config { routers: vec![router_v2(0, 150)], ..Config::default() };
+    lan.input(0, Input::Reload(Box::new(config)));
+    assert_eq!(faults(&lan), ["cannot listen"]);
+    lan.input(0, Input::SourceAddress { router, address: None });
+    assert_eq!(faults(&lan), ["there is no source address for adverts"]);
+}
+
+#[test]
 fn what_does_not_fit_is_named() {
     let mut other = router_v2(1, 100);
     other.addresses = vec![vip(51, Family::V4), vip(52, Family::V4)];

@@ -37,7 +37,7 @@ impl Devices {
 
     /// Each write of `all/disable_ipv6 = 1` reaches our interfaces too, and nobody else switches them on again.
     /// Not while the interface below has lost IPv6 too: the routes to the clients have gone with it.
-    /// Returns whether [`Self::lacks_ipv6`] has other answers now.
+    /// Returns whether [`Self::lack_of_ipv6`] has other answers now.
     pub(crate) fn restore_ipv6(&mut self) -> bool {
         let before = std::mem::take(&mut self.refused_ipv6);
         let off = self.with_ipv6.iter().filter(|(name, _)| self.made(name) && is_off(name));
@@ -50,13 +50,12 @@ impl Devices {
                 );
                 continue;
             }
-            if !before.contains(&name) {
-                log::error!(
-                    "{name} has no IPv6, so its router has no source address: set {} to 0, and reload",
-                    key(lost_below.as_deref().unwrap_or(&name))
-                );
+            let setting = key(lost_below.as_deref().unwrap_or(&name));
+            let text = format!("{name} has no IPv6: set {setting} to 0, and reload");
+            if before.get(&name) != Some(&text) {
+                log::error!("{text}");
             }
-            self.refused_ipv6.insert(name);
+            self.refused_ipv6.insert(name, text);
         }
         self.refused_ipv6 != before
     }
@@ -64,11 +63,11 @@ impl Devices {
     /// Whether one of ours on this interface is left without IPv6.
     pub(crate) fn lacks_ipv6_above(&self, parent: &str) -> bool {
         let below = |name: &String| self.with_ipv6.get(name).and_then(Option::as_deref);
-        self.refused_ipv6.iter().any(|name| below(name) == Some(parent))
+        self.refused_ipv6.keys().any(|name| below(name) == Some(parent))
     }
 
-    /// Whether IPv6 is off for one of our interfaces, and [`Self::restore_ipv6`] has not switched it on.
-    pub(crate) fn lacks_ipv6(&self, name: &str) -> bool {
-        self.refused_ipv6.contains(name) && is_off(name)
+    /// Says so if IPv6 is off for one of our interfaces, and [`Self::restore_ipv6`] has not switched it on.
+    pub(crate) fn lack_of_ipv6(&self, name: &str) -> Option<String> {
+        self.refused_ipv6.get(name).filter(|_| is_off(name)).cloned()
     }
 }

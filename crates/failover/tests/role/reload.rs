@@ -44,7 +44,7 @@ impl Fifo {
     }
 }
 
-fn reload(node: &Node, text: &str) {
+pub(crate) fn reload(node: &Node, text: &str) {
     let file = sys::memfd::sealed("next", &passed(text)).unwrap();
     node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
 }

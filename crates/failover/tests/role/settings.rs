@@ -11,7 +11,7 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use status::control::{FromRole, ToRole};
 
-use crate::reload::Fifo;
+use crate::reload::{Fifo, reload};
 use crate::{Node, PATIENCE, instance, ip};
 
 pub(crate) const TESTS: &[(&str, fn())] = &[
@@ -118,6 +118,9 @@ fn who_cannot_listen_does_not_take_over() {
     let mut node = Node::start(&text);
     let told = fifo.told_until(&["\"A\" FAULT"]);
     assert!(!told.contains("MASTER") && !node.has("198.51.100.100"), "{told}");
+    reload(&node, &(text + &instance("last", 52, "198.51.100.101/24")));
+    let told = fifo.told_until(&["\"last\" FAULT"]);
+    assert!(!told.contains("\"A\""), "a reload is no cure: {told}");
     std::fs::write(memberships, "20").unwrap();
     node.await_address("198.51.100.100", true);
 }
