@@ -125,7 +125,7 @@ impl Role {
                     addresses_changed |= self.may_be_source(address.ip);
                     let link =
                         self.kernel.link_at(address.ifindex).filter(|_| address.ip.is_ipv6());
-                    if link.is_some_and(|it| self.devices.lacks_ipv6_above(&it.name)) {
+                    if link.is_some_and(|it| self.devices.awaits_ipv6_of(&it.name)) {
                         self.check_ipv6_soon();
                     }
                     self.kernel.address_added(address, now);

@@ -37,8 +37,8 @@ struct Setting {
 #[derive(Debug, Default)]
 pub(crate) struct Devices {
     created: BTreeSet<String>,
-    /// Those on which this process has switched IPv6 on, each with the interface below if that had IPv6 then.
-    with_ipv6: HashMap<String, Option<String>>,
+    /// Those on which this process has switched IPv6 on, each with the interface below.
+    with_ipv6: HashMap<String, ipv6::Below>,
     /// Those on which it stays off, with what to tell: the kernel refuses, or the interface below has lost it too.
     refused_ipv6: HashMap<String, String>,
     /// Indexes of interfaces that have appeared since the last [`Self::create`].

@@ -15,6 +15,14 @@ fn is_off(name: &str) -> bool {
     sys::sysctl::read(&key(name)).is_ok_and(|it| it != "0")
 }
 
+/// The interface below one of ours.
+#[derive(Clone, Debug)]
+pub(super) struct Below {
+    name: String,
+    /// Whether it had IPv6 when ours was last seen with it. If not, it has no routes to lose.
+    had_ipv6: bool,
+}
+
 impl Devices {
     /// Switches IPv6 on where it is needed, once the packet filter knows the interfaces. A router's kernel reports its
     /// multicast groups at once, and switches would learn the virtual MAC at a BACKUP's port. `false` if that fails.
@@ -22,7 +30,8 @@ impl Devices {
         let mut is_done = true;
         for device in wanted(model).iter().filter(|it| it.families.contains(&Family::V6)) {
             if self.made(device.name) && !self.with_ipv6.contains_key(device.name) {
-                let below = (!is_off(device.parent)).then(|| device.parent.to_owned());
+                let below =
+                    Below { name: device.parent.to_owned(), had_ipv6: !is_off(device.parent) };
                 self.with_ipv6.insert(device.name.to_owned(), below);
                 is_done &= self.set(&key(device.name), "0", false);
             }
@@ -39,11 +48,19 @@ impl Devices {
     /// Not while the interface below has lost IPv6 too: the routes to the clients have gone with it.
     /// Returns whether [`Self::lack_of_ipv6`] has other answers now.
     pub(crate) fn restore_ipv6(&mut self) -> bool {
+        for (name, below) in &mut self.with_ipv6 {
+            // In this order: a write of `all` between the two must not pass for one of the interface below alone.
+            let has_ipv6 = !is_off(&below.name);
+            if has_ipv6 != below.had_ipv6 && sys::sysctl::read(&key(name)).is_ok_and(|it| it == "0")
+            {
+                below.had_ipv6 = has_ipv6;
+            }
+        }
         let before = std::mem::take(&mut self.refused_ipv6);
         let off = self.with_ipv6.iter().filter(|(name, _)| self.made(name) && is_off(name));
         let off: Vec<_> = off.map(|(name, below)| (name.clone(), below.clone())).collect();
         for (name, below) in off {
-            let lost_below = below.filter(|it| is_off(it));
+            let lost_below = (below.had_ipv6 && is_off(&below.name)).then_some(below.name);
             if lost_below.is_none() && self.set(&key(&name), "0", false) {
                 log::warn!(
                     "{name}: somebody has set disable_ipv6, which stops its IPv6 addresses: 0 again"
@@ -60,10 +77,11 @@ impl Devices {
         self.refused_ipv6 != before
     }
 
-    /// Whether one of ours on this interface is left without IPv6.
-    pub(crate) fn lacks_ipv6_above(&self, parent: &str) -> bool {
-        let below = |name: &String| self.with_ipv6.get(name).and_then(Option::as_deref);
-        self.refused_ipv6.keys().any(|name| below(name) == Some(parent))
+    /// Whether it is news for [`Self::restore_ipv6`] that an interface has IPv6.
+    pub(crate) fn awaits_ipv6_of(&self, parent: &str) -> bool {
+        self.with_ipv6.iter().any(|(name, below)| {
+            below.name == parent && (!below.had_ipv6 || self.refused_ipv6.contains_key(name))
+        })
     }
 
     /// Says so if IPv6 is off for one of our interfaces, and [`Self::restore_ipv6`] has not switched it on.

@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_gets_ipv6_back", vmac_gets_ipv6_back),
     ("a_virtual_mac_that_cannot_have_ipv6_is_a_fault", refused_ipv6_is_a_fault),
     ("a_virtual_mac_whose_parent_loses_ipv6_too_is_a_fault", ipv6_lost_below_is_a_fault),
+    ("a_virtual_mac_follows_the_ipv6_of_its_parent", ipv6_below_is_followed),
     ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
     ("who_cannot_listen_does_not_take_over", who_cannot_listen_does_not_take_over),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
@@ -71,6 +72,32 @@ fn ipv6_lost_below_is_a_fault() {
     disable_ipv6("near", "0");
     ip("address add fe80::1/64 dev near nodad");
     node.await_address("fe80::7", true);
+}
+
+/// What counts is whether the interface below loses routes now, not how it was at the start.
+fn ipv6_below_is_followed() {
+    let text = "vrrp_sync_group G {\n group {\n A\n B\n }\n}\n".to_owned()
+        + &instance("A", 51, "fe80::7/64\n }\n use_vmac\n track_script {")
+        + &instance("B", 52, "198.51.100.100/24\n }\n use_vmac\n track_script {");
+    // The role looks at IPv6 right after `rp_filter`: the second time shows that the first look has ended.
+    let await_look = |node: &mut Node| {
+        let filter = "net/ipv4/conf/all/rp_filter";
+        for _ in 0..2 {
+            sys::sysctl::write(filter, "2").unwrap();
+            node.await_that(|_| sys::sysctl::read(filter).unwrap() == "0");
+        }
+    };
+    let mut node = Node::start(&text);
+    node.await_address("fe80::7", true);
+    disable_ipv6("near", "1");
+    await_look(&mut node);
+    disable_ipv6("all", "1");
+    node.await_address("fe80::7", true);
+    node.await_address("198.51.100.100", true);
+    disable_ipv6("near", "0");
+    await_look(&mut node);
+    disable_ipv6("all", "1");
+    node.await_address("198.51.100.100", false);
 }
 
 /// In a container IPv6 cannot be switched on. The sync group has to leave, or its address of IPv6 is on no node.
