@@ -41,7 +41,7 @@ pub(crate) struct Plan {
     pub(crate) worker: WorkerConfig,
     /// BFD sessions.
     pub(crate) sessions: Vec<BfdInstance>,
-    /// The interfaces in use, with the instances that depend on them.
+    /// The interfaces in use, with the instances and sync groups that cannot work without them.
     pub(crate) interfaces: Vec<(String, Vec<String>)>,
     /// How long a state change of an interface must last: down, up.
     pub(crate) delays: HashMap<String, (Duration, Duration)>,
@@ -463,7 +463,7 @@ fn tracks(
     let tracked: Vec<_> =
         instance.tracks.interfaces.iter().filter(|t| Some(&*t.name) != own).collect();
     for item in tracked {
-        interfaces.mention(&item.name, Some(&instance.name));
+        interfaces.mention(&item.name, is_needed(item).then_some(instance.name.text.as_str()));
         if seen.insert(item.name.text.clone()) {
             out.push(weighed(ids, TrackKind::Interface, item));
         }
@@ -510,6 +510,11 @@ fn other_tracks(
     out
 }
 
+/// Whether it means FAULT that a tracked interface is missing.
+fn is_needed(item: &Tracked) -> bool {
+    item.weight.value == 0 && !item.weight.reverse
+}
+
 fn weighed(ids: &mut Ids, kind: TrackKind, item: &Tracked) -> Track {
     let weight = item.weight;
     track(
@@ -544,7 +549,7 @@ fn group_config(
 ) -> GroupConfig {
     let mut tracks = Vec::new();
     for item in &group.tracks.interfaces {
-        interfaces.mention(&item.name, None);
+        interfaces.mention(&item.name, is_needed(item).then_some(group.name.text.as_str()));
         tracks.push(weighed(ids, TrackKind::Interface, item));
     }
     tracks.extend(other_tracks(&group.tracks, ids, usable_script));

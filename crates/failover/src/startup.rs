@@ -223,7 +223,7 @@ impl Role {
                 log::warn!(
                     "interface {name} does not exist{}; it is taken up when it appears",
                     if instances.is_empty() {
-                        String::new()
+                        ", and instances may take over without it (see track_interface)".to_owned()
                     } else {
                         format!(": {} cannot work", instances.join(", "))
                     }

@@ -184,6 +184,8 @@ fn interfaces_that_matter_are_those_that_are_used_or_tracked() {
     assert!(tracks(&plan).contains(&(TrackKind::Interface, "eth2", Some(-20), false)));
     let watched: Vec<_> = plan.interfaces.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(watched, ["eth0", "eth3", "eth5", "eth1", "eth2", "eth4"]);
+    let needed = plan.interfaces.iter().filter(|(_, by)| !by.is_empty());
+    assert_eq!(needed.map(|(name, _)| name.as_str()).collect::<Vec<_>>(), faults);
     let (_, plan) = plan_of(&instance(" dont_track_primary"));
     assert!(tracks(&plan).is_empty());
 }
