@@ -420,6 +420,9 @@ impl Transaction {
         }
         self.captured_request = vec![None; front.config.captured_request.len()];
         self.captured_response = vec![None; front.config.captured_response.len()];
+        if !matches!(self.record.unique_id.get_mut(), UniqueId::Made(_)) {
+            self.record.unique_id = unique_id(&front);
+        }
         if let Some(served) = &self.served {
             served.goes_by(world.generation);
         }
