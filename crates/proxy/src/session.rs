@@ -321,7 +321,9 @@ impl Session {
         }
         // Rules are not to judge an empty stream, nor to be run twice, where bytes are there already.
         let reads = |rule: &Rule| {
-            delay.is_some() || has_script(rule) || rule.needs.intersects(Needs::PAYLOAD)
+            delay.is_some()
+                || has_script(rule)
+                || rule.needs.intersects(Needs::PAYLOAD | Needs::HEAD)
         };
         // The log's letters for a client that is gone or silent. The rules have their say first.
         let mut lost = None;
