@@ -74,7 +74,7 @@ pub struct EventLoop {
     timer: TimerFd,
     waker: Waker,
     clock: Clock,
-    /// The timer's current deadline.
+    /// The deadline that the timer was last set to, also if it has passed.
     armed: Option<u64>,
     events: Vec<EpollEvent>,
 }
@@ -162,11 +162,9 @@ impl EventLoop {
         let mut waker = false;
         for event in &self.events[..count] {
             match event.data() {
-                TOKEN_TIMER => {
-                    // Reading disarms the timer; EAGAIN if the clock was set meanwhile.
-                    let _ = self.timer.wait();
-                    self.armed = None;
-                }
+                // It need not be read: its deadline has passed, so a wait that sleeps has another one, and setting
+                // the timer clears the expiry.
+                TOKEN_TIMER => {}
                 TOKEN_WAKER => {
                     let _ = self.waker.0.read();
                     waker = true;
@@ -242,6 +240,18 @@ mod tests {
         timing.waker().wake();
         let woken = timing.wait(Some(far), &mut ready).unwrap();
         assert!(woken.waker && woken.late.is_none());
+    }
+
+    #[test]
+    fn an_expiry_ends_no_later_wait() {
+        let (mut timing, mut ready) = event_loop();
+        for _ in 0..3 {
+            let deadline = timing.now() + 2 * MILLISECOND;
+            assert!(timing.wait(Some(deadline), &mut ready).unwrap().late.is_some());
+        }
+        timing.waker().wake();
+        assert!(timing.wait(None, &mut ready).unwrap().waker);
+        assert_eq!(timing.epoll.wait(&mut timing.events, EpollTimeout::ZERO), Ok(0));
     }
 
     #[test]
