@@ -14,6 +14,7 @@ use keepalived_conf::model::global::ProcessTuning;
 use keepalived_conf::model::{Global, TrackFile};
 use notify::event::KnownTrackers;
 use notify::mail::MailConfig;
+use notify::settings::WorkerConfig;
 use notify::webhook::WebhookConfig;
 use role::{Frame, Inherited, StartError, failed, timestamp};
 use status::Timestamp;
@@ -151,6 +152,16 @@ impl Balancer {
         let webhooks = WebhookConfig::of(&balancer.global.webhooks);
         balancer.frame.start_journal(balancer.global.router_id.as_deref(), webhooks);
         if balancer.frame.launch.release {
+            if balancer.owes_stop() {
+                let WorkerConfig { channels, limits, .. } = worker;
+                let config = WorkerConfig { channels, limits, ..WorkerConfig::default() };
+                let made = &balancer.store.kept().fifos;
+                // The table is cleared without it too.
+                if let Err(error) = balancer.frame.start_worker(config, KnownTrackers::new(), made)
+                {
+                    log::error!("{error}");
+                }
+            }
             return Ok(balancer);
         }
         balancer.frame.backlog = found.backlog;

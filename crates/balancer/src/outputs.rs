@@ -5,7 +5,7 @@ use notify::mail::Mail;
 use role::log_record;
 
 use crate::balancer::{Balancer, now};
-use crate::core::{Event, EventKind, Notice, Output};
+use crate::core::{Event, EventKind, Input, Notice, Output};
 
 impl Balancer {
     /// Carries out all outputs and saves the state.
@@ -38,6 +38,29 @@ impl Balancer {
         self.tell_strays();
         self.keep();
         self.schedule_retry();
+    }
+
+    /// Whether an earlier process has ended without the notifications of a stop (`omega`).
+    pub(crate) fn owes_stop(&self) -> bool {
+        self.store.resumed
+            && !self.store.kept().told_stop
+            && !self.frame.launch.options.keep_services
+            && self.core.plans().any(|plan| plan.model.omega)
+    }
+
+    /// Sends them, if this process ends before it has begun: `quorum_down` must end what `quorum_up` has started.
+    pub(crate) fn tell_owed_stop(&mut self) {
+        if self.begun || !self.owes_stop() {
+            return;
+        }
+        // These belong to a start that does not take place.
+        while self.core.poll_output().is_some() {}
+        self.core.handle(Input::Stop { keep: false }, now());
+        while let Some(output) = self.core.poll_output() {
+            if let Output::Event(event) = output {
+                self.tell(&event);
+            }
+        }
     }
 
     /// Sends an event to the log, records, clients, scripts, FIFOs and mail.
@@ -86,9 +109,11 @@ impl Balancer {
         }
         let held = self.kernel.held_if_changed();
         let (fifos, before) = (&self.frame.created_fifos, self.store.kept());
-        if held.is_some() || before.fifos != *fifos || is_new {
+        let told_stop = self.stopped;
+        if held.is_some() || before.fifos != *fifos || before.told_stop != told_stop || is_new {
             let updated = self.store.update(|kept| {
                 kept.generation = generation;
+                kept.told_stop = told_stop;
                 if let Some(marks) = marks {
                     kept.marks = marks;
                 }

@@ -21,6 +21,8 @@ const DESCRIPTORS: u64 = 1024;
 const RECORDS: usize = 16_384;
 /// Minimum and maximum number of records per virtual server.
 const RECORDS_OF_ONE: (usize, usize) = (8, 64);
+/// Time for scripts after a release: well within the supervisor's timeout for that.
+const LAST_SCRIPTS: Duration = Duration::from_secs(5);
 
 impl Balancer {
     // ---- reload -----------------------------------------------------------------------------
@@ -242,6 +244,7 @@ impl Balancer {
     /// Completes a stop after the core has stopped.
     pub(crate) async fn finish(&mut self) {
         self.clear_kernel();
+        self.tell_owed_stop();
         // Check scripts may have a lock to remove. The other half of the time is for notifications.
         let within = self.frame.time_for_last_words() / 2;
         let _ = tokio::time::timeout(within, self.checks.checkers.end()).await;
@@ -259,6 +262,10 @@ impl Balancer {
         if self.clear_kernel() {
             let text = "Virtual servers removed".to_owned();
             self.frame.note(Severity::Info, None, "released", text, None);
+        }
+        if self.owes_stop() {
+            self.frame.begin_stop(self.global.child_wait_time.min(LAST_SCRIPTS));
+            self.tell_owed_stop();
         }
     }
 

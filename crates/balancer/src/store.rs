@@ -28,6 +28,8 @@ pub(crate) struct GeneralData {
     pub(crate) marks: Vec<(VsKey, u32)>,
     /// What the kernel had before `lvs_timeouts`, in seconds: TCP, TCP after FIN, UDP. 0: not changed.
     pub(crate) replaced_timeouts: [u32; 3],
+    /// Scripts and FIFOs were told of a stop.
+    pub(crate) told_stop: bool,
 }
 
 impl GeneralData {

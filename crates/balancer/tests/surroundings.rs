@@ -310,3 +310,23 @@ fn a_module_that_failed_to_load_is_soon_tried_again() {
     scene.loads_needed = 2;
     scene.start().await_table(VIP, &[(at("203.0.113.2:80"), 10)]);
 }
+
+#[test]
+fn a_clean_up_runs_quorum_down_unless_the_stop_has() {
+    let directory = tempfile::tempdir().unwrap();
+    let told = directory.path().join("told");
+    let settings = format!("omega\n quorum_down \"/bin/touch {}\"", told.display());
+    let text = web("198.51.100.1", &settings, "");
+    let clean_up_after = |store: &std::path::Path| {
+        let scene = Scene::new(&text);
+        std::fs::copy(store, scene.path("store")).unwrap();
+        scene.release();
+        std::fs::remove_file(&told).is_ok()
+    };
+    let stage = Scene::new(&text).start();
+    let (store, _directory) = (stage.path("store"), stage.directory.clone());
+    assert!(clean_up_after(&store), "as if it had been killed");
+    stage.stop();
+    std::fs::remove_file(&told).unwrap();
+    assert!(!clean_up_after(&store));
+}
