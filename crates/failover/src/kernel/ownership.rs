@@ -60,7 +60,7 @@ impl KernelState {
 
     /// Whether an existing object is to go when its owner does not hold it: what we have added, and a virtual
     /// address, whoever has added it (a daemon that was killed, an administrator in need). With it a BACKUP
-    /// would answer for the MASTER. Also a virtual route with a private protocol number.
+    /// would answer for the MASTER. Also a virtual route or rule with a private protocol number.
     pub(super) fn must_go(&self, form: &Form, holding: &Holding) -> bool {
         let Form::Address(address) = form else {
             return self.is_ours(form) || (!holding.of_the_machine && has_private_protocol(form));
@@ -148,10 +148,15 @@ impl KernelState {
     }
 }
 
-/// Whether it is a route with a number that network managers and routing daemons (Babel, FRR) do not use. One with
+/// Whether it is a route or rule with a number that network managers and routing daemons (Babel, FRR) do not use. One with
 /// `static` or `boot` may be the machine's.
 fn has_private_protocol(form: &Form) -> bool {
-    matches!(form, Form::Route(route) if !matches!(route.protocol, 0..=18 | 42 | 186..=198))
+    let protocol = match form {
+        Form::Address(_) => return false,
+        Form::Route(route) => route.protocol,
+        Form::Rule(rule) => rule.protocol,
+    };
+    !matches!(protocol, 0..=18 | 42 | 186..=198)
 }
 
 pub(super) fn has_our_protocol(form: &Form) -> bool {

@@ -232,9 +232,12 @@ fn a_virtual_address_of_somebody_else_goes_with_the_state() {
 
 /// The state store has gone with a daemon that was killed.
 #[test]
-fn a_leftover_route_is_known_by_a_private_protocol() {
+fn a_leftover_route_or_rule_is_known_by_a_private_protocol() {
     for (protocol, left) in [(77, 0), (4, 1)] {
-        let lines = format!("virtual_routes {{\n 203.0.113.0/24 dev eth0 protocol {protocol}\n}}");
+        let lines = format!(
+            "virtual_routes {{\n 203.0.113.0/24 dev eth0 protocol {protocol}\n}}
+ virtual_rules {{\n from 203.0.113.1 table 7 priority 70 protocol {protocol}\n}}"
+        );
         let mut killed = Bench::new();
         killed.state.define(A, holding(&lines));
         killed.state.hold(A);
@@ -244,6 +247,7 @@ fn a_leftover_route_is_known_by_a_private_protocol() {
         bench.state.sweep(A);
         bench.pursue(at(2));
         assert_eq!(bench.look().routes().unwrap().len(), left);
+        assert_eq!(bench.look().rules().unwrap().len(), left);
     }
 }
 
