@@ -44,7 +44,7 @@ fn rank(moment: &Moment) -> Rank {
         | "stopped" | "server-up" | "server-down" | "quorum-gained" | "quorum-lost"
         | "sorry-server-in" | "sorry-server-out" | "pool-added" | "pool-removed" | "backend-up"
         | "backend-down" | "script-failed" | "weight-changed" | "removed" | "added" | "changed"
-        | "handover-ended" => Rank::Consequence,
+        | "handover-ended" | "master-watched" => Rank::Consequence,
         _ => Rank::Sign,
     }
 }

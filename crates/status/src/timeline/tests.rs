@@ -99,6 +99,15 @@ fn an_incident_begins_with_its_cause_whatever_was_written_first() {
 }
 
 #[test]
+fn that_a_new_master_is_watched_is_not_the_cause_of_the_change() {
+    let timeline = of(vec![
+        transition("lb2", 50.0, 0.0, "MASTER", "BACKUP", "198.51.100.11 advertises priority 150"),
+        event("lb2", 50.2, 0.0, "master-watched", "the master is watched by BFD"),
+    ]);
+    assert_eq!(kinds(&timeline), [["transition", "master-watched"]]);
+}
+
+#[test]
 fn what_is_not_asked_for_is_left_out() {
     let entries = || {
         vec![
