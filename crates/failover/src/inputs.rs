@@ -282,7 +282,7 @@ impl Role {
             TrackerDetail::ScriptRun { run, in_a_row } => {
                 self.run_text(&report.id.name, run, *in_a_row)
             }
-            TrackerDetail::File { path, content } => format!("{}: {content:?}", path.display()),
+            TrackerDetail::File { path, content } => format!("{}: {content}", path.display()),
             TrackerDetail::Processes { count, events } => format!(
                 "{count} processes{}",
                 if *events {

@@ -25,6 +25,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("dump_files_of_an_instance", instance_dump),
     ("the_configuration_in_the_log", dump_conf),
     ("status_explain_events", questions),
+    ("the_log_tells_that_a_tracked_file_holds_no_number", word_in_a_file),
     ("the_name_of_another_socket_does_not_prevent_a_reload", odd_socket),
     ("commands_name_the_remedy_for_a_deleted_socket", deleted_socket),
     ("status_tells_that_the_port_of_bfd_is_taken", taken_port),
@@ -312,6 +313,14 @@ fn dump_conf(stage: &mut Stage) {
     stage.wait_line("Startup complete");
     assert_eq!(stage.lines("VRRP Instance = A"), 1);
     assert_eq!(stage.lines("Virtual Router ID = 51"), 1);
+}
+
+fn word_in_a_file(stage: &mut Stage) {
+    stage.write("/run/maintenance", "yes\n");
+    let file = "track_file f {\n file /run/maintenance\n weight 0\n}\n";
+    let tracking = CONFIG.replace("version 3", "version 3\n track_file {\n f\n }");
+    stage.launch(&format!("{file}{tracking}"), &["-D"]);
+    stage.wait_line("track_file f: /run/maintenance: the file holds no number");
 }
 
 fn questions(stage: &mut Stage) {
