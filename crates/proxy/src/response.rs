@@ -155,6 +155,13 @@ impl Session {
         let (mut at, mut over, mut least) = (0, false, None);
         let room = self.limits().head.saturating_sub(self.txn.response.size());
         while at < rules.len() || least.is_some() {
+            // An agent that was not waited for has not said whether the answer may pass. A stream that is given up gets
+            // none, and still counts.
+            if self.timer.cut().is_some() && !self.is_given_up() {
+                self.txn.record.response = -1;
+                self.letters(b"KH");
+                return Err(self.error(502));
+            }
             let input = &coming.server.input;
             let data = headers::payload(input.bytes(), coming.framing);
             // A datagram is whole, and the next one another matter.
