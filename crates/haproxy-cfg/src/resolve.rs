@@ -255,7 +255,10 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
         ("redirect", proxy.redirects.first().map(|(_, when)| when.place)),
     ];
     let has_rules = firsts.iter().any(|(_, first)| first.is_some());
-    if !has_rules && proxy.stats.is_none() && proxy.options.forwarded_for.is_none() {
+    let has_options = proxy.options.forwarded_for.is_some()
+        || proxy.options.original_to.is_some()
+        || proxy.options.accept_invalid_request;
+    if !has_rules && proxy.stats.is_none() && !has_options {
         return;
     }
     // Its rules run all the same where the session goes on in an HTTP backend.
@@ -265,9 +268,14 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
         return;
     }
     let forwarded_for = proxy.places.forwarded_for.unwrap_or(proxy.place);
+    // Where no request follows these two change nothing, and need no warning.
+    let original_to = proxy.options.original_to.take().filter(|_| goes_on);
+    let was_lenient = std::mem::take(&mut proxy.options.accept_invalid_request) && goes_on;
     let dropped = [
         ("'stats' statement", proxy.stats.take().map(|_| proxy.place)),
         ("'option forwardfor'", proxy.options.forwarded_for.take().map(|_| forwarded_for)),
+        ("'option originalto'", original_to.map(|_| proxy.place)),
+        ("'option accept-invalid-http-request'", was_lenient.then_some(proxy.place)),
     ];
     for (keyword, place) in dropped {
         let Some(place) = place else { continue };
