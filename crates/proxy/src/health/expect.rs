@@ -9,7 +9,7 @@ use haproxy_cfg::model::check::{Expect, Expected, Step, StepAction, Wanted};
 use sample::inputs::Bytes;
 use sample::pattern::{Patterns, Regex};
 
-use super::script::{Run, unhex};
+use super::script::{Run, is_hex, unhex};
 
 type Judged = Option<Result<Verdict, Verdict>>;
 
@@ -63,7 +63,7 @@ fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Opt
     let is_empty = match &expect.what {
         Expected::ContainsFormat(format, hex) => {
             let text = run.render(format);
-            if *hex && (text.len() % 2 == 1 || !text.iter().all(u8::is_ascii_hexdigit)) {
+            if *hex && !is_hex(&text) {
                 return Some(failure("Failed to parse log-format binary string"));
             }
             text.is_empty()

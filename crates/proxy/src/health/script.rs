@@ -111,6 +111,12 @@ impl Run<'_> {
             StepAction::Send(bytes) => self.send(bytes, deadline).await?,
             StepAction::SendFormat(format, hex) => {
                 let bytes = self.render(format);
+                if *hex && !is_hex(&bytes) {
+                    let text = format!(
+                        "tcp-check send : failed to build log-format string at step {number}"
+                    );
+                    return Err(Verdict::new(Status::L7Response).info(text));
+                }
                 let bytes = if *hex { unhex(&bytes) } else { bytes };
                 self.send(&bytes, deadline).await?;
             }
@@ -318,6 +324,11 @@ fn place(http: bool, step: &Step, number: usize, verdict: Verdict) -> Verdict {
     let comment = comment.unwrap_or_default();
     let info = format!("{} at step {number} of tcp-check ({what}){comment}", verdict.info);
     verdict.info(info)
+}
+
+/// Whether a text has only pairs of hexadecimal digits.
+pub(super) fn is_hex(text: &[u8]) -> bool {
+    text.len().is_multiple_of(2) && text.iter().all(u8::is_ascii_hexdigit)
 }
 
 /// Bytes from their hexadecimal form; an odd digit at the end is left out.
