@@ -439,7 +439,11 @@ fn look(
                 own = inputs.variables.borrow_mut();
                 &mut *own
             };
+            let room = &world.config.global.tune.variables;
             match new {
+                Some(value) if !variables.has_room(&name, &value, room) => {
+                    return Ok(vec![Datum::Bool(false)]);
+                }
                 Some(value) => variables.set(&name, value),
                 None => variables.unset(&name),
             }
