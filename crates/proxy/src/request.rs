@@ -241,14 +241,14 @@ impl Session {
         if !inspected {
             self.begin_filters(&front)?;
             for event in [Event::ClientSession, Event::FrontendTcp] {
-                self.announce(None, event, Arrived(None, rest.body)).await;
+                self.announce(None, event, Arrived(None, rest.body)).await?;
             }
             self.inspect_request(&front, rest).await?;
         }
         self.count_request();
         self.monitor(&front)?;
         self.buffer_request(&front, rest).await?;
-        self.announce(None, Event::FrontendHttp, Arrived(None, rest.body)).await;
+        self.announce(None, Event::FrontendHttp, Arrived(None, rest.body)).await?;
         self.rules(&front, rest).await?;
 
         let back = match self.txn.back.clone().filter(|_| inspected) {
@@ -264,16 +264,16 @@ impl Session {
         if !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back)?;
             self.buffer_request(&back, rest).await?;
-            self.catch_up(&back, Event::ClientSession, Arrived(None, rest.body)).await;
-            self.announce(Some(&back), Event::BackendTcp, Arrived(None, rest.body)).await;
+            self.catch_up(&back, Event::ClientSession, Arrived(None, rest.body)).await?;
+            self.announce(Some(&back), Event::BackendTcp, Arrived(None, rest.body)).await?;
             let counted = self.txn.tracked.following();
             self.inspect_request(&back, rest).await?;
             self.txn.tracked.count_request_without(counted);
             // As in HAProxy: behind a frontend of `mode http` that event is over.
             if front.config.mode != Mode::Http {
-                self.catch_up(&back, Event::FrontendHttp, Arrived(None, rest.body)).await;
+                self.catch_up(&back, Event::FrontendHttp, Arrived(None, rest.body)).await?;
             }
-            self.announce(Some(&back), Event::BackendHttp, Arrived(None, rest.body)).await;
+            self.announce(Some(&back), Event::BackendHttp, Arrived(None, rest.body)).await?;
             self.rules(&back, rest).await?;
         }
         self.txn.admit_to_cache(&back.config);
@@ -507,7 +507,7 @@ impl Session {
     ) -> Result<bool, End> {
         let mut at = 0;
         loop {
-            // An agent that was not waited for has not said whether rules may answer. A stream that is given up gets no
+            // A rule whose wait was broken off has not said whether others may answer. A stream that is given up gets no
             // answer, and still counts.
             if !self.is_given_up() {
                 self.unless_cut(b'R')?;
@@ -575,7 +575,7 @@ impl Session {
                 }
                 Verdict::Resolve(action, name) => Box::pin(self.do_resolve(action, name)).await?,
                 Verdict::SendGroup(engine, group) => {
-                    self.send_group(proxy, engine, group, Arrived(None, rest.body)).await;
+                    self.send_group(proxy, engine, group, Arrived(None, rest.body)).await?;
                 }
                 Verdict::Hint => self.hint().await,
                 Verdict::Pause(time) => self.delay(clock::now() + time, b'R').await?,

@@ -72,14 +72,14 @@ impl Session {
         }
         for event in [Event::ServerSession, Event::TcpResponse] {
             let body = Arrived(Some(&*coming.server), coming.framing);
-            self.announce(Some(back), event, body).await;
+            self.announce(Some(back), event, body).await?;
         }
         let (rules, delay) = &back.config.answer_rules;
         self.answer_rules(back, rules, *delay, coming).await?;
         // By what the server sent: rules may take the key away.
         self.remember_answer(back, coming);
         let body = Arrived(Some(&*coming.server), coming.framing);
-        self.announce(Some(back), Event::HttpResponse, body).await;
+        self.announce(Some(back), Event::HttpResponse, body).await?;
         if self.txn.reporting.as_ref().is_none_or(|it| it.report.is_ruled()) {
             for proxy in both {
                 self.answer_rules(proxy, &proxy.config.response_rules, None, coming).await?;
@@ -155,7 +155,7 @@ impl Session {
         let (mut at, mut over, mut least) = (0, false, None);
         let room = self.limits().head.saturating_sub(self.txn.response.size());
         while at < rules.len() || least.is_some() {
-            // An agent that was not waited for has not said whether the answer may pass. A stream that is given up gets
+            // A rule whose wait was broken off has not said whether the answer may pass. A stream that is given up gets
             // none, and still counts.
             if self.timer.cut().is_some() && !self.is_given_up() {
                 self.txn.record.response = -1;
@@ -237,7 +237,7 @@ impl Session {
                 }
                 Verdict::SendGroup(engine, group) => {
                     let body = Arrived(Some(&*coming.server), coming.framing);
-                    self.send_group(proxy, engine, group, body).await;
+                    self.send_group(proxy, engine, group, body).await?;
                 }
                 Verdict::Pause(time) if coming.up.is_done() => {
                     self.delay(clock::now() + time, b'H').await?;

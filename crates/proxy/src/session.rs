@@ -430,7 +430,7 @@ impl Session {
                     if self.txn.opening == Opening::Unread {
                         self.show_opening();
                     }
-                    self.send_group(proxy, engine, group, Arrived(None, framing)).await;
+                    self.send_group(proxy, engine, group, Arrived(None, framing)).await?;
                 }
                 Verdict::Resolve(action, name) => {
                     // Without time left HAProxy may still have an answer from before. We keep none, so we ask.

@@ -23,7 +23,7 @@ use sample::{Found, Needs, Value};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::clock::{self, Millis};
-use crate::flow::Side;
+use crate::flow::{Halt, Side};
 use crate::headers;
 use crate::link::{self, Held};
 use crate::log::level;
@@ -262,50 +262,76 @@ impl Session {
     }
 
     /// Tells the agents of the filters that hear of an event on the way to this backend.
+    ///
+    /// # Errors
+    /// See [`Self::consult`].
     pub(crate) async fn announce(
         &mut self,
         back: Option<&Arc<ProxyState>>,
         event: Event,
         body: Arrived<'_>,
-    ) {
+    ) -> Result<(), End> {
         let front = &self.txn.front;
         let back = back.filter(|back| !Arc::ptr_eq(front, back));
         if front.engines.is_empty() && back.is_none_or(|back| back.engines.is_empty()) {
-            return;
+            return Ok(());
         }
         let proxies: Vec<_> = [Some(front), back].into_iter().flatten().cloned().collect();
         for proxy in proxies {
             for engine in &proxy.engines {
-                Box::pin(self.consult(engine, News::Event(event), body)).await;
+                Box::pin(self.consult(engine, News::Event(event), body)).await?;
             }
         }
+        Ok(())
     }
 
     /// Tells the agents of a `listen` that serves as another proxy's backend of an event that they have missed.
-    pub(crate) async fn catch_up(&mut self, back: &ProxyState, event: Event, body: Arrived<'_>) {
+    ///
+    /// # Errors
+    /// See [`Self::consult`].
+    pub(crate) async fn catch_up(
+        &mut self,
+        back: &ProxyState,
+        event: Event,
+        body: Arrived<'_>,
+    ) -> Result<(), End> {
         if back.config.kind != Kind::Listen {
-            return;
+            return Ok(());
         }
         for engine in &back.engines {
-            Box::pin(self.consult(engine, News::Event(event), body)).await;
+            Box::pin(self.consult(engine, News::Event(event), body)).await?;
         }
+        Ok(())
     }
 
     /// `send-spoe-group` in a rule of this proxy. Another proxy may have another engine of the same name.
+    ///
+    /// # Errors
+    /// See [`Self::consult`].
     pub(crate) async fn send_group(
         &mut self,
         proxy: &ProxyState,
         name: &str,
         group: &str,
         body: Arrived<'_>,
-    ) {
+    ) -> Result<(), End> {
         if let Some(engine) = proxy.engines.iter().find(|engine| *engine.config.name == *name) {
-            Box::pin(self.consult(engine, News::Group(group), body)).await;
+            Box::pin(self.consult(engine, News::Group(group), body)).await?;
         }
+        Ok(())
     }
 
     /// Asks an agent, and does what it says.
-    async fn consult(&mut self, engine: &Arc<EngineState>, news: News<'_>, body: Arrived<'_>) {
+    ///
+    /// # Errors
+    /// The session was cut, or its stream given up, before the agent had answered. No later rule is run: it would take
+    /// the message for a harmless one, and may put it into a cache.
+    async fn consult(
+        &mut self,
+        engine: &Arc<EngineState>,
+        news: News<'_>,
+        body: Arrived<'_>,
+    ) -> Result<(), End> {
         let config = &engine.config;
         let place = Arc::as_ptr(engine).addr();
         let run = self.txn.engine_runs.iter().find(|run| run.engine == place).copied();
@@ -313,10 +339,10 @@ impl Session {
         let hurried = config.error_rate.is_some_and(|most| engine.errors.read() >= most);
         // Who only tries a configuration asks nobody.
         if run.failed && !config.goes_on || hurried || self.txn.leaves_out() {
-            return;
+            return Ok(());
         }
         let began = clock::now();
-        let Some(payload) = self.payload(config, news, body) else { return };
+        let Some(payload) = self.payload(config, news, body) else { return Ok(()) };
         count(&engine.asked);
         let busy = Busy::begin(&engine.busy);
         let back = self.txn.world.backend(&config.backend).map(Arc::as_ref);
@@ -335,7 +361,9 @@ impl Session {
         drop(busy);
         // That is no failure of the agent: with `maxerrrate` it would not be asked about others.
         if answer.is_err() && self.timer.cut().is_some() {
-            return;
+            let (phase, status) = if body.0.is_some() { (b'H', 502) } else { (b'R', 503) };
+            self.halted(Halt::Client, phase);
+            return Err(self.error(status));
         }
         let took = clock::now() - began;
         run.took += took;
@@ -371,6 +399,7 @@ impl Session {
         self.txn.engine_runs.retain(|run| run.engine != place);
         self.txn.engine_runs.push(run);
         self.log_news(engine, news, status, began, &times);
+        Ok(())
     }
 
     /// The messages that are to be sent now. `None`: there are none.

@@ -133,7 +133,7 @@ impl Session {
         self.begin_filtered_response()?;
         for event in [Event::ServerSession, Event::TcpResponse] {
             let body = Arrived(Some(&link.side), Framing::None);
-            self.announce(Some(&back), event, body).await;
+            self.announce(Some(&back), event, body).await?;
         }
         // The upload goes on while rules wait for the answer.
         up.head.extend_from_slice(&std::mem::take(&mut self.txn.ahead));
@@ -253,7 +253,7 @@ impl Session {
         let front = Arc::clone(&self.txn.front);
         self.begin_filters(&front)?;
         for event in [Event::ClientSession, Event::FrontendTcp] {
-            self.announce(None, event, Arrived(None, Framing::None)).await;
+            self.announce(None, event, Arrived(None, Framing::None)).await?;
         }
         if self.inspect(&front, None).await? {
             self.txn.inspected = true;
@@ -264,8 +264,8 @@ impl Session {
         let back = self.choose_backend()?;
         if back.config.mode != Mode::Http && !Arc::ptr_eq(&front, &back) {
             self.begin_filters(&back)?;
-            self.catch_up(&back, Event::ClientSession, Arrived(None, Framing::None)).await;
-            self.announce(Some(&back), Event::BackendTcp, Arrived(None, Framing::None)).await;
+            self.catch_up(&back, Event::ClientSession, Arrived(None, Framing::None)).await?;
+            self.announce(Some(&back), Event::BackendTcp, Arrived(None, Framing::None)).await?;
         }
         if back.config.mode == Mode::Http
             || !Arc::ptr_eq(&front, &back) && self.inspect(&back, None).await?
