@@ -2,12 +2,13 @@
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::model::server::{ClientTls, Source};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 use sample::Expression;
@@ -79,7 +80,8 @@ struct Secure {
 struct Connection {
     socket: Socket,
     tls: Option<Box<ClientConnection>>,
-    _own: Option<Entry>,
+    /// `None`: it is a unix socket.
+    own: Option<Entry>,
 }
 
 impl Stream {
@@ -123,11 +125,12 @@ impl Stream {
             self.close_if_stale();
             let mut rest = &bytes[..];
             // What was left when it last moved, and when that was.
-            let mut moved = (rest.len(), Instant::now());
+            let mut moved = (self.unsent(rest), Instant::now());
             while let Err(error) = self.write(&mut rest) {
                 left -= u32::from(over());
-                if rest.len() < moved.0 {
-                    moved = (rest.len(), Instant::now());
+                let unsent = self.unsent(rest);
+                if unsent != moved.0 {
+                    moved = (unsent, Instant::now());
                 }
                 // A server that is only slow keeps its connection: it may have got half a line.
                 let is_slow =
@@ -147,6 +150,12 @@ impl Stream {
             sent = number;
         }
         sent
+    }
+
+    /// How many bytes the server has yet to take: the `rest` of a piece, and what the system holds.
+    fn unsent(&self, rest: &[u8]) -> usize {
+        let held = self.open.as_ref().and_then(|it| sys::accept::unacknowledged(&it.socket).ok());
+        rest.len() + held.unwrap_or(0) as usize
     }
 
     fn write(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
@@ -184,7 +193,7 @@ impl Stream {
         }
         let Some(Secure { connector, name, .. }) = &self.tls else {
             self.has_complained = false;
-            return Ok(Connection { socket, tls: None, _own: own });
+            return Ok(Connection { socket, tls: None, own });
         };
         let mut tls =
             ClientConnection::new(connector.config(), name.clone()).map_err(io::Error::other)?;
@@ -197,7 +206,7 @@ impl Stream {
             })?;
         }
         self.has_complained = false;
-        Ok(Connection { socket, tls: Some(Box::new(tls)), _own: own })
+        Ok(Connection { socket, tls: Some(Box::new(tls)), own })
     }
 }
 
@@ -221,6 +230,7 @@ impl Connection {
             std::thread::sleep(AGAIN);
             return Err(ErrorKind::WouldBlock.into());
         }
+        self.await_room()?;
         loop {
             let taken = match &mut self.tls {
                 Some(tls) if tls.wants_write() => tls.write_tls(&mut self.socket).map(|_| 0)?,
@@ -229,6 +239,21 @@ impl Connection {
                 None => self.socket.write(bytes)?,
             };
             *bytes = &bytes[taken..];
+        }
+    }
+
+    /// Waits until a third of the system's buffer is free, so that a piece is taken whole. A connection that is replaced
+    /// still delivers what it has taken: of half a piece the server would get lines twice, and one torn. A unix socket
+    /// takes a piece whole or not at all.
+    fn await_room(&self) -> io::Result<()> {
+        if self.own.is_none() {
+            return Ok(());
+        }
+        let patience = self.socket.write_timeout()?.unwrap_or(PATIENCE);
+        let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX);
+        match poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)], patience)? {
+            0 => Err(ErrorKind::WouldBlock.into()),
+            _ => Ok(()),
         }
     }
 
@@ -267,7 +292,7 @@ mod tests {
     #[test]
     fn the_end_is_seen_behind_a_greeting() {
         let (socket, mut server) = Socket::pair(socket2::Domain::UNIX, Type::STREAM, None).unwrap();
-        let mut open = Connection { socket, tls: None, _own: None };
+        let mut open = Connection { socket, tls: None, own: None };
         server.write_all(b"hello").unwrap();
         assert!(!open.has_ended());
         server.write_all(b"bye").unwrap();
