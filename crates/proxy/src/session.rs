@@ -374,6 +374,9 @@ impl Session {
                     break;
                 }
                 Verdict::Answer { body, denied } => {
+                    if denied {
+                        self.txn.count_front(|counters| &counters.denied_requests);
+                    }
                     self.letters(if denied { b"PR" } else { b"LR" });
                     return Err(End::Answer(body));
                 }
