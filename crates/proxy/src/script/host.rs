@@ -498,8 +498,12 @@ pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(
             request.set_target(&http::url::with_path(request, None, Some(&args.bytes(0)?)));
         }
         "set status" => {
-            let status = u16::try_from(args.int(0)?).map_err(|_| "no such status")?;
-            let reason = args.text(1).unwrap_or_else(|_| http::reason(status).to_owned());
+            // A status line has three digits: 1200 must not become a success.
+            let (status, reason) = match u16::try_from(args.int(0)?) {
+                Ok(status @ 100..=999) => (status, args.text(1).ok()),
+                _ => (500, None),
+            };
+            let reason = reason.unwrap_or_else(|| http::reason(status).to_owned());
             txn.response.set_status(status, reason.as_bytes());
         }
         "set log level" => txn.overrides.log_level = Some(u8::try_from(args.int(0)?).ok()),
