@@ -445,11 +445,11 @@ impl Listeners {
         own
     }
 
-    /// Puts the sockets of a frontend last: without its lines, others with the same address keep theirs.
-    pub(crate) fn set_aside(&mut self, front: &Proxy, config: &Config) {
+    /// Takes the sockets of a frontend out. Others with the same address keep theirs.
+    pub(crate) fn remove(&mut self, front: &Proxy, config: &Config) {
         let own: HashSet<_> =
             self.of(front, config).iter().map(|(it, _)| Arc::as_ptr(&it.socket)).collect();
-        self.0.make_contiguous().sort_by_key(|it| own.contains(&Arc::as_ptr(&it.socket)));
+        self.0.retain(|it| !own.contains(&Arc::as_ptr(&it.socket)));
     }
 
     /// Adds one.

@@ -388,7 +388,7 @@ impl Shared {
         let mut listeners = lock(&self.listeners).clone();
         for (old, new) in before.proxies.iter().zip(&config.proxies) {
             if new.is_shut_down && !old.is_shut_down {
-                listeners.set_aside(old, &before);
+                listeners.remove(old, &before);
             }
         }
         self.go_over(config, listeners, Cause::Order, None)

@@ -43,6 +43,7 @@ const STANDSTILL: Duration = Duration::from_secs(3);
 /// A running proxy and its sources of orders.
 pub(super) struct Server {
     proxy: Proxy,
+    /// For the next configuration of a master. Without one there are none here, so that `shutdown frontend` closes them.
     listeners: Listeners,
     events: EventLoop,
     signals: Signals,
@@ -115,21 +116,28 @@ impl Server {
             succeeds: !options.finish.is_empty(),
             keeper: clerk.map(|clerk| Arc::new(clerk) as _),
         };
-        let proxy = Proxy::start(config, running, listeners.clone())
+        let proxy = Proxy::start(config, running, listeners)
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
         proxy.remember_start(say::so_far());
         let (master, journal, phase) = (None, None, Phase::Serving);
+        let listeners = Listeners::default();
         Ok(Self { proxy, listeners, events, signals, master, journal, phase, is_reloaded: false })
     }
 
-    /// Starts listening to a master, and reports that we serve.
+    /// Starts listening to a master, from whom `listeners` have come, and reports that we serve.
     ///
     /// # Errors
     /// Out of memory.
-    pub(super) fn obey(&mut self, master: Channel, inbox: Inbox) -> std::io::Result<()> {
+    pub(super) fn obey(
+        &mut self,
+        master: Channel,
+        inbox: Inbox,
+        listeners: Listeners,
+    ) -> std::io::Result<()> {
         self.events.register(&master, MASTER, Interest::Readable)?;
         master.send(SERVING, &[])?;
         self.master = Some((master, inbox));
+        self.listeners = listeners;
         Ok(())
     }
 

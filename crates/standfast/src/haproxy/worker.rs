@@ -75,7 +75,7 @@ fn begin() -> Result<Server, String> {
     let config = start::load_again(&options, &generation.record)?;
     let silence = DevNull::prepare().map_err(failed)?;
     let clerk = Some(Clerk::new(files));
-    let mut server = Server::start(&options, config, listeners, signals, clerk, states)?;
+    let mut server = Server::start(&options, config, listeners.clone(), signals, clerk, states)?;
     if let Some(watched) = watched {
         server.be_watched(watched.into());
     }
@@ -86,6 +86,6 @@ fn begin() -> Result<Server, String> {
         // A process that reads our standard error to its end must not wait for us.
         silence.replace_stdio().map_err(failed)?;
     }
-    server.obey(channel, inbox).map_err(failed)?;
+    server.obey(channel, inbox, listeners).map_err(failed)?;
     Ok(server)
 }
