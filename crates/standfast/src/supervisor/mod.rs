@@ -117,6 +117,8 @@ pub(crate) struct Supervisor {
     started: Timestamp,
     events: EventLoop,
     signals: Signals,
+    /// After an upgrade they are not read until the roles are replaced.
+    signals_wait: bool,
     roles: Vec<Role>,
     /// Never read: while these are open, unread lines outlive a role and its reader.
     fifos: Vec<File>,
@@ -336,7 +338,11 @@ impl Supervisor {
             options.core_pattern.as_ref().and_then(|pattern| CorePattern::set(pattern, earlier));
         let mut signals = Signals::block_as_keepalived().map_err(|e| fatal("signals", &e))?;
         let mut events = EventLoop::new(Clock::Monotonic).map_err(|e| fatal("event loop", &e))?;
-        events.register(&signals, SIGNALS, Interest::Readable).map_err(|e| fatal("signals", &e))?;
+        let signals_wait = predecessor.is_some();
+        if !signals_wait {
+            let registered = events.register(&signals, SIGNALS, Interest::Readable);
+            registered.map_err(|error| fatal("signals", &error))?;
+        }
         let ignore = options.ignore_sigint;
         let (mut known, mut reload_again) = (Known::default(), false);
         let mut heed = |what: &str, heard: io::Result<Heard>| {
@@ -382,6 +388,7 @@ impl Supervisor {
             started: ::role::timestamp(sys::clock::unix_now()),
             events,
             signals,
+            signals_wait,
             roles,
             fifos: Vec::new(),
             sessions: BTreeMap::new(),
@@ -439,6 +446,7 @@ impl Supervisor {
         let mut ready = Vec::new();
         loop {
             started |= self.start_due();
+            self.admit_signals();
             if std::mem::take(&mut started)
                 && self.reloading.is_none()
                 && std::mem::take(&mut self.reload_again)
@@ -540,6 +548,19 @@ impl Supervisor {
     }
 
     // ---- signals ----------------------------------------------------------------------------
+
+    /// Lets in the signals that have waited since an upgrade, once each role has a process that can act on them: only
+    /// that hands over at a stop, answers a reload, and writes dumps.
+    fn admit_signals(&mut self) {
+        // Nothing limits the wait for the end of one that is started on demand.
+        let is_awaited = |role: &Role| role.outdated && !role.kind.is_on_demand;
+        if self.signals_wait && !self.roles.iter().any(is_awaited) {
+            match self.events.register(&self.signals, SIGNALS, Interest::Readable) {
+                Ok(()) => self.signals_wait = false,
+                Err(error) => log::error!("signals: {error}"),
+            }
+        }
+    }
 
     fn hear_signals(&mut self) {
         while let Ok(Some(received)) = self.signals.read() {

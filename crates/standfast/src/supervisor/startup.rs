@@ -11,6 +11,8 @@ use notify::settings::ScriptCommand;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
+use super::SIGNALS;
+
 const SCRIPT_END: Token = Token(4);
 /// Timeout and interval for waiting until a daemon has stopped.
 const STOPPING: Duration = Duration::from_secs(30);
@@ -70,7 +72,7 @@ pub(super) fn run(
     Ok(heard)
 }
 
-/// Waits for an event of `token`, a deadline, or a signal to stop.
+/// Waits for an event of `token`, a deadline, or a signal to stop. Signals stay unread unless the loop tells of them.
 ///
 /// # Errors
 /// The event loop failed.
@@ -85,7 +87,9 @@ pub(super) fn wait(
     let mut ready = Vec::new();
     loop {
         events.wait(until, &mut ready)?;
-        while let Some(received) = signals.read()? {
+        while ready.contains(&SIGNALS)
+            && let Some(received) = signals.read()?
+        {
             match received.signal {
                 Signal::Interrupt if ignore_interrupt => {}
                 Signal::Terminate | Signal::Interrupt => return Ok(Heard::Stop),

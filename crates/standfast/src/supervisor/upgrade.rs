@@ -7,6 +7,8 @@
 //!  installed program  reads the inherited text of the configuration that is in force, then replaces
 //!                     each role by one of its own, which goes on with the saved state as after a crash
 //! ```
+//!
+//! Signals stay blocked through the `exec`, and are read again when the roles are replaced.
 
 use std::fs::File;
 use std::io::{self, Write as _};

@@ -40,6 +40,9 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_new_role_that_cannot_work_leaves_no_address", unable),
     ("a_stop_before_the_new_role_runs_leaves_no_address", no_process),
     ("a_role_that_had_no_work_begins_anew", idle),
+    ("a_stop_right_after_the_exec_is_a_planned_one", stop_at_exec),
+    ("a_stop_while_scripts_are_looked_up_is_a_planned_one", stop_at_look_up),
+    ("a_reload_and_a_dump_right_after_the_exec_are_done", orders_at_exec),
 ];
 
 fn takes_over(stage: &mut Stage) {
@@ -488,4 +491,49 @@ fn idle(stage: &mut Stage) {
     stage.reload(&format!("{file}{tracking}"));
     stage.wait_line("(A) Entering ");
     assert_eq!(stage.lab.read(1, "/run/maintenance"), "1\n");
+}
+
+/// Begins an upgrade whose program starts with these signals pending.
+fn upgrade_with_signals(stage: &Stage, signals: &str) -> Reaped {
+    // Only commands of the shell itself: it may unblock signals when it starts a process.
+    const PROGRAM: &str = "#!/bin/sh
+[ \"$2\" = trial ] || for signal in SIGNALS; do kill -$signal $$; done
+exec /run/lab/keepalived \"$@\"
+";
+    install(stage, &PROGRAM.replace("SIGNALS", signals));
+    Reaped(stage.spawn("client", &["upgrade"], &[]))
+}
+
+/// A service manager kills what is left when the supervisor has ended.
+fn stop_with(stage: &mut Stage, config: &str, signal: &str) {
+    stage.start(config);
+    let _client = upgrade_with_signals(stage, signal);
+    assert_eq!(stage.exit_status(), 0);
+    assert!(!stage.lab.holds(1, VIP), "the address outlives the supervisor");
+    stage.wait_line("Stopped Standfast");
+    assert_eq!(stage.lines("failover role did not stop properly"), 0);
+    let resigned = stage.lab.wait_advert(1, Duration::ZERO, LIMIT, |it| it.priority == 0);
+    assert!(resigned.is_some(), "it does not resign");
+}
+
+fn stop_at_exec(stage: &mut Stage) {
+    stop_with(stage, CONFIG, "INT");
+}
+
+fn stop_at_look_up(stage: &mut Stage) {
+    let global = "global_defs {\n script_user root\n shutdown_script \"touch /run/ended\"\n}\n";
+    let router = CONFIG.replace("version 3", "version 3\n notify_stop \"touch /run/stopped\"");
+    stop_with(stage, &format!("{global}{router}"), "TERM");
+    assert!(stage.exists("/run/stopped") && stage.exists("/run/ended"));
+}
+
+fn orders_at_exec(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let _client = upgrade_with_signals(stage, "HUP USR1 USR2");
+    stage.wait_line("Reloading ...");
+    for file in ["/tmp/keepalived.data", "/tmp/keepalived.stats"] {
+        assert!(wait_until(LIMIT, || stage.exists(file).then_some(())).is_some(), "no {file}");
+    }
+    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.stop(), 0);
 }
