@@ -352,8 +352,9 @@ impl Supervisor {
         };
         heed("event loop", known.look_up(&mut read.model, ignore, &mut events, &mut signals))?;
         let mut settings = Settings::of(&read.model);
-        // Before the startup script, which prepares the network for the roles.
-        if let Some(name) = &namespace {
+        // Before the startup script, which prepares the network for the roles. After an upgrade we are there, and the
+        // name may be gone or mean another one.
+        if let Some(name) = namespace.as_ref().filter(|_| predecessor.is_none()) {
             sys::netns::enter(name)
                 .map_err(|error| fatal(&format!("network namespace {name}"), &error))?;
         }

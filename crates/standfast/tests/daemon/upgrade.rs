@@ -43,6 +43,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_stop_right_after_the_exec_is_a_planned_one", stop_at_exec),
     ("a_stop_while_scripts_are_looked_up_is_a_planned_one", stop_at_look_up),
     ("a_reload_and_a_dump_right_after_the_exec_are_done", orders_at_exec),
+    ("the_name_of_the_namespace_need_not_be_there", without_namespace),
 ];
 
 fn takes_over(stage: &mut Stage) {
@@ -534,6 +535,21 @@ fn orders_at_exec(stage: &mut Stage) {
     for file in ["/tmp/keepalived.data", "/tmp/keepalived.stats"] {
         assert!(wait_until(LIMIT, || stage.exists(file).then_some(())).is_some(), "no {file}");
     }
+    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.stop(), 0);
+}
+
+fn without_namespace(stage: &mut Stage) {
+    let shell =
+        |stage: &Stage, line| stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    shell(stage, "mkdir -p /run/netns && ln -s /proc/self/ns/net /run/netns/blue");
+    stage.launch(CONFIG, &["-s", "blue"]);
+    stage.wait_vip();
+    shell(stage, "rm /run/netns/blue");
+    let (daemon, since) = (stage.daemon().pid().to_string(), stage.lab.now());
+    let told = stage.run("standfast", &["upgrade", "--pid", &daemon]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
+    stage.wait_line_since("resumed as MASTER", since);
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
 }
