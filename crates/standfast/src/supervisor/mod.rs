@@ -174,6 +174,7 @@ pub(crate) fn run(mut options: Options) -> u8 {
             if !on_console(&options) {
                 eprintln!("{error}");
             }
+            predecessor.iter().for_each(Predecessor::end_roles);
             return farewell(exit::NO_CONFIG);
         }
     };
@@ -196,12 +197,13 @@ pub(crate) fn run(mut options: Options) -> u8 {
     if let Some(predecessor) = &predecessor {
         log::info!("Takes over from version {}; the roles keep their state", predecessor.version);
     }
-    let code = match Supervisor::new(options, &mut read, directory, predecessor) {
+    let code = match Supervisor::new(options, &mut read, directory, predecessor.as_ref()) {
         Ok(mut supervisor) => {
             supervisor.starting = starting;
             supervisor.run(read)
         }
         Err(code) => {
+            predecessor.iter().for_each(Predecessor::end_roles);
             if let Some(starting) = starting {
                 let _ = starting.failed(code);
             }
@@ -273,7 +275,7 @@ impl Supervisor {
         options: Options,
         read: &mut Read,
         directory: PathBuf,
-        predecessor: Option<Predecessor>,
+        predecessor: Option<&Predecessor>,
     ) -> Result<Self, u8> {
         reading::log_findings(read);
         if let Some(reason) = read.refusal() {
@@ -309,7 +311,8 @@ impl Supervisor {
                 log::info!("daemon is already running ({}: {error})", paths.pid.display());
                 return Err(exit::OK);
             }
-            Err(error) if error.is_of_disk() => {
+            // It is no reason to end a daemon that runs.
+            Err(error) if error.is_of_disk() || predecessor.is_some() => {
                 log::error!("there is no pid file {}: {error}", paths.pid.display());
                 None
             }
@@ -333,7 +336,7 @@ impl Supervisor {
         {
             log::warn!("core dumps: {error}");
         }
-        let earlier = predecessor.as_ref().and_then(|it| it.core_pattern.clone());
+        let earlier = predecessor.and_then(|it| it.core_pattern.clone());
         let core_pattern =
             options.core_pattern.as_ref().and_then(|pattern| CorePattern::set(pattern, earlier));
         let mut signals = Signals::block_as_keepalived().map_err(|e| fatal("signals", &e))?;
@@ -382,7 +385,7 @@ impl Supervisor {
             accepted_errors,
             known,
             orders: Orders::new(read),
-            generation: predecessor.as_ref().map_or(1, |predecessor| predecessor.generation + 1),
+            generation: predecessor.map_or(1, |predecessor| predecessor.generation + 1),
             directory,
             upgrading: None,
             failed_upgrades: 0,
@@ -407,7 +410,7 @@ impl Supervisor {
             ready_at,
             starting: None,
         };
-        for child in predecessor.iter().flat_map(Predecessor::abandoned) {
+        for child in predecessor.into_iter().flat_map(Predecessor::abandoned) {
             supervisor.known.reap_later(child);
         }
         // Their SIGCHLD may have gone by.
@@ -421,7 +424,7 @@ impl Supervisor {
         // The old console ends before the roles that it asks: its clients then turn to the new one, where they would
         // be told that a role has gone.
         for kind in Kind::all().into_iter().rev() {
-            if let Some(predecessor) = &predecessor {
+            if let Some(predecessor) = predecessor {
                 supervisor.take_over(predecessor, kind);
             }
             if supervisor.wants(kind) && !supervisor.role(kind).runs() {

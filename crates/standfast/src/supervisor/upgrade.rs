@@ -14,7 +14,7 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keepalived_conf::model::Model;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,10 @@ const ERROR_BYTES: usize = 100_000;
 
 /// Time for the client to get its answer: the process that speaks with it ends with this program.
 const ANSWERING: Duration = Duration::from_millis(100);
+
+/// Timeout and interval for waiting until a role has ended that nobody takes over.
+const ENDING: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_millis(20);
 
 /// Event loop token: the installed program has answered.
 const TRIED: Token = Token(6);
@@ -129,6 +133,21 @@ impl Predecessor {
         self.abandoned.iter().filter_map(|&(pid, process)| {
             Some(Child::inherited(pid, sys::inherited::take(process).ok()?))
         })
+    }
+
+    /// This program cannot run: ends the roles one after the other, as a stop does. A service manager kills those
+    /// that outlive us, and their addresses would stay. It needs no new descriptor.
+    pub(super) fn end_roles(&self) {
+        for (pid, process, channel) in self.roles.iter().filter_map(|left| left.process) {
+            let Ok(process) = sys::inherited::take(process) else { continue };
+            let child = Child::inherited(pid, process);
+            // A role stops when its channel is closed.
+            drop(sys::inherited::take(channel));
+            let begun = Instant::now();
+            while !child.has_ended() && begun.elapsed() < ENDING {
+                std::thread::sleep(LOOK);
+            }
+        }
     }
 
     /// The state store of a role, and its process if it has one; `None`: it is a new kind of role.

@@ -44,6 +44,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_stop_while_scripts_are_looked_up_is_a_planned_one", stop_at_look_up),
     ("a_reload_and_a_dump_right_after_the_exec_are_done", orders_at_exec),
     ("the_name_of_the_namespace_need_not_be_there", without_namespace),
+    ("a_pid_file_that_cannot_be_made_again_ends_nothing", without_pid_file),
+    ("a_program_that_cannot_run_ends_after_the_roles", cannot_run),
 ];
 
 fn takes_over(stage: &mut Stage) {
@@ -552,4 +554,29 @@ fn without_namespace(stage: &mut Stage) {
     stage.wait_line_since("resumed as MASTER", since);
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
+}
+
+fn without_pid_file(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let line = "rm /run/keepalived.pid && mkdir /run/keepalived.pid";
+    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    let told = stage.run("standfast", &["upgrade"]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
+    stage.wait_line("resumed as MASTER");
+    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.stop(), 0);
+}
+
+/// The pid file names another daemon. The role needs a while for its stop.
+fn cannot_run(stage: &mut Stage) {
+    let router = CONFIG.replace("version 3", "version 3\n notify_stop \"sleep 1\"");
+    stage.start(&format!("global_defs {{\n script_user root\n}}\n{router}"));
+    let role = stage.wait_pid("/run/vrrp.pid");
+    stage.start_second(&CONFIG.replace("priority 200", "priority 100"));
+    stage.write("/run/keepalived.pid", &stage.lab.daemon(2).pid().to_string());
+    let _client = Reaped(stage.spawn("standfast", &["upgrade"], &[]));
+    stage.wait_line("daemon is already running");
+    stage.exit_status();
+    assert!(!stage.lab.holds(1, VIP), "the address outlives the supervisor");
+    wait_gone(role);
 }
