@@ -604,8 +604,8 @@ impl Master {
             self.watched = None;
         }
         if !self.has_served {
-            match start::write_pid(&self.options) {
-                // The file of the program before has the same number.
+            match self.ending.is_none().then(|| start::write_pid(&self.options)).transpose() {
+                // The file has our number from the program before, or that of who has stopped us.
                 Err(error) if !self.former.is_empty() => log::warn!("{error}"),
                 written => drop(written?),
             }
