@@ -208,7 +208,7 @@ pub(super) fn run(mut options: Options) -> u8 {
         options.master = true;
     }
     let directory = std::env::current_dir().unwrap_or_else(|_| "/".into());
-    if !enter_directory(&options) {
+    if predecessor.is_none() && !enter_directory(&options) {
         return 1;
     }
     let (Read { config, verdict, .. }, record, bound) = match &mut predecessor {

@@ -9,7 +9,7 @@
 //!  installed master  starts a worker of its own; once that serves, the old one ends its last requests
 //! ```
 //!
-//! If an address cannot be bound, the installed master runs the configuration that was in
+//! If the files cannot be read or an address cannot be bound, the installed master runs the configuration that was in
 //! force, and refuses the reload.
 
 use std::fs::File;
@@ -32,7 +32,7 @@ use super::passing::Place;
 use super::record::{Record, Recorder};
 use super::relief::Wait;
 use super::reload;
-use super::start::Read;
+use super::start::{self, Read};
 use crate::cli::haproxy::Options;
 use crate::successor;
 
@@ -87,7 +87,11 @@ impl Predecessor {
     ) -> Result<(Read, Record, Listeners), String> {
         let held = self.listeners();
         let running = self.record.and_then(|number| sys::inherited::take(number).ok());
-        reload::prepare(options, Recorder::default(), &held).or_else(|reason| {
+        let of_files = match start::enter_directory(options) {
+            true => reload::prepare(options, Recorder::default(), &held),
+            false => Err("the directory of -C cannot be entered".to_owned()),
+        };
+        of_files.or_else(|reason| {
             let bytes = running.and_then(|file| Mapped::of(&file.into()).ok());
             let record = bytes.and_then(|bytes| serde_json::from_slice::<Record>(&bytes).ok());
             let Some(record) = record else { return Err(reason) };
