@@ -48,7 +48,16 @@ impl Session {
     /// # Errors
     /// The client has gone, and the request ends in this phase: leaving is no way around the delay.
     pub(crate) async fn delay(&mut self, until: Millis, phase: u8) -> Result<(), End> {
-        self.wait_unless(self.aborts_on_close().then_some(Gone::Anyhow), until, phase).await
+        self.wait_unless(self.aborts_on_close().then_some(Gone::Anyhow), until, phase).await?;
+        self.unless_given_up(phase)
+    }
+
+    /// After a rule has waited: the wait of a stream that is given up ends as if its time were over.
+    ///
+    /// # Errors
+    /// It is given up, and ends in this phase. Later rules would count on what was not waited for.
+    pub(crate) fn unless_given_up(&mut self, phase: u8) -> Result<(), End> {
+        if self.is_given_up() { self.unless_cut(phase) } else { Ok(()) }
     }
 
     async fn wait_unless(

@@ -17,7 +17,8 @@ impl Session {
     /// Looks a name up for a rule of `http-request`.
     ///
     /// # Errors
-    /// The client has gone. No later rule is run: leaving is no way around one that judges the address.
+    /// The client has gone, or the session is cut. No later rule is run: leaving is no way around one that judges the
+    /// address.
     pub(crate) async fn do_resolve(&mut self, action: &Action, host: String) -> Result<(), End> {
         let client = self.aborts_on_close().then_some((&mut self.client, Gone::Anyhow));
         let asking = name(action, host, NEVER, &mut self.txn, &mut self.timer);
@@ -25,7 +26,7 @@ impl Session {
             self.halted(Halt::Client, b'R');
             return Err(End::Close);
         }
-        Ok(())
+        self.unless_cut(b'R')
     }
 }
 

@@ -242,7 +242,10 @@ impl Session {
                 Verdict::Pause(time) if coming.up.is_done() => {
                     self.delay(clock::now() + time, b'H').await?;
                 }
-                Verdict::Pause(time) => self.timer.until(clock::now() + time).await,
+                Verdict::Pause(time) => {
+                    self.timer.until(clock::now() + time).await;
+                    self.unless_given_up(b'H')?;
+                }
                 Verdict::Wait if complete => at += 1,
                 Verdict::Wait | Verdict::WaitHere
                     if headers::is_broken(coming.server.input.bytes(), coming.framing) =>
@@ -278,7 +281,10 @@ impl Session {
                             self.letters(b"sR");
                             return Err(self.error(504));
                         }
-                        Err(Elapsed) => over = true,
+                        Err(Elapsed) => {
+                            self.unless_given_up(b'H')?;
+                            over = true;
+                        }
                     }
                 }
                 _ => {}

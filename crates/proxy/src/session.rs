@@ -439,6 +439,7 @@ impl Session {
                     // Without time left HAProxy may still have an answer from before. We keep none, so we ask.
                     let limit = if clock::now() < deadline { deadline } else { clock::NEVER };
                     crate::resolve::name(action, name, limit, &mut self.txn, &mut self.timer).await;
+                    self.unless_cut(b'R')?;
                 }
                 Verdict::Reject(ending) => {
                     self.txn.count_front(|counters| &counters.denied_requests);
