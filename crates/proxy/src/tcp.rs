@@ -66,6 +66,10 @@ impl Session {
         if self.txn.front.config.options.dont_log_null && up.data == 0 && self.is_silent().await {
             self.txn.overrides.log_level = Some(None);
         }
+        // Once the upload has begun, `up` has counted what is still in the buffer.
+        if refused && up.data == 0 {
+            self.count_unsent(Framing::UntilClose);
+        }
         self.txn.counted = (up.told(), down.told());
         let is_unwanted = refused && self.is_unwanted();
         self.conclude(up.data, down.data);
