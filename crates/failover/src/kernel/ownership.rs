@@ -66,8 +66,15 @@ impl KernelState {
             return self.is_ours(form) || (!holding.of_the_machine && has_private_protocol(form));
         };
         let is_there = self.addresses.get(address).is_some();
-        self.is_ours(form)
-            || (is_there && !holding.of_the_machine && !self.is_by_mistake(address, holding))
+        let is_virtual = || !holding.of_the_machine || self.is_on_vmac(address, holding);
+        self.is_ours(form) || (is_there && is_virtual() && !self.is_by_mistake(address, holding))
+    }
+
+    /// No network configuration puts an address on a VMAC, not even that of an owner.
+    fn is_on_vmac(&self, address: &netlink::Address, holding: &Holding) -> bool {
+        let on_vmacs = holding.addresses.iter().filter(|it| it.vmac.is_some());
+        let mut devices = on_vmacs.filter_map(|it| it.device());
+        devices.any(|name| self.index_of(name) == Some(address.ifindex))
     }
 
     /// The virtual addresses that others have set, with any prefix, while no router holds them. Only where neighbours

@@ -34,6 +34,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_log_names_a_script_that_cannot_die", undying_script),
     ("a_clean_up_that_dies_leaves_no_address", cleaner_dies),
     ("with_dont_release_a_clean_up_leaves_the_address", dont_release),
+    ("an_owner_in_fault_removes_what_keepalived_left_on_its_vmac", left_on_vmac),
 ];
 
 fn once(stage: &mut Stage) {
@@ -431,4 +432,18 @@ fn stop_without_a_cleaner(stage: &Stage) {
     assert_eq!(stage.stop(), 0);
     stage.wait_line("it is done here");
     stage.lab.node(1).feed(&["umount", library], "").expect("umount");
+}
+
+fn left_on_vmac(stage: &mut Stage) {
+    for command in [
+        "ip link add vrrp.51 link eth0 address 00:00:5e:00:01:33 up type macvlan mode private",
+        "ip address add 198.51.100.100/24 dev vrrp.51",
+    ] {
+        stage.lab.node(1).command(command).expect("ip");
+    }
+    stage.write("/run/out", "1\n");
+    let owner = CONFIG.replace("priority 200", "priority 255\n use_vmac\n track_file {\n out\n }");
+    stage.launch(&format!("track_file out {{\n file /run/out\n weight 0\n}}\n{owner}"), &["-D"]);
+    stage.wait_line("(A) Entering FAULT STATE");
+    stage.wait_no_vip();
 }
