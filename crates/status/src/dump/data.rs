@@ -130,7 +130,7 @@ fn instance(
     put!(out, "   Priority = {}", i.priority.base);
     put!(out, "   Effective priority = {}", i.priority.effective);
     put!(out, "   Total priority = {}", i.priority.total);
-    if i.advert_interval.fract() == 0.0 {
+    if i.version == 2 && i.advert_interval.fract() == 0.0 {
         put!(out, "   Advert interval = {} sec", i.advert_interval);
     } else {
         put!(out, "   Advert interval = {} milli-sec", milliseconds(i.advert_interval));
@@ -306,6 +306,16 @@ mod tests {
             "\n VRRP Script = down\n   Status = BAD\n",
         ] {
             assert!(text.contains(expected), "{expected:?} is missing in\n{text}");
+        }
+    }
+
+    #[test]
+    fn the_unit_of_the_interval_is_that_of_the_version() {
+        for (version, expected) in [(2, "1 sec"), (3, "1000 milli-sec")] {
+            let instance = Instance { version, advert_interval: 1.0, ..Instance::default() };
+            let snapshot = Snapshot { instances: vec![instance], ..Snapshot::default() };
+            let text = data(&snapshot, &[], &|_| String::new());
+            assert!(text.contains(&format!("\n   Advert interval = {expected}\n")), "{text}");
         }
     }
 }
