@@ -76,11 +76,11 @@ pub enum RouterRequest {
 }
 
 impl RouterRequest {
-    /// What is ordered, for the journal.
+    /// What is ordered, for the journal. It is written before the order is tried, so it must not state a result.
     pub fn order(&self) -> String {
         match self {
             Self::Handover { instance } => format!("handover of {instance}"),
-            Self::Reclaim { instance } => format!("{instance} takes part in elections again"),
+            Self::Reclaim { instance } => format!("undo the handover of {instance}"),
             Self::Announce { instance } => format!("announce the addresses of {instance}"),
             Self::Dump { what } => format!("write a dump file ({what:?})"),
         }

@@ -383,6 +383,8 @@ fn handover(stage: &mut Stage) {
     let again = stage.run("standfast", &["handover", "A", "--undo"]);
     assert!(again.status.success(), "{}", text(&again.stderr));
     assert_eq!(text(&again.stdout), "A is not handed over on this node\n");
+    stage.wait_line("order: undo the handover of A");
+    assert_eq!(stage.lines("order: A takes part"), 0, "an order is told as its result");
     let output = stage.run("standfast", &["handover", "B"]);
     assert_eq!(output.status.code(), Some(1));
 }
