@@ -177,8 +177,8 @@ impl Core {
     }
 
     /// Applies a server's new checks. Equal checks continue; those that ask the same, or nearly, keep
-    /// their state; others start anew: up if the server is up or they are not `alpha`, otherwise
-    /// down. `before`: its block in the old plan.
+    /// their state; others start anew: up if the server is up, down if they are `alpha` or replace a
+    /// failed file or session, otherwise up. `before`: its block in the old plan.
     fn change_checks(&mut self, v: usize, s: usize, before: &RsPlan) {
         let vs = &mut self.virtual_servers[v];
         let all = Arc::clone(&vs.plan);
@@ -191,8 +191,10 @@ impl Core {
         for plan in wanted {
             let same = old.iter().position(|check| check.plan.runs_as(&plan));
             let asks = |check: &Check| check.plan.question == plan.question;
+            let goes =
+                |check: &Check| block.checks.iter().all(|new| new.question != check.plan.question);
             let is_replaced = |check: &Check| {
-                block.checks.iter().all(|new| new.question != check.plan.question)
+                goes(check)
                     && check.plan.rough_question(before, address)
                         == plan.rough_question(block, address)
             };
@@ -211,8 +213,12 @@ impl Core {
                     check
                 }
                 None => {
+                    // A file or session may only have been renamed. Its first result comes at once, and decides.
+                    let has_failed =
+                        |it: &Check| !it.up && it.plan.keyword() == plan.keyword() && goes(it);
+                    let is_in_doubt = plan.checker.kind.is_reported() && old.iter().any(has_failed);
                     let mut check = self.start_check(v, address, plan, None);
-                    check.up |= alive;
+                    check.up = alive || (check.up && !is_in_doubt);
                     check
                 }
             });

@@ -131,6 +131,27 @@ fn a_check_that_asks_something_else_knows_nothing() {
 }
 
 #[test]
+fn a_file_or_session_that_is_renamed_brings_no_dead_server_back() {
+    for (block, check) in [
+        ("track_file NAME {\n file /run/out\n}\n", "FILE_CHECK {\n track_file NAME\n }"),
+        ("bfd_instance NAME {\n neighbor_ip 203.0.113.2\n}\n", "BFD_CHECK {\n name NAME\n }"),
+    ] {
+        let text = block.to_owned() + &vs(&(rs_with(11, "", check) + &rs_with(12, "", check)));
+        let mut world = World::new(&text.replace("NAME", "old"));
+        world.down(A, 0);
+        world.up(B, 0);
+        world.told_all();
+        world.reload(&text.replace("NAME", "new"));
+        assert_eq!(world.servers(), [format!("{B} 1")], "{check}");
+        world.down(A, 0);
+        world.up(B, 0);
+        assert_eq!(world.told(), [""; 0], "{check}");
+        world.up(A, 0);
+        assert_eq!(world.servers().len(), 2, "{check}");
+    }
+}
+
+#[test]
 fn a_server_that_is_down_stays_so_wherever_it_moves() {
     let group = |name: &str, host: u8, servers: &str| {
         let at = format!("group {name}");
