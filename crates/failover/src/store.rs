@@ -321,6 +321,7 @@ mod tests {
             best: None,
             preempt_at: None,
             lost_by_bfd: None,
+            obstacle: None,
         }
     }
 

@@ -121,6 +121,9 @@ pub struct SavedRouter {
     /// The master before, if it was missed by BFD.
     #[serde(default)]
     pub lost_by_bfd: Option<LostMaster>,
+    /// [`Input::Obstacle`](crate::Input::Obstacle): a FAULT for it lasts until the caller has looked again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
 }
 
 impl Engine {
@@ -219,7 +222,8 @@ impl Engine {
         router.handed_over = saved.handed_over;
         router.best = saved.best;
         router.preempt_at = saved.preempt_at.map(|at| at.min(now + router.config.preempt_delay));
-        router.source = router.source.or(saved.source);
+        router.obstacle = saved.obstacle.clone().filter(|_| saved.state == State::Fault);
+        router.source = router.source.or(saved.source).filter(|_| router.obstacle.is_none());
         router.master = saved.master.filter(|_| router.state == State::Backup);
         if router.config.version == Version::V3 && router.master.is_some() {
             router.master_interval = saved.master_interval.max(Duration::from_millis(10));
@@ -282,6 +286,7 @@ impl Engine {
             best: router.best,
             preempt_at: router.preempt_at,
             lost_by_bfd: router.lost_by_bfd,
+            obstacle: router.obstacle.clone(),
         })
     }
 }

@@ -145,9 +145,16 @@ fn who_cannot_listen_does_not_take_over() {
     let mut node = Node::start(&text);
     let told = fifo.told_until(&["\"A\" FAULT"]);
     assert!(!told.contains("MASTER") && !node.has("198.51.100.100"), "{told}");
-    reload(&node, &(text + &instance("last", 52, "198.51.100.101/24")));
+    let text = text + &instance("last", 52, "198.51.100.101/24");
+    reload(&node, &text);
     let told = fifo.told_until(&["\"last\" FAULT"]);
     assert!(!told.contains("\"A\""), "a reload is no cure: {told}");
+    node.await_word(&FromRole::Reloaded { generation: 2 });
+    node.crash(&text);
+    node.await_word(&FromRole::Ready);
+    reload(&node, &(text + &instance("later", 53, "198.51.100.102/24")));
+    let told = fifo.told_until(&["\"later\" FAULT"]);
+    assert!(!told.contains("\"A\""), "nor is a crash: {told}");
     std::fs::write(memberships, "20").unwrap();
     node.await_address("198.51.100.100", true);
 }
