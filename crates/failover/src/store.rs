@@ -252,7 +252,7 @@ fn saved<'a>(
 
 /// The saved routers, each with the time of its last advert.
 fn routers_of(earlier: &Earlier) -> Vec<SavedRouter> {
-    let mut routers: Vec<SavedRouter> = all(earlier, ROUTERS).collect();
+    let mut routers: Vec<SavedRouter> = earlier.section(ROUTERS).filter_map(router_of).collect();
     for (place, sent) in all::<(usize, Time)>(earlier, ADVERTS) {
         // A version that saves no such time has not renewed this one either.
         if let Some(last) = routers.get_mut(place).and_then(|it| it.last_advert.as_mut()) {
@@ -260,6 +260,15 @@ fn routers_of(earlier: &Earlier) -> Vec<SavedRouter> {
         }
     }
     routers
+}
+
+/// Reads a router. Another version may have causes of transitions that this one lacks: it goes on without that.
+fn router_of(bytes: &[u8]) -> Option<SavedRouter> {
+    serde_json::from_slice(bytes).ok().or_else(|| {
+        let mut router: serde_json::Value = serde_json::from_slice(bytes).ok()?;
+        router.as_object_mut()?.remove("last_transition");
+        serde_json::from_value(router).ok()
+    })
 }
 
 /// A router is saved at its events, and one that stays in FAULT has none when its reasons change. The engine would

@@ -488,11 +488,10 @@ pub enum FaultReason {
         group: Option<String>,
     },
     /// There is no source address for adverts.
-    NoSourceAddress,
-    /// [`Input::Obstacle`](crate::Input::Obstacle)
-    Obstacle {
-        /// Why.
-        text: String,
+    NoSourceAddress {
+        /// [`Input::Obstacle`](crate::Input::Obstacle). A field, because earlier versions skip that in a saved router.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        obstacle: Option<String>,
     },
     /// Unicast without a peer.
     NoPeers,

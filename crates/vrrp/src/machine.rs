@@ -82,10 +82,8 @@ impl Engine {
         if let Some(other) = &router.duplicate_of {
             now.faults.push(FaultReason::DuplicateVrid { other: other.clone() });
         }
-        if let Some(text) = &router.obstacle {
-            now.faults.push(FaultReason::Obstacle { text: text.clone() });
-        } else if router.source.is_none() {
-            now.faults.push(FaultReason::NoSourceAddress);
+        if router.source.is_none() {
+            now.faults.push(FaultReason::NoSourceAddress { obstacle: router.obstacle.clone() });
         }
         if matches!(&router.config.transport, Transport::Unicast { peers } if peers.is_empty()) {
             now.faults.push(FaultReason::NoPeers);

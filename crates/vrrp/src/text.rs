@@ -514,8 +514,9 @@ impl fmt::Display for FaultReason {
                     None => Ok(()),
                 }
             }
-            Self::NoSourceAddress => write!(f, "there is no source address for adverts"),
-            Self::Obstacle { text } => f.write_str(text),
+            Self::NoSourceAddress { obstacle } => {
+                f.write_str(obstacle.as_deref().unwrap_or("there is no source address for adverts"))
+            }
             Self::NoPeers => write!(f, "there are no unicast peers"),
             Self::DuplicateVrid { other } => {
                 write!(f, "({other}) has the same virtual router id in the same place")

@@ -132,6 +132,8 @@ fn an_obstacle_is_named_and_outlasts_a_reload() {
     let config = Config { routers: vec![router_v2(0, 150)], ..Config::default() };
     lan.input(0, Input::Reload(Box::new(config)));
     assert_eq!(faults(&lan), ["cannot listen"]);
+    let saved = serde_json::to_string(&lan.nodes[0].engine.as_ref().unwrap().save(router)).unwrap();
+    assert!(saved.contains(r#""fault":"no-source-address""#), "earlier versions read it: {saved}");
     lan.input(0, Input::SourceAddress { router, address: None });
     assert_eq!(faults(&lan), ["there is no source address for adverts"]);
 }

@@ -21,6 +21,7 @@ pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_follows_the_ipv6_of_its_parent", ipv6_below_is_followed),
     ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
     ("who_cannot_listen_does_not_take_over", who_cannot_listen_does_not_take_over),
+    ("a_cause_of_another_version_costs_no_address", unknown_cause_costs_no_address),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
     ("a_tightened_filter_outlasts_a_stop", a_tightened_filter_outlasts_a_stop),
     ("a_virtual_mac_leaves_others_their_rp_filter", others_keep_their_rp_filter),
@@ -157,6 +158,30 @@ fn who_cannot_listen_does_not_take_over() {
     assert!(!told.contains("\"A\""), "nor is a crash: {told}");
     std::fs::write(memberships, "20").unwrap();
     node.await_address("198.51.100.100", true);
+}
+
+/// As after a downgrade.
+fn unknown_cause_costs_no_address() {
+    let text = instance("A", 51, "198.51.100.100/24");
+    let mut node = Node::start(&text);
+    node.await_address("198.51.100.100", true);
+    // It has saved its state when it answers.
+    reload(&node, &text);
+    node.await_word(&FromRole::Reloaded { generation: 2 });
+    node.role.kill().unwrap();
+    node.role.wait().unwrap();
+    let path = node.directory.path().join("store");
+    let mut store = std::fs::read(&path).unwrap();
+    let key = b"\"because\":\"";
+    let ends: Vec<_> = (0..store.len()).filter(|&end| store[..end].ends_with(key)).collect();
+    assert!(!ends.is_empty());
+    for end in ends {
+        store[end] = b'?';
+    }
+    std::fs::write(path, store).unwrap();
+    node.crash(&text);
+    node.await_word(&FromRole::Ready);
+    assert!(!node.was_removed("198.51.100.100"));
 }
 
 /// A strict filter that came back with a stop would drop what comes by asymmetric routes.
