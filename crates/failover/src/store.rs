@@ -1,7 +1,7 @@
 //! The role's data in the [state store](role::store), from which it resumes after a crash. JSON,
 //! because it contains the causes of transitions.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::net::IpAddr;
@@ -63,6 +63,9 @@ pub(crate) struct GeneralData {
     /// When the delay of the start ends, or has ended.
     #[serde(default)]
     pub(crate) begins: Option<Time>,
+    /// Our interfaces that are left without IPv6, with what to tell.
+    #[serde(default)]
+    pub(crate) refused_ipv6: BTreeMap<String, String>,
 }
 
 /// The data of the previous process.

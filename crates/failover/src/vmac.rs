@@ -5,7 +5,7 @@ mod ipv6;
 mod names;
 mod wanted;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use keepalived_conf::model::Model;
 use netlink::{AddMode, Kernel as _, Link, LinkFlags, LinkKind, Netlink, Request};
@@ -40,7 +40,7 @@ pub(crate) struct Devices {
     /// Those on which this process has switched IPv6 on, each with the interface below.
     with_ipv6: HashMap<String, ipv6::Below>,
     /// Those on which it stays off, with what to tell: the kernel refuses, or the interface below has lost it too.
-    refused_ipv6: HashMap<String, String>,
+    pub(crate) refused_ipv6: BTreeMap<String, String>,
     /// Indexes of interfaces that have appeared since the last [`Self::create`].
     appeared: HashSet<u32>,
     /// Changed kernel settings with their previous values, in the order of the changes.
@@ -239,6 +239,7 @@ impl Devices {
         let is_off = !has_ipv6 || device.is_vmac();
         self.set(&ipv6::key(name), if is_off { "1" } else { "0" }, false);
         self.with_ipv6.remove(*name);
+        self.refused_ipv6.remove(*name);
         // Also one for IPv6 would answer for the machine's own IPv4 addresses.
         self.pin(&format!("net/ipv4/conf/{name}/arp_ignore"), "1");
         if !families.contains(&Family::V4) {

@@ -30,10 +30,20 @@ impl Devices {
         let mut is_done = true;
         for device in wanted(model).iter().filter(|it| it.families.contains(&Family::V6)) {
             if self.made(device.name) && !self.with_ipv6.contains_key(device.name) {
+                let has_ipv6 = !is_off(device.parent);
+                // The process before has left it off: the routes are still missing.
+                let stays_off = !has_ipv6 && self.lack_of_ipv6(device.name).is_some();
                 let below =
-                    Below { name: device.parent.to_owned(), had_ipv6: !is_off(device.parent) };
+                    Below { name: device.parent.to_owned(), had_ipv6: has_ipv6 || stays_off };
                 self.with_ipv6.insert(device.name.to_owned(), below);
-                is_done &= self.set(&key(device.name), "0", false);
+                if stays_off {
+                    continue;
+                }
+                if self.set(&key(device.name), "0", false) {
+                    self.refused_ipv6.remove(device.name);
+                } else {
+                    is_done = false;
+                }
             }
         }
         is_done

@@ -70,6 +70,10 @@ fn ipv6_lost_below_is_a_fault() {
     node.await_address("198.51.100.100", true);
     disable_ipv6("all", "1");
     node.await_address("198.51.100.100", false);
+    node.crash(&text);
+    node.await_word(&FromRole::Ready);
+    let setting = sys::sysctl::read("net/ipv6/conf/vrrp.51/disable_ipv6").unwrap();
+    assert_eq!(setting, "1", "a crash is no cure");
     disable_ipv6("near", "0");
     ip("address add fe80::1/64 dev near nodad");
     node.await_address("fe80::7", true);
