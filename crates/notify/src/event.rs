@@ -364,6 +364,15 @@ pub enum DropReason {
     Deadline,
 }
 
+impl fmt::Display for DropReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::QueueFull => "too many scripts were waiting",
+            Self::Deadline => "the daemon stopped before its turn",
+        })
+    }
+}
+
 /// A change of a FIFO's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FifoEvent {

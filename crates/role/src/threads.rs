@@ -192,7 +192,7 @@ impl Frame {
                 }
             }
             Report::ScriptDropped { subject, program, reason } => {
-                let text = format!("{subject}: {} was not run: {reason:?}", program.display());
+                let text = format!("{subject}: {} was not run: {reason}", program.display());
                 let hint = "scripts take longer than changes come".to_owned();
                 self.note(Severity::Error, about(&subject), "script-dropped", text, Some(hint));
             }
