@@ -8,7 +8,6 @@ use crate::context::Context;
 use crate::keyword::{Keyword, Table, field, ignored_option, key, option, options, place::ANY};
 use crate::lexer::Word;
 use crate::model::bind::Certificate;
-use crate::pem::tidy_pem;
 use crate::reader::Section;
 use crate::small_sections::lines;
 use crate::tls::{self, based};
@@ -121,7 +120,7 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     }
     if let Some(path) = &load.issuer {
         let pem = context.file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
-        context.issuers.insert(tidy_pem(&pem).into());
+        context.issuers.insert(x509::tidy_pem(&pem).into());
     }
     certificates.iter_mut().for_each(|it| it.ocsp_update = load.ocsp_update);
     context.stored.push(Stored { names, file, certificates });

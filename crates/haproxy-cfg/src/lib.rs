@@ -89,7 +89,6 @@ pub use environment::{Environment, Memory, System};
 pub use lua_files::{change_list as change_list_for_scripts, proxies as proxies_for_scripts};
 pub use model::Config;
 pub use outline::Outline;
-pub use pem::tidy_pem;
 pub use saved::{States, publication_line, restore_publication, restore_tls};
 pub use secrets::secrets_of;
 pub use tls::{based, system_authorities};

@@ -1,14 +1,5 @@
 //! The text of PEM files, as editors and scripts leave it.
 
-/// PEM without what would hide a block: the byte order mark that Windows writes (files that were joined have several),
-/// tabs and no-break spaces behind its label, and the end of the block before it,
-/// where `cat` met a file without a last line end.
-#[must_use]
-pub fn tidy_pem(pem: &[u8]) -> Vec<u8> {
-    let text = String::from_utf8_lossy(pem).replace('\u{feff}', "").replace(['\t', '\u{a0}'], " ");
-    text.replace("----------BEGIN ", "-----\n-----BEGIN ").into_bytes()
-}
-
 /// The first certificate of a file, if it is whole. Keys may lie beside it.
 pub(crate) fn first_certificate(pem: &str) -> Option<&str> {
     const END: &str = "-----END CERTIFICATE-----";

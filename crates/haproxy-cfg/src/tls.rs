@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use findings::files::ReadError;
-use x509::ocsp;
+use x509::{ocsp, tidy_pem};
 
 use crate::Environment;
 use crate::acme::{self, AcmeOptions};
@@ -15,7 +15,7 @@ use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option};
 use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
-use crate::pem::{first_certificate, lacks_root, tidy_pem, without_damage};
+use crate::pem::{first_certificate, lacks_root, without_damage};
 use crate::reader::Prefix;
 use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set, text};
 
@@ -414,7 +414,7 @@ pub(crate) fn certificate(
         managed: None,
     };
     let mut pem = match context.environment.read(path) {
-        Ok(pem) => pem,
+        Ok(pem) => tidy_pem(&pem),
         Err(error) => {
             // One name for certificates of several kinds of keys.
             let mut bundle = Vec::new();
@@ -447,7 +447,7 @@ pub(crate) fn certificate(
         match key.into_iter().chain(usual).find_map(|path| context.environment.read(path).ok()) {
             Some(key) => {
                 pem.push(b'\n');
-                pem.extend(key);
+                pem.extend(tidy_pem(&key));
             }
             None => {
                 let (path, beside) = (path.display(), beside.display());
@@ -464,7 +464,6 @@ pub(crate) fn certificate(
             }
         }
     }
-    let mut pem = tidy_pem(&pem);
     if let Some(rest) = without_damage(&pem) {
         let path = path.display();
         let message = format!("a block in '{path}' cannot be read: the chain may be incomplete");

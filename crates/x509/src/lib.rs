@@ -9,6 +9,7 @@ pub mod der;
 pub mod judge;
 mod name;
 pub mod ocsp;
+mod tidy;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -16,6 +17,7 @@ use base64::Engine as _;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 pub use constraints::Violation;
 pub use name::Name;
+pub use tidy::tidy_pem;
 
 /// OpenSSL does not mind the unused bits of the last digit.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use haproxy_cfg::Memory;
 use haproxy_cfg::model::bind::{Certificate, OwnTls, PemFile, ServerTls};
 use haproxy_cfg::model::section::Peers;
 use haproxy_cfg::model::server::{ClientTls, Server};
 use haproxy_cfg::model::{Config, Global, Proxy};
-use haproxy_cfg::{Memory, tidy_pem};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use status::proxy::LoadedList;
-use x509::RevocationList;
+use x509::{RevocationList, tidy_pem};
 
 use super::command::{Answer, Call};
 use crate::state::lock;
