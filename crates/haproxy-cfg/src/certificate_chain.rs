@@ -76,8 +76,9 @@ impl ExtraFiles {
         folder: &Path,
         environment: &dyn Environment,
     ) -> Option<()> {
-        self.chains =
-            environment.folder(folder)?.iter().filter_map(|it| environment.read(it).ok()).collect();
+        let entries = environment.folder(folder)?;
+        let files = entries.iter().filter_map(|it| environment.read(it).ok());
+        self.chains = files.map(|pem| x509::tidy_pem(&pem)).collect();
         Some(())
     }
 
