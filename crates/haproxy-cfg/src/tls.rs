@@ -176,7 +176,7 @@ const SYSTEM: &str = "@system-ca";
 
 /// The authorities that this system trusts.
 pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
-    let read = |place: &str| environment.read(Path::new(place)).ok();
+    let read = |place: &str| environment.read(Path::new(place)).ok().map(|pem| tidy_pem(&pem));
     // A process that runs keeps them by that name.
     if let Some(all) = read(SYSTEM).or_else(|| read(&environment.variable("SSL_CERT_FILE")?)) {
         return Some(all);
@@ -185,7 +185,7 @@ pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
     let mut all = String::from_utf8_lossy(&all).into_owned();
     let entries = environment.folder(Path::new(SYSTEM_FOLDER)).unwrap_or_default();
     for entry in entries.iter().filter(|entry| is_list(entry)) {
-        let pem = environment.read(entry).unwrap_or_default();
+        let pem = tidy_pem(&environment.read(entry).unwrap_or_default());
         let pem = String::from_utf8_lossy(&pem);
         if let Some(first) = first_certificate(&pem).filter(|first| !all.contains(first)) {
             all.extend(["\n", first, "\n"]);
