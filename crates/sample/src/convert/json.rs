@@ -197,6 +197,7 @@ type ByPath = BTreeMap<Box<[u8]>, Arc<[u8]>>;
 impl PublicKeys {
     /// Keeps the key of a PEM file, if it has one.
     pub(crate) fn add(&self, path: &[u8], pem: &[u8]) {
+        let pem = &x509::tidy_pem(pem);
         let bits = x509::public_key(pem).and_then(|key| Some(x509::key_parts(&key)?.1.to_vec()));
         if let Some(bits) = bits.or_else(|| x509::block(pem, "RSA PUBLIC KEY")) {
             self.0.write().unwrap_or_else(PoisonError::into_inner).insert(path.into(), bits.into());
