@@ -24,7 +24,6 @@ use std::time::{Duration, Instant, SystemTime};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
@@ -370,11 +369,7 @@ impl Settings {
     }
 
     fn private_key(&self, file: &Path) -> Result<PrivateKeyDer<'static>, TlsFailure> {
-        let file = file.to_owned();
-        let text = match sys::fsafe::read(&file) {
-            Ok(text) => text,
-            Err(error) => return Err(TlsFailure::File { file, error: error.kind() }),
-        };
+        let (text, file) = (read_pem(file)?, file.to_owned());
         key::read(&text, self.password.as_ref()).map_err(|error| TlsFailure::Key { file, error })
     }
 
@@ -402,26 +397,16 @@ impl Settings {
     }
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFailure> {
-    let wanted = "certificate";
-    let found = sys::fsafe::open(file)
-        .map_err(pem::Error::Io)
-        .and_then(|file| {
-            CertificateDer::pem_reader_iter(io::BufReader::new(file)).collect::<Result<Vec<_>, _>>()
-        })
-        .map_err(|error| unreadable(file, &error, wanted))?;
-    match found.is_empty() {
-        true => Err(TlsFailure::Content { file: file.to_owned(), wanted }),
-        false => Ok(found),
+fn read_pem(file: &Path) -> Result<Vec<u8>, TlsFailure> {
+    match sys::fsafe::read(file) {
+        Ok(text) => Ok(x509::tidy_pem(&text)),
+        Err(error) => Err(TlsFailure::File { file: file.to_owned(), error: error.kind() }),
     }
 }
 
-fn unreadable(file: &Path, error: &pem::Error, wanted: &'static str) -> TlsFailure {
-    let file = file.to_owned();
-    match error {
-        pem::Error::Io(error) => TlsFailure::File { file, error: error.kind() },
-        _ => TlsFailure::Content { file, wanted },
-    }
+fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFailure> {
+    x509::judge::certificates(&read_pem(file)?)
+        .map_err(|_| TlsFailure::Content { file: file.to_owned(), wanted: "certificate" })
 }
 
 /// Accepts every certificate.

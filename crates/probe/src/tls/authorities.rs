@@ -10,7 +10,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use x509::judge::{self, Judge};
 use x509::{Certificate, Purpose};
 
-use super::{TlsFailure, provider};
+use super::{TlsFailure, provider, read_pem};
 
 #[derive(Debug)]
 pub(super) struct Authorities {
@@ -20,9 +20,7 @@ pub(super) struct Authorities {
 
 impl Authorities {
     pub(super) fn read(file: &Path) -> Result<Self, TlsFailure> {
-        let pem = sys::fsafe::read(file)
-            .map_err(|error| TlsFailure::File { file: file.to_owned(), error: error.kind() })?;
-        let judge = Judge::new(&pem, None, Purpose::Server)
+        let judge = Judge::new(&read_pem(file)?, None, Purpose::Server)
             .map_err(|_| TlsFailure::Content { file: file.to_owned(), wanted: "certificate" })?;
         Ok(Self {
             judge: judge.with_partial_chains(),

@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::LazyConfigAcceptor;
 
 use crate::certificates::Certificates;
-use crate::{Get, get};
+use crate::{Get, Settings, get};
 
 /// Serves one connection and gives the name that was told in the handshake. `goodbye`: whether it
 /// sends close_notify.
@@ -521,4 +521,23 @@ fn an_authority_in_the_file_outlives_its_issuer() {
     let both = ["old.pem", "new.pem"].map(|it| std::fs::read(certificates.file(it)).expect("read"));
     std::fs::write(certificates.file("both.pem"), both.concat()).expect("written");
     assert!(is_trusted(&certificates, "both.pem", "www.example.com"));
+}
+
+#[test]
+fn files_may_come_from_windows() {
+    let certificates = Certificates::new();
+    let marked = |name| {
+        let file = certificates.file(name);
+        let text = std::fs::read_to_string(&file).expect("read").replace('\n', "\r\n");
+        std::fs::write(&file, format!("\u{feff}{text}")).expect("written");
+        Some(file)
+    };
+    let settings = Settings {
+        verify: true,
+        ca: marked("ca.pem"),
+        certificate: marked("client.pem"),
+        key: marked("client.key"),
+        ..Settings::default()
+    };
+    assert_eq!(settings.objection().map(|it| it.to_string()), None);
 }
