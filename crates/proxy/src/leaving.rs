@@ -43,13 +43,14 @@ impl Session {
         self.wait_unless(self.gone_at_try(back), until, b'C').await
     }
 
-    /// Waits because a rule says so.
+    /// Waits because a rule says so. A stream that is given up while its answer waits goes on: the server has done its
+    /// work, and later rules may count a failed login, which the client can tell from the wait.
     ///
     /// # Errors
     /// The client has gone, and the request ends in this phase: leaving is no way around the delay.
     pub(crate) async fn delay(&mut self, until: Millis, phase: u8) -> Result<(), End> {
         self.wait_unless(self.aborts_on_close().then_some(Gone::Anyhow), until, phase).await?;
-        self.unless_given_up(phase)
+        if phase == b'H' { Ok(()) } else { self.unless_given_up(phase) }
     }
 
     /// After a rule has waited: the wait of a stream that is given up ends as if its time were over.

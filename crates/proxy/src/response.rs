@@ -242,10 +242,7 @@ impl Session {
                 Verdict::Pause(time) if coming.up.is_done() => {
                     self.delay(clock::now() + time, b'H').await?;
                 }
-                Verdict::Pause(time) => {
-                    self.timer.until(clock::now() + time).await;
-                    self.unless_given_up(b'H')?;
-                }
+                Verdict::Pause(time) => self.timer.until(clock::now() + time).await,
                 Verdict::Wait if complete => at += 1,
                 Verdict::Wait | Verdict::WaitHere
                     if headers::is_broken(coming.server.input.bytes(), coming.framing) =>
