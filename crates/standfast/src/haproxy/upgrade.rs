@@ -65,6 +65,9 @@ pub(super) struct Predecessor {
     /// Why that one stays in force, once [`Self::prepare`] has found a reason.
     #[serde(skip)]
     pub(super) refusal: Option<String>,
+    /// The directory that it was in, unless that is removed. The name of `-C` may not lead there any more.
+    #[serde(skip)]
+    entered: Option<PathBuf>,
 }
 
 impl Predecessor {
@@ -72,9 +75,10 @@ impl Predecessor {
     pub(super) fn take() -> Option<Self> {
         let file: File = process::predecessor()?.into();
         let bytes = sys::memfd::read_all(&file, MOST_BYTES).ok()?;
-        serde_json::from_slice(&bytes)
+        let left = serde_json::from_slice(&bytes)
             .inspect_err(|error| log::error!("the program before left something else: {error}"))
-            .ok()
+            .ok()?;
+        Some(Self { entered: std::env::current_dir().ok(), ..left })
     }
 
     /// The configuration to go on with, and its sockets: that of the files, or else the one in force.
@@ -89,7 +93,11 @@ impl Predecessor {
         let running = self.record.and_then(|number| sys::inherited::take(number).ok());
         let of_files = match start::enter_directory(options) {
             true => reload::prepare(options, Recorder::default(), &held),
-            false => Err("the directory of -C cannot be entered".to_owned()),
+            false => {
+                // Unix sockets, pid file and `chroot` of the configuration in force are there.
+                let _ = self.entered.as_ref().map(std::env::set_current_dir);
+                Err("the directory of -C cannot be entered".to_owned())
+            }
         };
         of_files.or_else(|reason| {
             let bytes = running.and_then(|file| Mapped::of(&file.into()).ok());
@@ -182,6 +190,7 @@ impl Master {
             record: Some(record.as_raw_fd()),
             reloads: orders::lock(&self.overview).reloads.0 + 1,
             refusal: None,
+            entered: None,
         };
         let written = sys::memfd::sealed_by("haproxy-predecessor", |to| {
             serde_json::to_writer(to, &predecessor).map_err(io::Error::from)
