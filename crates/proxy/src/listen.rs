@@ -252,6 +252,9 @@ pub fn bind_again(
         }
     }
     if !errors.is_empty() {
+        // The next attempt could not open these again.
+        let given = bound.0.into_iter().filter(|it| matches!(it.endpoint, Endpoint::Descriptor(_)));
+        given.filter_map(|it| Arc::into_inner(it.socket)).for_each(sys::inherited::put_back);
         return Err(errors);
     }
     // Not before: they may replace the files of sockets that go on serving if an address cannot be had.

@@ -1,7 +1,7 @@
 //! Descriptors that the program inherited at its start ([`crate::process::Command::descriptor`]).
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, FromRawFd as _, IntoRawFd as _, OwnedFd, RawFd};
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 
@@ -29,9 +29,16 @@ pub fn take(number: RawFd) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(number) })
 }
 
+/// Undoes [`take`]: it stays open, and can be taken again.
+pub fn put_back(taken: OwnedFd) {
+    if fcntl(&taken, FcntlArg::F_SETFD(FdFlag::empty())).is_ok() {
+        let _ = taken.into_raw_fd();
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::os::fd::{AsRawFd as _, IntoRawFd as _};
+    use std::os::fd::AsRawFd as _;
 
     use super::*;
 
