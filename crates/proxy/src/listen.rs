@@ -448,11 +448,13 @@ impl Listeners {
         own
     }
 
-    /// Takes the sockets of a frontend out. Others with the same address keep theirs.
-    pub(crate) fn remove(&mut self, front: &Proxy, config: &Config) {
+    /// Takes the sockets of a frontend out, or puts them last if they `stay`. Others with the same address keep theirs.
+    pub(crate) fn set_aside(&mut self, front: &Proxy, config: &Config, stay: bool) {
         let own: HashSet<_> =
             self.of(front, config).iter().map(|(it, _)| Arc::as_ptr(&it.socket)).collect();
-        self.0.retain(|it| !own.contains(&Arc::as_ptr(&it.socket)));
+        let is_own = |it: &Listener| own.contains(&Arc::as_ptr(&it.socket));
+        self.0.retain(|it| stay || !is_own(it));
+        self.0.make_contiguous().sort_by_key(is_own);
     }
 
     /// Adds one.

@@ -41,6 +41,8 @@ pub struct Options {
     pub states: Option<String>,
     /// It takes the place of another process, which brings its stick tables (`-sf`).
     pub succeeds: bool,
+    /// A master holds its sockets too: `shutdown frontend` cannot free them, so `-x` must still get them.
+    pub has_master: bool,
     /// Writes certificates that authorities have made to the disk.
     pub keeper: Option<Arc<dyn Keeper>>,
 }
@@ -87,6 +89,7 @@ struct Shared {
     checks: Mutex<Option<health::Checks>>,
     peers: Mutex<Option<peers::Peers>>,
     succeeds: bool,
+    has_master: bool,
     authorities: Mutex<Option<Authorities>>,
     keeper: Option<Arc<dyn Keeper>>,
     talkers: Mutex<talk::Talkers>,
@@ -139,6 +142,7 @@ impl Proxy {
             checks: Mutex::default(),
             peers: Mutex::default(),
             succeeds: options.succeeds,
+            has_master: options.has_master,
             authorities: Mutex::default(),
             keeper: options.keeper,
             talkers: Mutex::default(),
@@ -388,7 +392,7 @@ impl Shared {
         let mut listeners = lock(&self.listeners).clone();
         for (old, new) in before.proxies.iter().zip(&config.proxies) {
             if new.is_shut_down && !old.is_shut_down {
-                listeners.remove(old, &before);
+                listeners.set_aside(old, &before, self.has_master);
             }
         }
         self.go_over(config, listeners, Cause::Order, None)

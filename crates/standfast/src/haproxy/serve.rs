@@ -114,6 +114,7 @@ impl Server {
             quiet: options.quiet,
             states,
             succeeds: !options.finish.is_empty(),
+            has_master: options.master,
             keeper: clerk.map(|clerk| Arc::new(clerk) as _),
         };
         let proxy = Proxy::start(config, running, listeners)
