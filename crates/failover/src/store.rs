@@ -284,8 +284,8 @@ fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
             *state = latest.get(&(*kind, name.as_str())).copied().unwrap_or(*state);
         }
         if router.state == State::Fault {
-            // It may have gone since. One that exists is in the engine's configuration.
-            router.source = None;
+            // Its source address may have gone since, or a socket have failed. The first look at them ends this.
+            router.obstacle.get_or_insert_with(|| "as before".to_owned());
         }
     }
 }
@@ -361,14 +361,14 @@ mod tests {
             [router(1, State::Master), router(2, State::Backup), router(3, State::Backup)];
         store.put_routers(routers.into_iter().enumerate());
         store.store.truncate(ROUTERS, 2);
-        store.put_routers([(0, router(1, State::Fault))]);
+        store.put_routers([(0, router(1, State::Init))]);
         store.update(|kept| {
             kept.generation = 3;
             kept.fifos.push("/run/fifo".into());
         });
         let (store, found) = Store::open(file).unwrap();
         assert_eq!((store.kept().generation, store.kept().fifos.len()), (3, 1));
-        assert_eq!(found.routers, [router(1, State::Fault), router(2, State::Backup)]);
+        assert_eq!(found.routers, [router(1, State::Init), router(2, State::Backup)]);
     }
 
     #[test]

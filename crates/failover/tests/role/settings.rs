@@ -21,6 +21,7 @@ pub(crate) const TESTS: &[(&str, fn())] = &[
     ("a_virtual_mac_follows_the_ipv6_of_its_parent", ipv6_below_is_followed),
     ("a_virtual_mac_with_protodown_is_a_fault", protodown_is_a_fault),
     ("who_cannot_listen_does_not_take_over", who_cannot_listen_does_not_take_over),
+    ("a_fault_whose_reason_has_changed_outlasts_a_crash", a_changed_fault_outlasts_a_crash),
     ("a_cause_of_another_version_costs_no_address", unknown_cause_costs_no_address),
     ("a_loosened_filter_outlasts_a_stop", a_loosened_filter_outlasts_a_stop),
     ("a_tightened_filter_outlasts_a_stop", a_tightened_filter_outlasts_a_stop),
@@ -162,6 +163,29 @@ fn who_cannot_listen_does_not_take_over() {
     assert!(!told.contains("\"A\""), "nor is a crash: {told}");
     std::fs::write(memberships, "20").unwrap();
     node.await_address("198.51.100.100", true);
+}
+
+/// The interface comes, but its socket fails: the router stays in FAULT, without an event at which it would be saved.
+fn a_changed_fault_outlasts_a_crash() {
+    let fifo = Fifo::new();
+    let text = fifo.setting.clone()
+        + &instance("A", 51, "203.0.113.100/24").replace("near", "late")
+        + &instance("B", 52, "198.51.100.100/24\n }\n track_interface {\n late");
+    let mut node = Node::start(&text);
+    fifo.told_until(&["\"A\" FAULT", "\"B\" FAULT"]);
+    node.await_word(&FromRole::Ready);
+    std::fs::write("/proc/sys/net/ipv4/igmp_max_memberships", "0").unwrap();
+    ip("link add late type veth peer name other");
+    ip("address add 203.0.113.1/24 dev late");
+    ip("link set other up");
+    ip("link set late up");
+    let told = fifo.told_until(&["\"B\" MASTER"]);
+    assert!(!told.contains("\"A\""), "{told}");
+    node.crash(&text);
+    node.await_word(&FromRole::Ready);
+    reload(&node, &(text + &instance("last", 53, "198.51.100.101/24")));
+    let told = fifo.told_until(&["\"last\" FAULT"]);
+    assert!(!told.contains("\"A\""), "{told}");
 }
 
 /// As after a downgrade.
