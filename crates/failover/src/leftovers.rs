@@ -33,6 +33,7 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
     }
     let mut devices = Devices::default();
     devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
+    devices.replaced_filter = store.kept().replaced_filter;
     devices.settle(&mut model, &mut kernel);
     if keep_addresses {
         devices.abandon();

@@ -181,6 +181,7 @@ impl Role {
         self.store.update(|kept| {
             kept.interfaces = interfaces;
             kept.sysctls = sysctls;
+            kept.replaced_filter = self.devices.replaced_filter;
             kept.refused_ipv6.clone_from(&self.devices.refused_ipv6);
         });
     }

@@ -188,6 +188,7 @@ impl Role {
         let frames = FrameSocket::open().map_err(failed("packet socket"))?;
         let mut devices = Devices::default();
         devices.inherit(&store.kept().interfaces, store.kept().sysctls.clone());
+        devices.replaced_filter = store.kept().replaced_filter;
         devices.refused_ipv6.clone_from(&store.kept().refused_ipv6);
         if found.earlier {
             kernel.inherit(&store.kept().unmarked);

@@ -66,6 +66,9 @@ pub(crate) struct GeneralData {
     /// Our interfaces that are left without IPv6, with what to tell.
     #[serde(default)]
     pub(crate) refused_ipv6: BTreeMap<String, String>,
+    /// The highest `all/rp_filter` that other interfaces have got from us, and that somebody has replaced since.
+    #[serde(default)]
+    pub(crate) replaced_filter: Option<u32>,
 }
 
 /// The data of the previous process.

@@ -46,7 +46,7 @@ pub(crate) struct Devices {
     /// Changed kernel settings with their previous values, in the order of the changes.
     changed: Vec<(String, String)>,
     /// The highest `all/rp_filter` that we have spread, and that somebody has replaced since.
-    replaced_filter: Option<u32>,
+    pub(crate) replaced_filter: Option<u32>,
     /// Settings that have failed for want of descriptors or memory.
     postponed: Vec<Setting>,
     /// Failures to create or remove interfaces.

@@ -241,6 +241,12 @@ fn a_tightened_filter_outlasts_a_stop() {
     let (mut node, _) = backup_with_vmac();
     sys::sysctl::write(&key("all"), "1").unwrap();
     node.await_that(|_| level("all") == "0");
+    // It has saved its state when it answers.
+    node.order(&ToRole::ReloadRefused { reason: String::new() }, &[]);
+    node.await_word(&FromRole::RefusalNoted);
+    let text = instance("A", 51, "198.51.100.100/24\n }\n use_vmac\n track_script {");
+    node.crash(&text.replace("advert_int 0.1", "advert_int 40"));
+    node.await_word(&FromRole::Ready);
     node.order(&ToRole::Stop, &[]);
     node.await_end();
     assert_eq!(["all", "default", "near"].map(level), ["1", "0", "0"]);
