@@ -52,6 +52,9 @@ pub struct Watchers {
     holding: AtomicUsize,
     /// When each thread that serves clients had its last turn: it has one a second.
     turns: Mutex<Vec<Instant>>,
+    /// What a client had seen when it was told of a standstill last. New ones go on from there: to a failover role
+    /// that was replaced, a proxy that hangs must not seem to serve again.
+    standstill: Mutex<Seen>,
     /// Gives the thread that answers them another socket.
     sockets: Mutex<Option<mpsc::UnboundedSender<StdListener>>>,
 }
@@ -62,6 +65,7 @@ impl Default for Watchers {
             news: watch::Sender::new(false),
             holding: AtomicUsize::new(0),
             turns: Mutex::default(),
+            standstill: Mutex::default(),
             sockets: Mutex::default(),
         }
     }
@@ -87,6 +91,15 @@ impl Watchers {
     /// pause of the whole process, so no address may depend on it: [`Seen`] is for that.
     fn is_stalled(&self) -> bool {
         lock(&self.turns).iter().any(|last| last.elapsed().as_secs() > STANDSTILL.into())
+    }
+
+    /// The same for a client that asks once a second.
+    fn is_seen_stalled(&self, seen: &mut Seen) -> bool {
+        let is_stalled = seen.is_stalled(&lock(&self.turns));
+        if is_stalled {
+            lock(&self.standstill).clone_from(seen);
+        }
+        is_stalled
     }
 
     /// Tells them that the process is going to stop. `false`: nobody watches.
@@ -173,7 +186,7 @@ struct Watching<'a> {
 
 /// What a client that asks once a second has seen of each thread: its last turn, and how often that was the
 /// same.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Seen(Vec<(Option<Instant>, u8)>);
 
 impl Seen {
@@ -223,7 +236,7 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
     let mut lines = BufReader::new(reading).lines();
     let mut watching: Option<Watching<'_>> = None;
     let mut tail: Option<Reader<'_>> = None;
-    let mut seen = Seen::default();
+    let mut seen = lock(&process.watchers.standstill).clone();
     loop {
         let passing = async {
             match &mut tail {
@@ -251,7 +264,7 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
                         let stalled = match &watching {
                             // A reload asks at any time: no second has passed.
                             Some(before) if before.parts != parts => before.stalled,
-                            _ => seen.is_stalled(&lock(&process.watchers.turns)),
+                            _ => process.watchers.is_seen_stalled(&mut seen),
                         };
                         let begun = Watching::begin(&process.watchers, parts, stalled);
                         watching.insert(begun).news(&proxy.world())
