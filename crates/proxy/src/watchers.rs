@@ -210,10 +210,12 @@ impl<'a> Watching<'a> {
     /// What it has to be told, if it is news.
     fn news(&mut self, world: &World) -> Option<ProxyReply> {
         let stalled = self.stalled;
-        let serves = |part: &&Part| !stalled && can_serve(world, part);
+        let leaving = *self.watchers.news.borrow();
+        // It was released, and only `grace` keeps it: that must not end the FAULT of a failover role that comes now.
+        let has_left = leaving && world.process.told_to_stop.load(Relaxed);
+        let serves = |part: &&Part| !stalled && !has_left && can_serve(world, part);
         let parts: Vec<Part> = self.parts.iter().filter(serves).cloned().collect();
         let untried = parts.iter().filter(|part| is_untried(world, part)).cloned().collect();
-        let leaving = *self.watchers.news.borrow();
         let now =
             ProxyReply::Serving { watched: self.parts.clone(), parts, untried, leaving, stalled };
         (self.told.as_ref() != Some(&now)).then(|| {
