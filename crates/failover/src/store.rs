@@ -288,7 +288,7 @@ fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
         }
         if router.state == State::Fault {
             // Its source address may have gone since, or a socket have failed. The first look at them ends this.
-            router.obstacle.get_or_insert_with(|| "as before".to_owned());
+            router.obstacle.get_or_insert_with(|| "its link is not examined yet".to_owned());
         }
     }
 }
