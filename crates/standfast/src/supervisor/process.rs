@@ -10,6 +10,7 @@ use status::control::{FromRole, ToRole, fd};
 use sys::channel::{Channel, Incoming};
 use sys::event_loop::{EventLoop, Interest};
 use sys::process::{Child, Command, Stdio};
+use sys::signals::Signal;
 
 use super::kind::{Kind, Sign};
 use super::process_name;
@@ -71,6 +72,8 @@ impl Process {
             .args(std::env::args_os().skip(1))
             .stdout(output())
             .stderr(output())
+            // `killall -HUP keepalived` finds it before it reads signals.
+            .blocking(&Signal::ALL)
             .descriptor(inherited, fd::CHANNEL)
             .descriptor(birth.store.try_clone()?.into(), fd::STORE)
             .descriptor(launch.into(), fd::LAUNCH)

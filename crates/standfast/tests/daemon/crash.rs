@@ -6,10 +6,11 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, VIP, hold, send, text, wait_gone};
+use crate::stage::{CONFIG, LIMIT, Stage, VIP, hold, inject, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_role_that_dies_goes_on_as_what_it_was", once),
+    ("a_role_that_starts_outlives_a_signal_to_reload", signal_at_start),
     ("with_nopreempt_a_role_that_stood_still_and_died_leaves_the_address", stood_still),
     ("a_backup_that_stood_still_reads_the_adverts_that_wait", backup_wakes),
     ("a_master_that_stood_still_sees_its_fault_before_it_answers", master_wakes),
@@ -446,4 +447,16 @@ fn left_on_vmac(stage: &mut Stage) {
     stage.launch(&format!("track_file out {{\n file /run/out\n weight 0\n}}\n{owner}"), &["-D"]);
     stage.wait_line("(A) Entering FAULT STATE");
     stage.wait_no_vip();
+}
+
+/// `killall` sends it to each process of that name.
+fn signal_at_start(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let (role, since) = (stage.wait_role(None), stage.lab.now());
+    let tracer = inject(stage.daemon().pid(), "execve:signal=HUP");
+    send(role, Signal::SIGKILL);
+    stage.wait_line_since("Startup complete", since);
+    drop(tracer);
+    assert_eq!(stage.lines("role died"), 1);
+    assert_eq!(stage.stop(), 0);
 }

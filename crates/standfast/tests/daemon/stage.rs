@@ -239,7 +239,12 @@ pub(crate) fn hold(pid: i32) -> Reaped {
 
 /// While the result lives, this call to the system fails in the process and in those that it starts.
 pub(crate) fn deny(pid: i32, call: &str) -> Reaped {
-    let fault = format!("inject={call}:error=ENFILE");
+    inject(pid, &format!("{call}:error=ENFILE"))
+}
+
+/// The same for anything that `strace` can inject.
+pub(crate) fn inject(pid: i32, what: &str) -> Reaped {
+    let fault = format!("inject={what}");
     let words = ["-qf", "-o", "/dev/null", "-e", &fault, "-p", &pid.to_string()];
     let tracer = Reaped(Command::new("strace").args(words).spawn().expect("strace"));
     let all_traced = || {
