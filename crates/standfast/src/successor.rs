@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Stdio};
+use sys::signals::Signal;
 
 use crate::supervisor::ROLE_WORD;
 use crate::{haproxy, supervisor};
@@ -96,6 +97,8 @@ impl Trial {
                 .stdout(output()?)
                 .stderr(output()?)
                 .die_with_parent(SIGKILL)
+                // `killall` and `systemctl kill` send it what is meant for us.
+                .blocking(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson])
                 .spawn()
                 .map_err(io::Error::other)?;
             events.register(&child, token, Interest::Readable)?;

@@ -176,6 +176,7 @@ impl Clerk {
             .args([ROLE_WORD, KEEPER_WORD])
             .stdout(Stdio::Null)
             .stderr(Stdio::Null)
+            .blocking(&Signal::HAPROXY)
             .env_remove("NOTIFY_SOCKET")
             .descriptor(theirs.into(), CHANNEL)
             .spawn()

@@ -43,6 +43,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_stop_right_after_the_exec_is_a_planned_one", stop_at_exec),
     ("a_stop_while_scripts_are_looked_up_is_a_planned_one", stop_at_look_up),
     ("a_reload_and_a_dump_right_after_the_exec_are_done", orders_at_exec),
+    ("signals_for_all_processes_do_not_end_the_trial", signals_at_trial),
     ("the_name_of_the_namespace_need_not_be_there", without_namespace),
     ("a_pid_file_that_cannot_be_made_again_ends_nothing", without_pid_file),
     ("a_program_that_cannot_run_ends_after_the_roles", cannot_run),
@@ -579,4 +580,16 @@ fn cannot_run(stage: &mut Stage) {
     stage.exit_status();
     assert!(!stage.lab.holds(1, VIP), "the address outlives the supervisor");
     wait_gone(role);
+}
+
+fn signals_at_trial(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/sh
+[ \"$2\" != trial ] || for signal in HUP USR1 USR2; do kill -$signal $$; done
+exec /run/lab/keepalived \"$@\"
+";
+    stage.start(CONFIG);
+    install(stage, PROGRAM);
+    let told = stage.run("client", &["upgrade"]);
+    assert!(told.status.success(), "{}", text(&told.stderr));
+    assert_eq!(stage.stop(), 0);
 }
