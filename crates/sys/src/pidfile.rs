@@ -147,6 +147,14 @@ pub fn running(path: &Path) -> Option<u32> {
     read_pid(&mut file).filter(|pid| is_keepalived(*pid))
 }
 
+/// The pid in a pid file, if that process has a memfd of this name. Unlike its lock and its name, that can outlast an `exec`.
+pub fn running_with(path: &Path, memfd: &str) -> Option<u32> {
+    let pid = read_pid(&mut open_to_read(path).ok()?)?;
+    let wanted = PathBuf::from(format!("/memfd:{memfd} (deleted)"));
+    let mut open = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    open.any(|it| std::fs::read_link(it.path()).is_ok_and(|it| it == wanted)).then_some(pid)
+}
+
 /// Whether a [`PidFile`] of this path exists in any process. Unlike its number, that cannot be left over.
 pub fn is_held(path: &Path) -> bool {
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits();

@@ -305,7 +305,13 @@ impl Supervisor {
         }
         sys::fsafe::set_umask(settings.umask);
         startup::await_stopping_daemon(&paths.pid);
-        let pid_file = match PidFile::create(&paths.pid, std::process::id()) {
+        // In the middle of an upgrade a daemon has neither its lock nor its name.
+        let other = sys::pidfile::running_with(&paths.pid, role::STORE);
+        let created = match other.filter(|_| predecessor.is_none()) {
+            None => PidFile::create(&paths.pid, std::process::id()),
+            other => Err(PidFileError::Running(other)),
+        };
+        let pid_file = match created {
             Ok(file) => Some(file),
             Err(error @ PidFileError::Running(_)) => {
                 log::info!("daemon is already running ({}: {error})", paths.pid.display());

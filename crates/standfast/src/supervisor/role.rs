@@ -17,6 +17,8 @@ use super::respawn::Respawn;
 use super::settings::Paths;
 use super::sockets::Sockets;
 
+/// The name of a state store. Other versions know a running daemon by it.
+pub(super) const STORE: &str = "standfast-state";
 /// Number and interval of attempts to lock a pid file.
 const PID_FILE_TRIES: u32 = 50;
 const PID_FILE_PAUSE: Duration = Duration::from_millis(200);
@@ -107,7 +109,7 @@ impl Role {
             addresses: (kind.listens)(model, paths),
             sockets: Sockets::default(),
             listen_pause: FIRST_PAUSE,
-            store: sys::memfd::create("standfast-state")?,
+            store: sys::memfd::create(STORE)?,
             process: None,
             pid_file: None,
             pid_file_at: None,

@@ -44,6 +44,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_stop_while_scripts_are_looked_up_is_a_planned_one", stop_at_look_up),
     ("a_reload_and_a_dump_right_after_the_exec_are_done", orders_at_exec),
     ("signals_for_all_processes_do_not_end_the_trial", signals_at_trial),
+    ("a_second_daemon_right_after_the_exec_does_not_start", start_at_exec),
     ("the_name_of_the_namespace_need_not_be_there", without_namespace),
     ("a_pid_file_that_cannot_be_made_again_ends_nothing", without_pid_file),
     ("a_program_that_cannot_run_ends_after_the_roles", cannot_run),
@@ -591,5 +592,24 @@ exec /run/lab/keepalived \"$@\"
     install(stage, PROGRAM);
     let told = stage.run("client", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
+    assert_eq!(stage.stop(), 0);
+}
+
+fn start_at_exec(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/sh
+[ \"$2\" = trial ] || { : > /run/between; read -r word < /run/go; }
+exec /run/lab/keepalived \"$@\"
+";
+    stage.start(CONFIG);
+    stage.lab.node(1).command("mkfifo /run/go").expect("a FIFO");
+    install(stage, PROGRAM);
+    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    assert!(wait_until(LIMIT, || stage.exists("/run/between").then_some(())).is_some());
+    let second = stage.run("keepalived", &["-n", "-l", "-G", "-f", CONFIG_PATH]);
+    assert!(text(&second.stderr).contains("daemon is already running"));
+    let since = stage.lab.now();
+    stage.lab.node(1).feed(&["sh", "-c", "echo > /run/go"], "").expect("a shell");
+    stage.wait_line_since("Startup complete", since);
+    assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
 }
