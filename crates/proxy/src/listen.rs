@@ -20,6 +20,8 @@ use sys::readiness::Readiness;
 
 use crate::{datagrams, stream};
 
+pub use unix::is_bound;
+
 /// Size of the send buffer that all clients of a UDP address share. Datagrams stay in it while they wait for a slow
 /// interface or an absent neighbour: with the usual size one download there would hold up everybody else.
 const SHARED_SEND_BUFFER: usize = 4 << 20;

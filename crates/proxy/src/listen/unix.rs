@@ -19,7 +19,7 @@ pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<(Socket
 }
 
 /// Whether the file leads to a socket. A process that has ended leaves one that does not.
-pub(super) fn is_bound(path: &Path) -> bool {
+pub fn is_bound(path: &Path) -> bool {
     // A socket of streams refuses one of datagrams with another error, and sees no client.
     let tried = UnixDatagram::unbound().and_then(|socket| socket.connect(path));
     path.exists() && !tried.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use findings::files::ReadError;
-use haproxy_cfg::model::bind::Bind;
-use haproxy_cfg::{Environment, HaproxyLevel, Options};
+use haproxy_cfg::model::bind::{Bind, Endpoint};
+use haproxy_cfg::{Environment, HaproxyLevel, Options, System};
 
 /// The name under which the line is read.
 const LINE: &str = "-S";
@@ -57,10 +57,20 @@ pub(super) fn read(text: &str, system: &dyn Environment) -> Result<Bind, String>
     bind.ok_or_else(|| format!("'-S {text}' : not an address with options"))
 }
 
+/// The addresses that a program binds when it begins. In an upgrade our own sockets were closed by the `exec`: a file that
+/// leads to one is that of a successor (`-sf`), which would be left without it.
+pub(super) fn to_bind(addresses: &[String], is_upgrade: bool) -> Vec<String> {
+    let is_bound =
+        |it: &Endpoint| matches!(it, Endpoint::Unix(path) if proxy::listen::is_bound(path));
+    let is_taken =
+        |text: &str| read(text, &System).is_ok_and(|it| it.endpoints.iter().any(is_bound));
+    addresses.iter().filter(|it| !(is_upgrade && is_taken(it))).cloned().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use haproxy_cfg::Memory;
-    use haproxy_cfg::model::bind::{Endpoint, Level};
+    use haproxy_cfg::model::bind::Level;
 
     use super::*;
 

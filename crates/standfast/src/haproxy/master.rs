@@ -147,8 +147,9 @@ pub(super) fn run(
 ) -> u8 {
     let overview = orders::overview();
     orders::lock(&overview).reloads.0 = predecessor.as_ref().map_or(0, |it| it.reloads);
-    let mut api = Listeners::default();
-    if let Err(error) = orders::listen(&options.master_api, &mut api, &overview) {
+    let (mut api, is_upgrade) = (Listeners::default(), predecessor.is_some());
+    let addresses = super::entrance::to_bind(&options.master_api, is_upgrade);
+    if let Err(error) = orders::listen(&addresses, &mut api, &overview) {
         log::error!("[haproxy.main()] {error}");
         // The worker of the program before would end with us.
         if predecessor.is_none() {
@@ -167,7 +168,6 @@ pub(super) fn run(
             return 1;
         }
     };
-    let is_upgrade = predecessor.is_some();
     let mut programs = Programs::default();
     let (mut former, mut states, mut undone) = (Vec::new(), None, None);
     if let Some(predecessor) = predecessor {
