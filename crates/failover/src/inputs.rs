@@ -198,18 +198,26 @@ impl Role {
         self.promote_secondaries();
         // Open sockets first, so that they exist when the engine learns that a link is up.
         self.open_sockets();
-        for name in changed {
-            self.interface_news(name);
-            self.follow_mac(name);
-        }
         // Ours count as missing while the interface below has another name, and get no event when that ends.
         let is_back = |parent: &str| {
             changed.iter().any(|it| it == parent) && self.kernel.link(parent).is_some()
         };
         let above = vmac::wanted(&self.model).into_iter().filter(|it| is_back(it.parent));
         let above: Vec<String> = above.map(|it| it.name.to_owned()).collect();
-        for name in &above {
+        // What has failed comes before what works again: a FAULT that only changes its reason must not end in between.
+        let (working, failed): (Vec<&String>, Vec<&String>) =
+            changed.iter().chain(&above).partition(|name| self.interface_works(name));
+        for name in failed {
             self.interface_news(name);
+        }
+        if !working.is_empty() {
+            self.feed_sources();
+        }
+        for name in working {
+            self.interface_news(name);
+        }
+        for name in changed {
+            self.follow_mac(name);
         }
         self.feed_sources();
     }

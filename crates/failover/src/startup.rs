@@ -282,16 +282,19 @@ impl Role {
         }
     }
 
-    /// Updates the state of an interface.
-    pub(crate) fn interface_news(&mut self, name: &str) {
-        let now = self.now();
+    pub(crate) fn interface_works(&self, name: &str) -> bool {
         // One of our interfaces is not reported as running immediately; it has the carrier of its
         // parent, which is watched too, unless somebody has taken that away.
         let works = |link: &netlink::Link| {
             let is_on = link.flags.contains(netlink::LinkFlags::UP) && !link.is_proto_down;
             link.is_running() || (is_on && self.devices.made(&link.name))
         };
-        let up = self.kernel.link(name).is_some_and(works) && !self.linkbeat.is_lost(name);
+        self.kernel.link(name).is_some_and(works) && !self.linkbeat.is_lost(name)
+    }
+
+    /// Updates the state of an interface.
+    pub(crate) fn interface_news(&mut self, name: &str) {
+        let (now, up) = (self.now(), self.interface_works(name));
         if let Some(up) = self.interfaces.set(name, up, now.mono) {
             self.interface_is(name, up);
         }

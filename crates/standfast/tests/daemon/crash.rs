@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("with_nopreempt_a_role_that_stood_still_and_died_leaves_the_address", stood_still),
     ("a_backup_that_stood_still_reads_the_adverts_that_wait", backup_wakes),
     ("a_master_that_stood_still_sees_its_fault_before_it_answers", master_wakes),
+    ("a_fault_goes_on_whose_reason_changed_while_the_role_stood_still", fault_wakes),
     ("a_real_time_limit_without_a_priority_kills_nobody", limit_alone),
     ("a_short_real_time_limit_kills_no_start", short_limit),
     ("a_master_that_asks_for_more_priority_does_not_get_less", punctual),
@@ -100,6 +101,33 @@ fn master_wakes(stage: &mut Stage) {
     send(role, Signal::SIGCONT);
     stage.wait_line("Entering FAULT STATE");
     assert_eq!(stage.lines("lower priority"), 0);
+}
+
+/// The role reads in one go that one reason has ended and that another has begun.
+fn fault_wakes(stage: &mut Stage) {
+    stage.start(&CONFIG.replace("version 3", "version 3\n track_interface {\n lo\n }"));
+    let role = stage.wait_role(None);
+    let ip = |words: &str| stage.lab.node(1).command(&format!("ip {words}")).expect("ip");
+    let after = |words: &str, line: &str| {
+        let since = stage.lab.now();
+        ip(words);
+        stage.wait_line_since(line, since);
+    };
+    let change_reason = |failure: &str| {
+        let since = stage.lab.now();
+        send(role, Signal::SIGSTOP);
+        ip("link set lo up");
+        ip(failure);
+        send(role, Signal::SIGCONT);
+        stage.wait_line_since("interface lo works again", since);
+    };
+    after("link set lo down", "Entering FAULT STATE");
+    change_reason("link set eth0 down");
+    after("link set lo down", "interface lo: it is switched off");
+    after("link set eth0 up", "interface eth0 works again");
+    change_reason("-4 address flush dev eth0");
+    stage.stop();
+    assert_eq!((stage.lines("Entering BACKUP"), stage.lines("Entering FAULT")), (1, 1));
 }
 
 fn limit_alone(stage: &mut Stage) {
