@@ -1,11 +1,38 @@
 //! The text of PEM files, as editors and scripts leave it.
 
+/// The blocks of a file whose label ends with `CERTIFICATE`, each up to its last line if it has that.
+fn certificate_blocks(pem: &str) -> impl Iterator<Item = &str> {
+    const BEGIN: &str = "-----BEGIN ";
+    const TAIL: &str = "CERTIFICATE-----";
+    let begins = pem.match_indices(BEGIN).map(|(at, _)| at);
+    begins.filter(|&at| at == 0 || pem[..at].ends_with(['\r', '\n'])).filter_map(|at| {
+        let rest = pem[at + BEGIN.len()..].split(BEGIN).next()?;
+        let (label, body) = rest.split_once(TAIL).filter(|(label, _)| !label.contains('-'))?;
+        let length = body.find(TAIL).map_or(body.len(), |end| end + TAIL.len());
+        Some(&pem[at..][..BEGIN.len() + label.len() + TAIL.len() + length])
+    })
+}
+
+fn is_certificate(block: &str) -> bool {
+    let read = x509::judge::certificates(block.as_bytes());
+    read.is_ok_and(|all| all.iter().all(|der| x509::Certificate::parse(der).is_some()))
+}
+
 /// The first certificate of a file, if it is whole. Keys may lie beside it.
 pub(crate) fn first_certificate(pem: &str) -> Option<&str> {
-    const END: &str = "-----END CERTIFICATE-----";
-    let rest = &pem[pem.find("-----BEGIN CERTIFICATE-----")?..];
-    let first = &rest[..rest.find(END)? + END.len()];
-    x509::Certificate::parse(&x509::from_pem(first.as_bytes())?).map(|_| first)
+    certificate_blocks(pem).next().filter(|block| is_certificate(block))
+}
+
+/// The file, or its whole certificates if something else in it cannot be read.
+pub(crate) fn readable_certificates(pem: &[u8]) -> String {
+    let text = String::from_utf8_lossy(pem);
+    if x509::judge::certificates(pem).is_ok() {
+        return text.into_owned();
+    }
+    certificate_blocks(&text)
+        .filter(|block| is_certificate(block))
+        .flat_map(|it| [it, "\n"])
+        .collect()
 }
 
 /// There are authorities, and no chain can end with any: none is self-signed or has marks of trust.

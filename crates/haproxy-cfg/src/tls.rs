@@ -15,7 +15,7 @@ use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option};
 use crate::lexer::Word;
 use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
-use crate::pem::{first_certificate, lacks_root, without_damage};
+use crate::pem::{first_certificate, lacks_root, readable_certificates, without_damage};
 use crate::reader::Prefix;
 use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set, text};
 
@@ -182,7 +182,8 @@ pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
         return Some(all);
     }
     let all = SYSTEM_AUTHORITIES.into_iter().find_map(read).unwrap_or_default();
-    let mut all = String::from_utf8_lossy(&all).into_owned();
+    // `update-ca-certificates` joins whatever files it is given.
+    let mut all = readable_certificates(&all);
     let entries = environment.folder(Path::new(SYSTEM_FOLDER)).unwrap_or_default();
     for entry in entries.iter().filter(|entry| is_list(entry)) {
         let pem = tidy_pem(&environment.read(entry).unwrap_or_default());
