@@ -141,7 +141,14 @@ impl Judge {
     /// # Errors
     /// One of them cannot be used; the text says why.
     pub fn new(trusted: &[u8], revoked: Option<&[u8]>, purpose: Purpose) -> Result<Self, String> {
-        let all = with_trust_marks(trusted)?;
+        let mut all = with_trust_marks(trusted)?;
+        // Of two copies OpenSSL keeps the first: one that is rejected may stand before a list that has it too.
+        let mut refused = Vec::new();
+        all.retain(|it| {
+            let is_trusted = is_trusted_for(it, purpose);
+            refused.extend((!is_trusted).then(|| bare(it)));
+            !is_trusted || !refused.contains(&bare(it))
+        });
         let [authorities, rejected] = [true, false].map(|trusted| {
             all.iter()
                 .filter(|it| is_trusted_for(it, purpose) == trusted)
