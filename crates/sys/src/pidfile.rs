@@ -148,11 +148,16 @@ pub fn running(path: &Path) -> Option<u32> {
 }
 
 /// The pid in a pid file, if that process has a memfd of this name. Unlike its lock and its name, that can outlast an `exec`.
+/// `None` if we have one too: then we are what that process has become.
 pub fn running_with(path: &Path, memfd: &str) -> Option<u32> {
     let pid = read_pid(&mut open_to_read(path).ok()?)?;
     let wanted = PathBuf::from(format!("/memfd:{memfd} (deleted)"));
-    let mut open = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-    open.any(|it| std::fs::read_link(it.path()).is_ok_and(|it| it == wanted)).then_some(pid)
+    let has_it = |process: &str| {
+        let mut open =
+            std::fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
+        open.any(|it| std::fs::read_link(it.path()).is_ok_and(|it| it == wanted))
+    };
+    (has_it(&pid.to_string()) && !has_it("self")).then_some(pid)
 }
 
 /// Whether a [`PidFile`] of this path exists in any process. Unlike its number, that cannot be left over.

@@ -45,6 +45,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_reload_and_a_dump_right_after_the_exec_are_done", orders_at_exec),
     ("signals_for_all_processes_do_not_end_the_trial", signals_at_trial),
     ("a_second_daemon_right_after_the_exec_does_not_start", start_at_exec),
+    ("a_program_that_is_told_nothing_does_not_take_itself_for_another_daemon", untold),
     ("the_name_of_the_namespace_need_not_be_there", without_namespace),
     ("a_pid_file_that_cannot_be_made_again_ends_nothing", without_pid_file),
     ("a_program_that_cannot_run_ends_after_the_roles", cannot_run),
@@ -593,6 +594,19 @@ exec /run/lab/keepalived \"$@\"
     let told = stage.run("client", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
     assert_eq!(stage.stop(), 0);
+}
+
+fn untold(stage: &mut Stage) {
+    const PROGRAM: &str = "#!/bin/sh
+unset STANDFAST_PREDECESSOR
+exec /run/lab/keepalived \"$@\"
+";
+    stage.start(CONFIG);
+    install(stage, PROGRAM);
+    let since = stage.lab.now();
+    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    stage.wait_line_since("Startup complete", since);
+    assert_eq!(stage.lines("daemon is already running"), 0);
 }
 
 fn start_at_exec(stage: &mut Stage) {
