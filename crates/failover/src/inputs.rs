@@ -204,22 +204,10 @@ impl Role {
         };
         let above = vmac::wanted(&self.model).into_iter().filter(|it| is_back(it.parent));
         let above: Vec<String> = above.map(|it| it.name.to_owned()).collect();
-        // What has failed comes before what works again: a FAULT that only changes its reason must not end in between.
-        let (working, failed): (Vec<&String>, Vec<&String>) =
-            changed.iter().chain(&above).partition(|name| self.interface_works(name));
-        for name in failed {
-            self.interface_news(name);
-        }
-        if !working.is_empty() {
-            self.feed_sources();
-        }
-        for name in working {
-            self.interface_news(name);
-        }
+        self.feed_with_sources(&[changed, &above].concat());
         for name in changed {
             self.follow_mac(name);
         }
-        self.feed_sources();
     }
 
     /// Logs what the kernel refused and what others removed.

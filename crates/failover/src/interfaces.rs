@@ -84,7 +84,7 @@ impl Interfaces {
         self.watched.values().filter_map(|w| w.due).min()
     }
 
-    /// The pending changes that are due, failures first: a FAULT that only changes its reason must not end in between.
+    /// The pending changes that are due.
     pub(crate) fn due(&mut self, now: Time) -> Vec<(String, bool)> {
         let mut out = Vec::new();
         for (name, watched) in &mut self.watched {
@@ -94,7 +94,7 @@ impl Interfaces {
                 out.push((name.clone(), watched.now));
             }
         }
-        out.sort_unstable_by(|a, b| (a.1, &a.0).cmp(&(b.1, &b.0)));
+        out.sort_unstable();
         out
     }
 }
@@ -122,17 +122,6 @@ mod tests {
         assert_eq!(eth.set("eth0", false, at(2)), Some(false));
         assert_eq!(eth.set("eth1", false, at(2)), None);
         assert!(!eth.is_up("eth0"));
-    }
-
-    #[test]
-    fn of_changes_that_are_due_together_failures_come_first() {
-        let (names, delay) = (["a", "b"].map(str::to_owned), Duration::from_secs(1));
-        let mut both = Interfaces::default();
-        both.watch(names.clone().into_iter(), names.map(|name| (name, (delay, delay))).into());
-        for (name, up) in [("a", false), ("b", true), ("a", true), ("b", false)] {
-            both.set(name, up, at(0));
-        }
-        assert_eq!(both.due(at(1)), [("b".to_owned(), false), ("a".to_owned(), true)]);
     }
 
     #[test]

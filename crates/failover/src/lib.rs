@@ -17,7 +17,7 @@
 //! | adverts, and frames to the neighbours | `adverts`, `sockets`, `announce`, `pacing`, `extra` |
 //! | what should be in the kernel, and is | `kernel`, `vmac`, `firewall`, `reconcile` |
 //! | BFD sessions | `sessions` |
-//! | interfaces, scripts, files, processes and proxies that count | `interfaces`, `linkbeat`, `trackers` |
+//! | interfaces, scripts, files, processes and proxies that count | `interfaces`, `linkbeat`, `trackers`, `facts` |
 //! | what explains that others are silent, or that we were | `barriers`, `mishaps` |
 //! | masters are watched by BFD | `watch` decides, `watching` joins |
 //! | a proxy that stops waits for a handover | `departure` |
@@ -37,6 +37,7 @@ mod barriers;
 mod departure;
 mod dumps;
 mod extra;
+mod facts;
 mod firewall;
 mod handover;
 mod ids;

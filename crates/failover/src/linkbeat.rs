@@ -19,6 +19,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Interfaces, and how their drivers are to be asked.
 type Asked = BTreeMap<String, Option<Method>>;
 
+/// Interfaces that have lost their link, or have it again, since the last round of questions.
+type News = Vec<(String, bool)>;
+
 /// What the drivers say.
 #[derive(Debug, Default)]
 pub(crate) struct Linkbeat {
@@ -32,8 +35,7 @@ pub(crate) struct Linkbeat {
 struct Thread {
     /// What it is to ask for.
     lists: Sender<Asked>,
-    /// Interfaces that have lost their link, or have it again.
-    told: queue::Receiver<(String, bool)>,
+    told: queue::Receiver<News>,
 }
 
 /// The interfaces whose drivers a configuration wants to be asked.
@@ -62,7 +64,7 @@ fn ask(
     mut without_link: HashSet<String>,
     period: Duration,
     has_link: impl Fn(&str, Option<Method>) -> io::Result<bool>,
-    tell: impl Fn(&str, bool),
+    tell: impl Fn(News),
 ) {
     let mut asked = Asked::new();
     loop {
@@ -74,17 +76,21 @@ fn ask(
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
+        let mut news = News::new();
         for (name, method) in &asked {
             // Of one that does not exist the kernel tells.
             let is_linked = has_link(name, *method).unwrap_or(true);
-            let news = if is_linked {
+            let is_news = if is_linked {
                 without_link.remove(name)
             } else {
                 without_link.insert(name.clone())
             };
-            if news {
-                tell(name, is_linked);
+            if is_news {
+                news.push((name.clone(), is_linked));
             }
+        }
+        if !news.is_empty() {
+            tell(news);
         }
     }
 }
@@ -123,8 +129,8 @@ impl Role {
         let (lists, list) = channel();
         let (news, told) = queue::channel();
         let waker = self.events.waker();
-        let tell = move |name: &str, is_linked| {
-            let _ = news.send((name.to_owned(), is_linked));
+        let tell = move |round| {
+            let _ = news.send(round);
             waker.wake();
         };
         let without_link = self.linkbeat.without_link.clone();
@@ -144,16 +150,20 @@ impl Role {
     /// Takes what the drivers have said.
     pub(crate) fn links_were_told(&mut self) {
         let Some(thread) = &self.linkbeat.thread else { return };
-        for (name, is_linked) in thread.told.try_iter().collect::<Vec<_>>() {
-            if !self.linkbeat.asked.contains_key(&name) {
-                continue;
+        for news in thread.told.try_iter().collect::<Vec<_>>() {
+            let mut names = Vec::new();
+            for (name, is_linked) in news {
+                if !self.linkbeat.asked.contains_key(&name) {
+                    continue;
+                }
+                if is_linked {
+                    self.linkbeat.without_link.remove(&name);
+                } else {
+                    self.linkbeat.without_link.insert(name.clone());
+                }
+                names.push(name);
             }
-            if is_linked {
-                self.linkbeat.without_link.remove(&name);
-            } else {
-                self.linkbeat.without_link.insert(name.clone());
-            }
-            self.interface_news(&name);
+            self.feed_links(&names);
         }
     }
 }
@@ -204,7 +214,7 @@ mod tests {
         lists.send(asked(&model)).unwrap();
         drop(lists);
         let told = Mutex::new(Vec::new());
-        let tell = |name: &str, is_linked| told.lock().unwrap().push((name.to_owned(), is_linked));
+        let tell = |news: News| told.lock().unwrap().extend(news);
         ask(&list, recalled.without_link, PERIOD, |_, _| Ok(true), tell);
         assert_eq!(*told.lock().unwrap(), [("eth0".to_owned(), true)]);
     }
@@ -228,7 +238,7 @@ mod tests {
             }
             Ok(answer.unwrap_or(true))
         };
-        let tell = |name: &str, is_linked| told.lock().unwrap().push((name.to_owned(), is_linked));
+        let tell = |news: News| told.lock().unwrap().extend(news);
         ask(&list, HashSet::new(), Duration::from_millis(1), has_link, tell);
         let expected = [("eth0".to_owned(), false), ("eth0".to_owned(), true)];
         assert_eq!(*told.lock().unwrap(), expected);

@@ -46,9 +46,8 @@ impl Role {
             log::warn!("netlink events were lost, and reading everything anew failed: {error}");
             return;
         }
-        let all: Vec<_> = self.plan.interfaces.iter().map(|(name, _)| name.clone()).collect();
         self.adverts.sockets.check_groups();
-        self.links_changed(&all);
+        self.links_changed(&self.interface_names());
         self.check_path_filters_soon();
     }
 

@@ -147,7 +147,7 @@ impl Role {
     /// The engine judges a new configuration at once, and forgets the objects that no router tracks. So it is told
     /// beforehand all that is known, also of new interfaces and what was renamed.
     fn tell_trackers_ahead(&mut self) {
-        self.feed_links();
+        self.feed_links(&self.interface_names());
         self.follow_renamed_sessions();
         self.feed_trackers();
     }

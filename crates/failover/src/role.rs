@@ -19,7 +19,7 @@ use sys::arp::FrameSocket;
 use sys::caps::Capability;
 use sys::clock::{Clock, unix_now};
 use sys::event_loop::{EventLoop, Interest, Token};
-use vrrp::{Engine, Input, Now, Output, RouterId, Time};
+use vrrp::{Engine, Facts, Input, Now, Output, RouterId, Time};
 
 use crate::adverts::Adverts;
 use crate::announce::Announcements;
@@ -93,6 +93,8 @@ pub struct Role {
     pub(crate) departure: Departure,
     pub(crate) anycast: Anycast,
     pub(crate) trackers: Trackers,
+    /// What the engine is about to be told, during [`Role::together`].
+    pub(crate) gathered: Option<Facts>,
     pub(crate) store: Store,
     pub(crate) events: EventLoop,
     pub(crate) timers: Timers,
@@ -234,6 +236,7 @@ impl Role {
             departure,
             anycast: Anycast::resume(&store.kept().announcements),
             trackers: Trackers::default(),
+            gathered: None,
             store,
             events,
             timers: Timers { begin, ..Timers::default() },
@@ -339,11 +342,10 @@ impl Role {
         }
         self.receive_quiet_sessions();
         if has_reports {
-            for report in self.frame.tracker_reports() {
-                // `notify_stop` may end what is tracked, and a FAULT would cut its time short.
-                if self.timers.resign.is_none() {
-                    self.tracker_report(&report);
-                }
+            let reports = self.frame.tracker_reports();
+            // `notify_stop` may end what is tracked, and a FAULT would cut its time short.
+            if self.timers.resign.is_none() {
+                self.together(|role| reports.iter().for_each(|it| role.tracker_report(it)));
             }
             for report in self.frame.failover_reports() {
                 self.worker_report(report);
@@ -399,9 +401,11 @@ impl Role {
         if self.timers.stop.take_if(due).is_some() && !self.stopped {
             self.stop_in_time(now);
         }
-        for (name, up) in self.interfaces.due(now.mono) {
-            self.interface_is(&name, up);
-        }
+        self.together(|role| {
+            for (name, up) in role.interfaces.due(now.mono) {
+                role.interface_is(&name, up);
+            }
+        });
         self.remove_lingering(|at| at <= now.mono);
         if self.anycast.poll_timeout().is_some_and(|at| at <= now.mono) {
             self.follow_anycast();

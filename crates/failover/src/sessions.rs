@@ -306,7 +306,7 @@ impl Role {
             self.open_session_sockets();
         }
         self.carry_out_sessions();
-        self.end_patience(now);
+        self.together(|role| role.end_patience(now));
     }
 
     /// Sessions that had time to come up, and did not, count as down.
@@ -349,9 +349,7 @@ impl Role {
             let index_of = |key: &Key| kernel.index_of(ids.interface_name(key.interface?)?);
             self.sessions.sockets.send(&packets, index_of);
         }
-        for change in changes {
-            self.session_changed(&change);
-        }
+        self.together(|role| changes.iter().for_each(|change| role.session_changed(change)));
     }
 
     /// Carries out all outputs of the sessions, and saves the sessions if one has changed.

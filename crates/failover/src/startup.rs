@@ -270,19 +270,30 @@ impl Role {
 
     /// Reports every interface and source address to the engine.
     pub(crate) fn feed_interfaces(&mut self) {
-        self.feed_links();
-        self.feed_sources();
+        self.feed_with_sources(&self.interface_names());
     }
 
-    /// Updates the state of every interface.
-    pub(crate) fn feed_links(&mut self) {
-        let names: Vec<_> = self.plan.interfaces.iter().map(|(name, _)| name.clone()).collect();
-        for name in names {
-            self.interface_news(&name);
+    /// The names of all interfaces that count.
+    pub(crate) fn interface_names(&self) -> Vec<String> {
+        self.plan.interfaces.iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Reports these interfaces and all source addresses to the engine.
+    pub(crate) fn feed_with_sources(&mut self, interfaces: &[String]) {
+        let holders =
+            |role: &Self| role.routers.ids.iter().filter(|&&it| role.engine.holds(it)).count();
+        let before = holders(self);
+        self.together(|role| {
+            role.feed_links(interfaces);
+            role.feed_sources();
+        });
+        // Only a MASTER goes on without its source address or its socket.
+        if holders(self) < before {
+            self.feed_sources();
         }
     }
 
-    pub(crate) fn interface_works(&self, name: &str) -> bool {
+    fn interface_works(&self, name: &str) -> bool {
         // One of our interfaces is not reported as running immediately; it has the carrier of its
         // parent, which is watched too, unless somebody has taken that away.
         let works = |link: &netlink::Link| {
@@ -292,12 +303,17 @@ impl Role {
         self.kernel.link(name).is_some_and(works) && !self.linkbeat.is_lost(name)
     }
 
-    /// Updates the state of an interface.
-    pub(crate) fn interface_news(&mut self, name: &str) {
-        let (now, up) = (self.now(), self.interface_works(name));
-        if let Some(up) = self.interfaces.set(name, up, now.mono) {
-            self.interface_is(name, up);
-        }
+    /// Updates the state of these interfaces. Equal delays end at the same time.
+    pub(crate) fn feed_links(&mut self, names: &[String]) {
+        let now = self.now().mono;
+        self.together(|role| {
+            for name in names {
+                let works = role.interface_works(name);
+                if let Some(up) = role.interfaces.set(name, works, now) {
+                    role.interface_is(name, up);
+                }
+            }
+        });
     }
 
     pub(crate) fn interface_is(&mut self, name: &str, up: bool) {
@@ -335,11 +351,10 @@ impl Role {
         state: TrackerState,
         detail: String,
     ) {
-        let now = self.now();
+        let (id, now) = (self.ids.tracker(kind, name), self.now());
+        self.decide_earlier_state(id);
         self.trackers.set(kind, name, state, detail, timestamp(now.unix));
-        let id = self.ids.tracker(kind, name);
-        self.engine.handle(Input::Tracker { id, state }, now);
-        self.follow_anycast();
+        self.report_tracker(id, state);
     }
 
     /// Tracked objects keep their state from an earlier process until there is a new result.
@@ -376,7 +391,7 @@ impl Role {
 
     /// Returns whether a MASTER has kept a lost address, if that is allowed.
     pub(crate) fn feed_sources_but_keep(&mut self, may_keep: bool) -> bool {
-        let now = self.now();
+        let mut sources = Vec::new();
         let mut has_kept = false;
         for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
             let is_ipv6 = plan.model.family == vrrp::Family::V6;
@@ -398,12 +413,9 @@ impl Role {
                 obstacle = self.engine.config(router).and_then(failure);
             }
             let is_kept = address.is_some() && self.engine.holds(router);
-            let input = match obstacle {
-                Some(text) if !is_kept => Input::Obstacle { router, text },
-                _ => Input::SourceAddress { router, address },
-            };
-            self.engine.handle(input, now);
+            sources.push((router, obstacle.filter(|_| !is_kept).map_or(Ok(address), Err)));
         }
+        self.report_sources(sources);
         has_kept
     }
 }

@@ -9,6 +9,8 @@ mod mail;
 mod reload;
 #[path = "role/settings.rs"]
 mod settings;
+#[path = "role/together.rs"]
+mod together;
 
 use std::fs::{File, OpenOptions};
 use std::net::IpAddr;
@@ -106,6 +108,7 @@ fn main() -> ExitCode {
     let trials = tests
         .into_iter()
         .chain(settings::TESTS.iter().copied())
+        .chain(together::TESTS.iter().copied())
         .map(|(name, test)| {
             Trial::test(name, move || {
                 unshare(CloneFlags::CLONE_NEWNET).map_err(|error| error.to_string())?;

@@ -10,7 +10,7 @@ use crate::config::{
 };
 use crate::event::{Event, EventKind, Rejection, State};
 use crate::groups::Group;
-use crate::io::{Datagram, Input, Notify, NotifyKind, Output, Subject};
+use crate::io::{Datagram, Input, Notify, NotifyKind, Output, Source, Subject};
 use crate::peers::{Peers, SenderProblem};
 use crate::priority::Trackers;
 use crate::record::Recorder;
@@ -78,9 +78,10 @@ impl Engine {
         match input {
             Input::Start => self.start(),
             Input::Packet { interface, datagram } => self.packet(interface, datagram),
-            Input::Tracker { id, state } => self.tracker(id, state),
-            Input::SourceAddress { router, address } => self.source_address(router, address, None),
-            Input::Obstacle { router, text } => self.source_address(router, None, Some(text)),
+            Input::Tracker { id, state } => self.facts([(id, state)], []),
+            Input::SourceAddress { router, address } => self.facts([], [(router, Ok(address))]),
+            Input::Obstacle { router, text } => self.facts([], [(router, Err(text))]),
+            Input::Facts(facts) => self.facts(facts.trackers, facts.sources),
             Input::Path { path, state } => self.path(path, state),
             Input::Reload(config) => self.reload(*config),
             Input::Stop if !self.stopping => self.stop(),
@@ -241,20 +242,45 @@ impl Engine {
         self.reassess_all();
     }
 
-    fn tracker(&mut self, id: TrackerId, state: TrackerState) {
-        if self.trackers.insert(id, state) == Some(state) || self.stopping {
+    /// Takes note of all facts, and only then judges the routers for which one is news.
+    fn facts(
+        &mut self,
+        trackers: impl IntoIterator<Item = (TrackerId, TrackerState)>,
+        sources: impl IntoIterator<Item = (RouterId, Source)>,
+    ) {
+        let mut watchers: Vec<RouterId> = Vec::new();
+        for (id, state) in trackers {
+            if self.trackers.insert(id, state) != Some(state) {
+                watchers.extend(self.watchers.get(&id).into_iter().flatten());
+            }
+        }
+        let mut moved = Vec::new();
+        for (id, source) in sources {
+            if self.set_source(id, source) {
+                moved.push(id);
+            }
+        }
+        if self.stopping {
             return;
         }
-        for router in self.watchers.get(&id).cloned().unwrap_or_default() {
-            self.reassess(router);
+        for id in watchers {
+            self.reassess(id);
+        }
+        for id in moved {
+            self.reassess(id);
+            self.watch_master(id);
         }
     }
 
-    fn source_address(&mut self, id: RouterId, address: Option<IpAddr>, obstacle: Option<String>) {
-        let Some(router) = self.routers.get_mut(id) else { return };
-        let address = address.filter(|address| Family::of(address) == router.config.family);
+    /// Returns whether it is news.
+    fn set_source(&mut self, id: RouterId, source: Source) -> bool {
+        let Some(router) = self.routers.get_mut(id) else { return false };
+        let (address, obstacle) = match source {
+            Ok(address) => (address.filter(|it| Family::of(it) == router.config.family), None),
+            Err(text) => (None, Some(text)),
+        };
         if router.source == address && router.obstacle == obstacle {
-            return;
+            return false;
         }
         if address.is_none() && router.holds() && router.yielding.is_none() && !self.stopping {
             // Resign with the old address, which may still work.
@@ -262,10 +288,7 @@ impl Engine {
         }
         self.routers[id].source = address;
         self.routers[id].obstacle = obstacle;
-        if !self.stopping {
-            self.reassess(id);
-            self.watch_master(id);
-        }
+        true
     }
 
     fn packet(&mut self, interface: InterfaceId, datagram: Datagram<'_>) {

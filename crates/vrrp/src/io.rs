@@ -1,5 +1,6 @@
 //! Inputs and outputs of the engine: closed enums, and its only interface.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
@@ -45,6 +46,9 @@ pub enum Input<'a> {
         /// Why: the reason that its FAULT shows.
         text: String,
     },
+    /// Tracked objects and source addresses that have changed in the same moment. Routers are judged once, by all of
+    /// them: one after the other they could lead through a state that was never true.
+    Facts(Facts),
     /// What became of a path that [`Output::Watch`] named. All routers with this path are concerned.
     Path {
         /// Which.
@@ -81,6 +85,18 @@ pub enum Input<'a> {
     /// successor.
     Release,
 }
+
+/// The content of [`Input::Facts`].
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// Each as by [`Input::Tracker`].
+    pub trackers: BTreeMap<TrackerId, TrackerState>,
+    /// Each as by [`Input::SourceAddress`] or [`Input::Obstacle`].
+    pub sources: BTreeMap<RouterId, Source>,
+}
+
+/// The source address of a router, if any, or the obstacle that keeps it from taking part.
+pub type Source = Result<Option<IpAddr>, String>;
 
 /// The path from a BACKUP to its master, by the addresses of their adverts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -57,8 +57,8 @@ pub use event::{
 };
 pub use handover::BestPriorities;
 pub use io::{
-    Announced, Datagram, Input, MasterPath, Notify, NotifyKind, Output, PathState, Subject,
-    Transmit,
+    Announced, Datagram, Facts, Input, MasterPath, Notify, NotifyKind, Output, PathState, Source,
+    Subject, Transmit,
 };
 pub use path::{LostMaster, Watch};
 pub use peers::{Peer, RejectedSender};

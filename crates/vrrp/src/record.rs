@@ -19,7 +19,7 @@ use crate::acceptance::Advert;
 use crate::config::{Auth, Config, RouterConfig, RouterId, Secret, TrackerId, TrackerState};
 use crate::engine::Engine;
 use crate::event::Rejection;
-use crate::io::{Input, MasterPath, PathState};
+use crate::io::{Facts, Input, MasterPath, PathState};
 use crate::save::SavedRouter;
 use crate::time::{Now, Time};
 
@@ -103,6 +103,11 @@ pub enum Step {
         router: usize,
         /// Why.
         text: String,
+    },
+    /// [`Input::Facts`], if more than one is news.
+    Facts {
+        /// Each as the step that it would be alone.
+        steps: Vec<Step>,
     },
     /// [`Input::Path`]
     Path {
@@ -247,8 +252,20 @@ impl Engine {
         if !self.records() {
             return;
         }
+        let Some(step) = self.step_of(input) else { return };
+        let is_reload = matches!(step, Step::Reload { .. });
+        self.record_lateness(Duration::ZERO);
+        self.record_step(step);
+        if is_reload && let Some(recorder) = &mut self.recorder {
+            // Routers have other numbers now.
+            recorder.senders.clear();
+        }
+    }
+
+    /// What is recorded of an input, if it decides anything.
+    fn step_of(&self, input: &Input<'_>) -> Option<Step> {
         let place = |id: &RouterId| self.order.iter().position(|other| other == id);
-        let step = match input {
+        match input {
             // A packet is recorded once it is judged, and announcements decide nothing.
             Input::Packet { .. } | Input::Followed { .. } | Input::Missed { .. } => None,
             Input::Start => {
@@ -272,6 +289,7 @@ impl Engine {
                 let router = place(router).filter(|_| is_news);
                 router.map(|router| Step::Obstacle { router, text: text.clone() })
             }
+            Input::Facts(facts) => self.step_of_facts(facts),
             Input::Path { path, state } => {
                 let is_news =
                     self.order.iter().any(|&id| self.routers[id].watch.is_news(*path, *state));
@@ -287,15 +305,18 @@ impl Engine {
             Input::Handover { router } => place(router).map(|router| Step::Handover { router }),
             Input::Reclaim { router } => place(router).map(|router| Step::Reclaim { router }),
             Input::Release => Some(Step::Release),
-        };
-        let Some(step) = step else { return };
-        let is_reload = matches!(step, Step::Reload { .. });
-        self.record_lateness(Duration::ZERO);
-        self.record_step(step);
-        if is_reload && let Some(recorder) = &mut self.recorder {
-            // Routers have other numbers now.
-            recorder.senders.clear();
         }
+    }
+
+    fn step_of_facts(&self, facts: &Facts) -> Option<Step> {
+        let trackers = facts.trackers.iter().map(|(&id, &state)| Input::Tracker { id, state });
+        let sources = facts.sources.iter().map(|(&router, source)| match source.clone() {
+            Ok(address) => Input::SourceAddress { router, address },
+            Err(text) => Input::Obstacle { router, text },
+        });
+        let mut steps: Vec<Step> =
+            trackers.chain(sources).filter_map(|input| self.step_of(&input)).collect();
+        if steps.len() > 1 { Some(Step::Facts { steps }) } else { steps.pop() }
     }
 
     /// Records an advert that was judged, before it has any effect.
@@ -415,7 +436,7 @@ impl Engine {
         if time.mono.since(recorder.spent.1) >= PERIOD {
             recorder.spent = (0, time.mono);
         }
-        recorder.spent.0 += 1;
+        recorder.spent.0 += if let Step::Facts { steps } = &step { steps.len() } else { 1 };
         let is_spent = recorder.spent.0 > most;
         if is_spent {
             recorder.resting = Some(recorder.spent.1 + PERIOD);

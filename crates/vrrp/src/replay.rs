@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use crate::acceptance::Advert;
 use crate::engine::Engine;
 use crate::event::{Event, Rejection, State};
-use crate::io::{Input, Output};
+use crate::io::{Facts, Input, Output};
 use crate::record::{Recorded, Repeated, Step};
 use crate::time::{Now, Time};
 
@@ -121,6 +121,7 @@ impl<'a> Replay<'a> {
             Step::Obstacle { router: place, text } => {
                 router(place).map(|router| Input::Obstacle { router, text })
             }
+            Step::Facts { steps } => Some(Input::Facts(self.facts(steps))),
             Step::Path { path, state } => Some(Input::Path { path, state }),
             Step::Reload { config } => Some(Input::Reload(config)),
             Step::Stop => Some(Input::Stop),
@@ -138,6 +139,24 @@ impl<'a> Replay<'a> {
             self.engine.handle(input, now);
             self.tell();
         }
+    }
+
+    /// The content of a [`Step::Facts`].
+    fn facts(&self, steps: Vec<Step>) -> Facts {
+        let mut facts = Facts::default();
+        for step in steps {
+            let (place, source) = match step {
+                Step::SourceAddress { router, address } => (router, Ok(address)),
+                Step::Obstacle { router, text } => (router, Err(text)),
+                Step::Tracker { id, state } => {
+                    facts.trackers.insert(id, state);
+                    continue;
+                }
+                _ => continue,
+            };
+            facts.sources.extend(self.engine.routers().nth(place).map(|id| (id, source)));
+        }
+        facts
     }
 
     /// An advert for a router, by its place in the configuration.

@@ -55,6 +55,36 @@ fn a_takeover_is_decided_again_for_the_same_reason() {
 }
 
 #[test]
+fn facts_of_one_moment_are_judged_once_and_so_again() {
+    use vrrp::TrackerState::{Down, Up};
+    let mut lan = pair();
+    lan.nodes[0].config.routers[0].tracks = vec![support::script(1, None)];
+    lan.boot(0);
+    lan.track(0, 1, Up);
+    lan.run(ms(10_000));
+    let router = lan.id(0, "A");
+    let address = support::address(0, 0, Family::V4);
+    let mut feed = |state, source| {
+        let trackers = [(vrrp::TrackerId(1), state)].into();
+        let facts = vrrp::Facts { trackers, sources: [(router, source)].into() };
+        lan.input(0, vrrp::Input::Facts(facts));
+        lan.run(ms(1000));
+    };
+    feed(Down, Ok(None));
+    feed(Down, Ok(Some(address)));
+    feed(Up, Err("no socket".to_owned()));
+    feed(Down, Ok(Some(address)));
+    feed(Up, Ok(Some(address)));
+    let (real, replayed) = of(&lan, 0);
+    let since_master: Vec<_> = real.iter().skip_while(|it| !it.ends_with("MASTER")).collect();
+    assert_eq!(since_master, ["A BACKUP -> MASTER", "A MASTER -> FAULT", "A FAULT -> BACKUP"]);
+    assert_eq!(real, replayed);
+    let recorded = &lan.nodes[0].recorded;
+    let text = serde_json::to_string(recorded).unwrap();
+    assert_eq!(serde_json::from_str::<Vec<Recorded>>(&text).unwrap(), *recorded);
+}
+
+#[test]
 fn a_damaged_time_ends_the_replay() {
     let mut lan = pair();
     lan.run(Duration::from_secs(10));
