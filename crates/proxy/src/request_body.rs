@@ -15,7 +15,9 @@ use crate::transaction::{Opening, size};
 impl Session {
     /// Shows expressions what has come of the body.
     pub(crate) fn show_body(&mut self, framing: Framing) {
-        if framing == Framing::None || !self.txn.world.config.needs.contains(Needs::BODY) {
+        // `req.len` counts it too, but must not make rules wait for it.
+        let is_asked = self.txn.world.config.needs.intersects(Needs::BODY | Needs::MAY_CHANGE);
+        if framing == Framing::None || !is_asked {
             return;
         }
         self.client.read_for_rules();
