@@ -183,7 +183,7 @@ async fn arrive(arrival: Box<Arrival>) -> Option<Box<Session>> {
     begin(stream, &bind_state, txn, counted).await
 }
 
-/// A rule runs a script, as its action or as a fetch.
+/// A rule runs a script, as its action or as a fetch, or makes the unique id: it may look at anything.
 fn has_script(rule: &Rule) -> bool {
     matches!(rule.action, Action::Script { .. }) || rule.needs.intersects(Needs::SCRIPT)
 }

@@ -41,7 +41,7 @@ bitflags::bitflags! {
         const KEYS = 1 << 12;
         /// The head of the message that is worked on, whichever it is.
         const MESSAGE = 1 << 13;
-        /// Whatever a fetch in Lua asks for.
+        /// Whatever a fetch in Lua, or `unique-id-format`, asks for.
         const SCRIPT = 1 << 14;
         /// A head that may have to be looked for in a stream.
         const HEAD = Self::REQUEST.bits() | Self::MESSAGE.bits();

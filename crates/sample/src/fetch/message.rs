@@ -224,7 +224,8 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["http_first_req"], Bool, |inputs, _| Value::Bool(inputs.first_request).into()),
     Row::new(&["unique-id"], Text, |inputs, _| {
         inputs.unique_id().map(|id| Value::Text(id.into())).into()
-    }),
+    })
+    .needs(Needs::SCRIPT),
     // Captures.
     Row::new(&["capture.req.hdr"], Text, |inputs, args| {
         captured(inputs.record.slots(false, inputs.captured_request), args).into()

@@ -130,9 +130,13 @@ impl Format {
         &self.0.text
     }
 
-    /// What its expressions look at.
+    /// What its expressions and `%ID` look at.
     pub fn needs(&self) -> Needs {
-        self.expressions().fold(Needs::empty(), |needs, it| needs | it.needs())
+        self.0.parts.iter().fold(Needs::empty(), |needs, part| match part {
+            Part::Expression(expression, _) => needs | expression.needs(),
+            Part::Alias(Alias::UniqueId, _) => needs | Needs::SCRIPT,
+            _ => needs,
+        })
     }
 
     /// It tells times, amounts or how a session has ended: a log line has to wait for that.
