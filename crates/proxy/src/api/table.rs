@@ -105,6 +105,10 @@ impl Filter {
         let key = match table.settings().kind {
             // As in rules, what follows the address does not count: a mask, or a port from a log.
             KeyType::Ip => sample::Value::Text(bytes).key(KeyType::Ip),
+            // As `show table` prints it.
+            KeyType::Binary(length) => sample::from_hex(&bytes)
+                .filter(|key| key.len() == length)
+                .map(|key| Key::Binary(key.into())),
             kind => Key::from_bytes(kind, &bytes),
         };
         key.ok_or_else(|| "Invalid key\n".to_owned())

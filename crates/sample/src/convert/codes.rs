@@ -8,7 +8,7 @@ pub(crate) fn byte_of_hex(digits: &[u8]) -> Option<u8> {
 }
 
 /// Bytes from an even number of hexadecimal digits.
-pub(crate) fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
+pub fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
     text.chunks(2).map(byte_of_hex).collect()
 }
 
