@@ -11,10 +11,15 @@ for _, class in ipairs { HTTP, TCP } do
     function class:getline() return await("line") end
 end
 
--- A number as Lua writes it: the script has taken `content-length` from that.
-local function send(text) return await("send", type(text) == "number" and tostring(text) or text) end
+-- A number as Lua writes it: the script has taken `content-length` from that. The `nil` of a read that has failed is an
+-- error, or the answer would look whole without that part.
+local function text_of(value, at, name)
+    local kind = type(value)
+    if kind == "string" or kind == "number" then return tostring(value) end
+    error(("bad argument #%d to '%s' (string expected, got %s)"):format(at, name, kind), 3)
+end
 
-function TCP:send(text) return send(text) end
+function TCP:send(text) return await("send", text_of(text, 1, "send")) end
 
 -- As in HAProxy these two do nothing once the response has begun.
 function HTTP:set_status(status, reason)
@@ -24,7 +29,7 @@ function HTTP:set_status(status, reason)
 end
 
 function HTTP:add_header(name, value)
-    table.insert(self.response.headers, { tostring(name), tostring(value) })
+    table.insert(self.response.headers, { text_of(name, 1, "add_header"), text_of(value, 2, "add_header") })
     return true
 end
 
@@ -37,7 +42,7 @@ end
 
 function HTTP:send(text)
     if not self.response.begun then error("'start_response' comes before 'send'", 2) end
-    return send(text)
+    return await("send", text_of(text, 1, "send"))
 end
 
 function inner.begin.service(func, mode, about)
