@@ -451,7 +451,7 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
         version: tls.map(|tls| tls.version),
         certified: theirs.is_some(),
         resumed: tls.is_some_and(|tls| tls.resumed),
-        verdict: tls.map_or(0, |tls| tls.verdict()),
+        verdict: tls.map_or(0, |tls| tls.verified.last),
         name: theirs
             .as_ref()
             .filter(|_| wants("cert-cn"))

@@ -261,11 +261,25 @@ pub struct Tls {
     pub hello: Option<Box<Offer>>,
     /// Random values and secrets, where an expression asks for them.
     pub keys: Option<Box<Keys>>,
-    /// OpenSSL's numbers for what is wrong with its certificate, and with those of its authorities; 0 if all
-    /// is well.
-    pub verified: [u32; 2],
+    /// What is wrong with its certificate, and with those of its authorities.
+    pub verified: Verified,
     /// Who has judged the client's certificate.
     pub trust: Option<Arc<Trust>>,
+}
+
+/// OpenSSL's numbers for what is wrong with a chain of certificates; 0 if all is well.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Verified {
+    /// `ssl_c_err`: the first flaw of the other side's own certificate.
+    pub own: u32,
+    /// `ssl_c_ca_err`: the first flaw of its authorities.
+    pub authority: u32,
+    /// `ssl_c_ca_err_depth`: which of them has that one.
+    pub depth: u8,
+    /// `ssl_c_verify`: the last flaw of all.
+    pub last: u32,
+    /// That one is an authority's.
+    pub is_last_above: bool,
 }
 
 /// The authorities of `ca-file`.
@@ -293,17 +307,6 @@ impl Tls {
     pub fn root(&self) -> Option<&[u8]> {
         let Trust { authorities, root } = self.trust.as_deref()?;
         root.get_or_init(|| authorities.root(&self.peer)).as_deref()
-    }
-
-    /// `ssl_c_verify`: the last thing that OpenSSL finds wrong with the other side's chain; 0 if all is well.
-    pub fn verdict(&self) -> u32 {
-        match self.verified {
-            // Nothing hides that an authority is revoked.
-            [0, authority] | [_, authority @ 23] => authority,
-            // OpenSSL goes on after this, and finds that nobody has signed what stands alone.
-            [20, _] if self.peer.len() == 1 => 21,
-            [own, _] => own,
-        }
     }
 }
 

@@ -42,8 +42,7 @@ const SELF_SIGNED: u32 = 18;
 const SELF_SIGNED_IN_CHAIN: u32 = 19;
 const NO_ISSUER: u32 = 20;
 const LEAF_UNVERIFIED: u32 = 21;
-/// A revocation list names it.
-pub const REVOKED: u32 = 23;
+const REVOKED: u32 = 23;
 const PATH_TOO_LONG: u32 = 25;
 const OTHER_PURPOSE: u32 = 26;
 const REJECTED: u32 = 28;
@@ -204,20 +203,20 @@ impl Judge {
         now: UnixTime,
     ) -> Vec<Flaw> {
         let Some(leaf) = Certificate::parse(der) else {
-            return vec![Flaw { own: true, number: UNSPECIFIED }];
+            return vec![Flaw { depth: 0, number: UNSPECIFIED }];
         };
         let mut search = self.search((der, &leaf), sent, purpose, now);
         search.best.take().unwrap_or_else(|| {
             let is_whole = search.sent.last().is_some_and(is_self_issued);
             let number = if is_whole { SELF_SIGNED_IN_CHAIN } else { NO_ISSUER };
             let (first, issuer) = match self.issuer(&leaf, sent) {
-                Ok(issuer) => (Flaw { own: false, number }, Some(issuer)),
-                Err(number) => (Flaw { own: true, number }, None),
+                Ok(issuer) => (Flaw { depth: search.sent.len().max(1), number }, Some(issuer)),
+                Err(number) => (Flaw { depth: 0, number }, None),
             };
             let revoked = self.revoked(&leaf, issuer.as_ref().as_slice(), search.now);
-            let revoked = revoked.map(|number| Flaw { own: true, number });
+            let revoked = revoked.map(|number| Flaw { depth: 0, number });
             // OpenSSL tells both, and who ignores only one of them lets no stranger in.
-            let second = (first == Flaw { own: true, number: NO_ISSUER })
+            let second = (first == Flaw { depth: 0, number: NO_ISSUER })
                 .then_some(Flaw { number: LEAF_UNVERIFIED, ..first });
             [first].into_iter().chain(second).chain(search.flaws()).chain(revoked).collect()
         })
@@ -432,11 +431,11 @@ impl Search<'_> {
         let mut flaws = self.flaws();
         let chain: Vec<_> = self.chain.iter().map(|(it, _)| it).collect();
         if self.judge.needs_root && self.judge.lacks_root(&chain) {
-            flaws.insert(0, Flaw { own: false, number: NO_ROOT });
+            flaws.insert(0, Flaw { depth: chain.len() - 1, number: NO_ROOT });
         }
         for (depth, it) in chain.iter().enumerate() {
             let revoked = self.judge.revoked(it, &chain[depth + 1..], self.now);
-            flaws.extend(revoked.map(|number| Flaw { own: depth == 0, number }));
+            flaws.extend(revoked.map(|number| Flaw { depth, number }));
         }
         if self.best.as_ref().is_none_or(|best| flaws.len() < best.len()) {
             self.best = Some(flaws);
@@ -454,21 +453,19 @@ impl Search<'_> {
             let between = below.clone().count().saturating_sub(1);
             let numbers = [
                 dated(it, self.now).err(),
+                (!is_known && !it.critical().all(is_understood)).then_some(NOT_UNDERSTOOD),
                 (!it.is_for(self.purpose) || depth == 0 && !it.has_key_for(self.purpose))
                     .then_some(OTHER_PURPOSE),
                 (depth > 0 && !is_known && self.judge.rejects(it)).then_some(REJECTED),
-                (!is_known && !it.critical().all(is_understood)).then_some(NOT_UNDERSTOOD),
                 it.authority().is_some_and(|most| most < between).then_some(PATH_TOO_LONG),
             ];
-            flaws.extend(
-                numbers.into_iter().flatten().map(|number| Flaw { own: depth == 0, number }),
-            );
+            flaws.extend(numbers.into_iter().flatten().map(|number| Flaw { depth, number }));
             flaws.extend(below.filter_map(|(depth, below)| {
                 let number = match it.allows(below, depth == 0).err()? {
                     Violation::NotPermitted => NAME_NOT_PERMITTED,
                     Violation::Excluded => NAME_EXCLUDED,
                 };
-                Some(Flaw { own: depth == 0, number })
+                Some(Flaw { depth, number })
             }));
         }
         flaws
@@ -478,10 +475,24 @@ impl Search<'_> {
 /// Something that is wrong with a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flaw {
-    /// With the other side's own one (depth 0), not with one of its authorities.
-    pub own: bool,
+    /// 0: with the other side's own one; 1: with its issuer's; and so on.
+    pub depth: usize,
     /// OpenSSL's number.
     pub number: u32,
+}
+
+impl Flaw {
+    /// Sorts flaws as OpenSSL finds them: it goes along the chain once for each kind, upwards or downwards.
+    pub fn turn(&self) -> (u8, usize) {
+        let (upwards, downwards) = (self.depth, usize::MAX - self.depth);
+        match self.number {
+            NOT_UNDERSTOOD | OTHER_PURPOSE | PATH_TOO_LONG => (1, upwards),
+            NO_LIST | BAD_LIST | LIST_EXPIRED | REVOKED => (2, upwards),
+            BAD_SIGNATURE | LEAF_UNVERIFIED | NOT_YET_VALID | EXPIRED => (3, downwards),
+            NAME_NOT_PERMITTED | NAME_EXCLUDED => (4, downwards),
+            _ => (0, upwards),
+        }
+    }
 }
 
 /// An extension that may be critical: key usages, alternative names, basic constraints, constraints of names, where

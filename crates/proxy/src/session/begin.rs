@@ -186,7 +186,7 @@ async fn secure(
                 }
                 Ok(Ok(_)) => (34, 0),
             };
-            if known.as_ref().is_some_and(|it| it.verified[1] != 0) {
+            if known.as_ref().is_some_and(|it| it.verified.is_last_above) {
                 // The flaw is in the chain, not in the client's own certificate.
                 txn.client.error = 30;
             }

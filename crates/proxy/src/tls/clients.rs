@@ -6,9 +6,9 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use sample::inputs::Authorities;
+use sample::inputs::{Authorities, Verified};
 use x509::Purpose;
-use x509::judge::{Flaw, Judge, REVOKED, error, handshake, listed};
+use x509::judge::{Flaw, Judge, error, handshake, listed};
 
 use super::signature::Allowed;
 
@@ -58,19 +58,35 @@ impl Clients {
         self.ignored.iter().any(Option::is_some)
     }
 
-    /// OpenSSL's numbers for what is wrong with a client's certificate and with those of its authorities; 0
-    /// if nothing is.
-    pub(super) fn judge(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> [u32; 2] {
-        let Some((leaf, intermediates)) = chain.split_first() else { return [0; 2] };
-        let mut flaws = self.judge.flaws(leaf, intermediates, Purpose::Client, now);
-        // Rules may forgive a date or a list that is missing: these must not hide a revocation.
-        flaws.sort_by_key(|it| it.number != REVOKED);
-        [true, false].map(|own| flaws.iter().find(|it| it.own == own).map_or(0, |it| it.number))
+    /// What is wrong with a client's certificate and with those of its authorities.
+    pub(super) fn judge(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verified {
+        let Some((leaf, sent)) = chain.split_first() else { return Verified::default() };
+        told(&self.flaws(leaf, sent, now))
+    }
+
+    /// In OpenSSL's order.
+    fn flaws(&self, leaf: &[u8], sent: &[CertificateDer<'_>], now: UnixTime) -> Vec<Flaw> {
+        let mut flaws = self.judge.flaws(leaf, sent, Purpose::Client, now);
+        flaws.sort_by_key(Flaw::turn);
+        flaws
     }
 
     fn is_ignored(&self, flaw: &Flaw) -> bool {
-        let ignored = &self.ignored[usize::from(!flaw.own)];
+        let ignored = &self.ignored[usize::from(flaw.depth > 0)];
         ignored.as_ref().is_some_and(|all| all.is_empty() || all.contains(&flaw.number))
+    }
+}
+
+/// What HAProxy keeps of these flaws.
+fn told(flaws: &[Flaw]) -> Verified {
+    let number = |flaw: Option<&Flaw>| flaw.map_or(0, |it| it.number);
+    let above = flaws.iter().find(|it| it.depth > 0);
+    Verified {
+        own: number(flaws.iter().find(|it| it.depth == 0)),
+        authority: number(above),
+        depth: above.map_or(0, |it| u8::try_from(it.depth).unwrap_or(u8::MAX)),
+        last: number(flaws.last()),
+        is_last_above: flaws.last().is_some_and(|it| it.depth > 0),
     }
 }
 
@@ -95,14 +111,13 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let flaws = self.judge.flaws(end_entity, intermediates, Purpose::Client, now);
-        match flaws.iter().find(|flaw| !self.is_ignored(flaw)) {
+        let flaws = self.flaws(end_entity, intermediates, now);
+        match flaws.iter().position(|flaw| !self.is_ignored(flaw)) {
             None => Ok(ClientCertVerified::assertion()),
-            Some(flaw) => {
+            Some(fatal) => {
                 let chain = [std::slice::from_ref(end_entity), intermediates].concat();
-                let verified = if flaw.own { [flaw.number, 0] } else { [0, flaw.number] };
-                super::unfinished::refuse(&chain, verified);
-                Err(error(flaw.number))
+                super::unfinished::refuse(&chain, told(&flaws[..=fatal]));
+                Err(error(flaws[fatal].number))
             }
         }
     }

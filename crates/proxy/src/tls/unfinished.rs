@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use rustls::{ProtocolVersion, ServerConfig, ServerConnection};
 use sample::handshake::{ClientHello, in_own_records};
-use sample::inputs::Tls;
+use sample::inputs::{Tls, Verified};
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
@@ -20,7 +20,7 @@ use crate::stream::Socket;
 const FULL_RECORD: u16 = 16384;
 
 /// Certificates, and [`Tls::verified`] for them.
-type Refused = (Vec<Vec<u8>>, [u32; 2]);
+type Refused = (Vec<Vec<u8>>, Verified);
 
 tokio::task_local! {
     /// Of the handshake that is being computed. The library forgets them.
@@ -46,7 +46,7 @@ pub(super) fn offered(socket: &Socket) -> Box<Tls> {
 }
 
 /// The client has shown these certificates, and is refused for that flaw.
-pub(super) fn refuse(chain: &[CertificateDer<'_>], verified: [u32; 2]) {
+pub(super) fn refuse(chain: &[CertificateDer<'_>], verified: Verified) {
     // Anybody can make one, with names or dates that would write lines of their own into the log.
     let is_harmless = |it: Certificate<'_>| {
         let names = [it.subject.one_line(), it.issuer.one_line(), it.printed_names()];

@@ -8,7 +8,7 @@ use super::{Row, number, owned};
 use crate::args::{Arg, Args, Kind};
 use crate::convert::digest::sha1;
 use crate::expression::Needs;
-use crate::inputs::{Connection, Inputs, Tls};
+use crate::inputs::{Connection, Inputs, Tls, Verified};
 use crate::value::Type::{Binary, Bool, Int, Text};
 use crate::value::{Found, Value};
 
@@ -218,17 +218,11 @@ static REST: [Row; 18] = [
         client(inputs).map(|_| Value::Bool(false)).into()
     })
     .needs(TLS),
-    Row::new(&["ssl_c_verify"], Int, |inputs, _| {
-        client(inputs).map(|tls| number(tls.verdict())).into()
-    })
-    .needs(TLS),
-    Row::new(&["ssl_c_err"], Int, |inputs, _| verified(inputs, |[own, _]| own)).needs(TLS),
-    Row::new(&["ssl_c_ca_err"], Int, |inputs, _| verified(inputs, |[_, authority]| authority))
+    Row::new(&["ssl_c_verify"], Int, |inputs, _| verified(inputs, |it| it.last)).needs(TLS),
+    Row::new(&["ssl_c_err"], Int, |inputs, _| verified(inputs, |it| it.own)).needs(TLS),
+    Row::new(&["ssl_c_ca_err"], Int, |inputs, _| verified(inputs, |it| it.authority)).needs(TLS),
+    Row::new(&["ssl_c_ca_err_depth"], Int, |inputs, _| verified(inputs, |it| it.depth.into()))
         .needs(TLS),
-    Row::new(&["ssl_c_ca_err_depth"], Int, |inputs, _| {
-        verified(inputs, |[_, authority]| authority.min(1))
-    })
-    .needs(TLS),
     // Nobody speaks it any more: ALPN has taken its place.
     Row::new(&["ssl_fc_npn"], Text, |_, _| Found::Nothing).needs(TLS),
     Row::new(&["ssl_bc_npn"], Text, |_, _| Found::Nothing).needs(SERVER),
@@ -269,7 +263,7 @@ fn curve(tls: Option<&Tls>) -> Found<'static> {
     name.map(|name| Value::text(name.as_bytes())).into()
 }
 
-fn verified<'a>(inputs: &Inputs<'a>, which: fn([u32; 2]) -> u32) -> Found<'a> {
+fn verified<'a>(inputs: &Inputs<'a>, which: fn(Verified) -> u32) -> Found<'a> {
     client(inputs).map(|it| number(which(it.verified))).into()
 }
 
