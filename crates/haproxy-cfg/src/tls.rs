@@ -185,12 +185,19 @@ pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
     // `update-ca-certificates` joins whatever files it is given.
     let mut all = readable_certificates(&all);
     let entries = environment.folder(Path::new(SYSTEM_FOLDER)).unwrap_or_default();
+    let mut seen = Vec::new();
     for entry in entries.iter().filter(|entry| is_list(entry)) {
         let pem = tidy_pem(&environment.read(entry).unwrap_or_default());
         let pem = String::from_utf8_lossy(&pem);
-        if let Some(first) = first_certificate(&pem).filter(|first| !all.contains(first)) {
+        let Some(first) = first_certificate(&pem) else { continue };
+        // Of two copies the first counts. So one with marks, which may reject it, goes before the list.
+        let bare = x509::judge::certificates(first.as_bytes());
+        if first.starts_with("-----BEGIN TRUSTED ") && !seen.contains(&bare) {
+            all = format!("{first}\n{all}");
+        } else if !all.contains(first) {
             all.extend(["\n", first, "\n"]);
         }
+        seen.push(bare);
     }
     (!all.is_empty()).then(|| all.into_bytes())
 }
