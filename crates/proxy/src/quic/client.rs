@@ -321,6 +321,12 @@ impl Client {
         }
     }
 
+    /// QUIC allows another stream as soon as one has ended, but its request may go on here: it waits for an agent, or a
+    /// service works on after its answer. As in HTTP/2, there may be as many again as the limit of streams.
+    fn has_too_many(&self) -> bool {
+        self.exchanges.len() as u64 / 2 >= self.connection.inner.max_concurrent_streams(Dir::Bi)
+    }
+
     fn hear(&mut self, event: StreamEvent) {
         match event {
             StreamEvent::Opened { dir: Dir::Bi } => {
@@ -330,7 +336,7 @@ impl Client {
                     let Ok(id) = u32::try_from(id.index() + 1) else {
                         return self.fail(Code::NoError);
                     };
-                    if self.limit.is_some_and(|limit| id > limit) {
+                    if self.limit.is_some_and(|limit| id > limit) || self.has_too_many() {
                         self.nuisance += BROKEN_OFF;
                         self.break_off(id, Code::RequestRejected);
                         continue;

@@ -90,3 +90,32 @@ fn a_busy_client_that_a_reload_rejects_cannot_stay() {
         assert_eq!(answer(its_answer).await.ok().as_deref(), Some("200"));
     });
 }
+
+#[test]
+fn requests_that_outlast_their_streams_have_a_limit() {
+    if is_other() {
+        return;
+    }
+    let script = format!("{}/outlast-{}.lua", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let service = r#"core.register_service("late", "http", function(applet)
+        applet:set_status(200)
+        applet:add_header("content-length", "2")
+        applet:start_response()
+        applet:send("ok")
+        core.sleep(3600)
+    end)"#;
+    fs::write(&script, service).expect("a file");
+    let global = format!("global\n  lua-load {script}\n  tune.quic.frontend.max-streams-bidi 2");
+    let config = CONFIG.replace("frontend fe", "frontend fe\n  http-request use-service lua.late");
+    let subject = start_with("outlast", &format!("{global}{config}"), NOWHERE);
+    let _ = fs::remove_file(script);
+    run(async {
+        let connection = connect(&endpoint(), subject.port).await;
+        for expected in ["200", "200", "200", "200", "REQUEST_REJECTED"] {
+            let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
+            let _ = sending.write_all(&fields(&GET)).await;
+            let _ = sending.finish();
+            assert_eq!(answer(hearing).await.ok().as_deref(), Some(expected));
+        }
+    });
+}
