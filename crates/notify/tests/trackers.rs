@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use keepalived_conf::model::track::{InitFile, ParamMatch};
 use keepalived_conf::model::{TrackFile, TrackProcess};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
 use standfast_notify::event::{
     FileContent, NotifyKind, Outcome, Report, TrackKind, TrackerDetail, TrackerId, TrackerReport,
     TrackerState,
@@ -408,6 +410,33 @@ fn a_file_that_is_being_written_is_not_taken_for_an_empty_one() {
     }
     fs::write(&path, "").unwrap();
     assert_eq!(harness.tracker().state, TrackerState::Value(0));
+}
+
+#[test]
+fn a_file_is_found_again_when_its_filesystem_is_back() {
+    // The namespace is the thread's, and that of the threads that it starts.
+    let thread = std::thread::spawn(|| {
+        if let Err(error) = unshare(CloneFlags::CLONE_NEWNS) {
+            eprintln!("skipped: no namespaces to be had ({error})");
+            return;
+        }
+        let (dir, none) = (tempfile::tempdir().unwrap(), None::<&str>);
+        mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
+        let file = TrackFile { path: dir.path().join("f"), ..TrackFile::new("f".into()) };
+        let mount_with_file = || {
+            mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), none).unwrap();
+            fs::write(dir.path().join("f"), "1").unwrap();
+        };
+        mount_with_file();
+        let harness = Harness::start(with_files(vec![file]));
+        harness.until_tracker("f", TrackerState::Value(1));
+        umount2(dir.path(), MntFlags::MNT_DETACH).unwrap();
+        harness.until_tracker("f", TrackerState::Value(0));
+        mount_with_file();
+        harness.until_tracker("f", TrackerState::Value(1));
+        umount2(dir.path(), MntFlags::MNT_DETACH).unwrap();
+    });
+    thread.join().unwrap();
 }
 
 #[test]

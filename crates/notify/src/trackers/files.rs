@@ -230,8 +230,11 @@ impl Slots {
                 slot.read(Reading::Confirmed, outbox, now);
             }
         }
-        let blind = self.watch.as_ref().is_none_or(FileWatch::has_gaps);
-        let is_polled = |slot: &FileSlot| blind || slot.silent || slot.tracker.is_unreadable();
+        let watch = self.watch.as_ref();
+        let is_polled = |slot: &FileSlot| {
+            let is_blind = watch.is_none_or(|watch| watch.may_miss(slot.path()));
+            is_blind || slot.silent || slot.tracker.is_unreadable()
+        };
         if self.next_look.take_if(|at| *at <= now).is_some() {
             for slot in self.slots.iter_mut().filter(|slot| is_polled(slot)) {
                 slot.read(Reading::Fresh, outbox, now);

@@ -34,6 +34,8 @@ pub struct FileWatch {
     files: BTreeMap<PathBuf, BTreeSet<Step>>,
     /// The kernel has refused a watch since the files were set.
     has_gaps: bool,
+    /// Files that have lost a filesystem in their path since then. The kernel does not report its return.
+    unmounted: BTreeSet<PathBuf>,
 }
 
 impl FileWatch {
@@ -43,21 +45,28 @@ impl FileWatch {
     /// The system provides no inotify instance (`fs.inotify.max_user_instances`).
     pub fn new() -> io::Result<Self> {
         let inotify = Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?;
-        Ok(Self { inotify, directories: BTreeMap::new(), files: BTreeMap::new(), has_gaps: false })
+        Ok(Self {
+            inotify,
+            directories: BTreeMap::new(),
+            files: BTreeMap::new(),
+            has_gaps: false,
+            unmounted: BTreeSet::new(),
+        })
     }
 
     /// Replaces the set of watched files.
     pub fn watch<'a>(&mut self, files: impl Iterator<Item = &'a Path>) {
         self.has_gaps = false;
+        self.unmounted.clear();
         self.files = files.map(|file| (file.to_owned(), BTreeSet::new())).collect();
         let all: Vec<PathBuf> = self.files.keys().cloned().collect();
         all.iter().for_each(|file| self.follow(file));
         self.forget_unused();
     }
 
-    /// Whether changes may go unreported.
-    pub(super) fn has_gaps(&self) -> bool {
-        self.has_gaps
+    /// Whether changes of this file may go unreported.
+    pub(super) fn may_miss(&self, file: &Path) -> bool {
+        self.has_gaps || self.unmounted.contains(file)
     }
 
     /// The watched files that may have changed since the last call.
@@ -81,7 +90,11 @@ impl FileWatch {
                     if gone {
                         self.directories.remove(&directory);
                     }
-                    changed.extend(self.depending(&directory, event.name.as_deref()));
+                    let files: Vec<_> = self.depending(&directory, event.name.as_deref()).collect();
+                    if event.mask.contains(AddWatchFlags::IN_UNMOUNT) {
+                        self.unmounted.extend(files.iter().cloned());
+                    }
+                    changed.extend(files);
                 }
             }
         }
