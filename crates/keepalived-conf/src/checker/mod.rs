@@ -32,7 +32,6 @@ use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::Value::Block as Blk;
 use crate::keywords::{Block, BlockId, Keyword, Place, TEXT};
 use crate::lower::context::Context;
-use crate::lower::track::Kind;
 use crate::model::Ssl;
 use crate::tree::Item;
 
@@ -312,7 +311,7 @@ impl Context<'_> {
                 return false;
             }
             if let Some(token) = cx.argument(item, keyword)
-                && cx.find(Kind::Bfd, token).is_some()
+                && cx.is_session_for_checkers(token)
             {
                 session = Some(Box::from(&**token));
             }

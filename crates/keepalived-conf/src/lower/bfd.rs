@@ -1,10 +1,11 @@
 //! `bfd_instance`.
 
 use super::context::Context;
+use super::track::Kind;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::BlockId;
 use crate::model::{BfdInstance, Name};
-use crate::tree::Item;
+use crate::tree::{Item, Token};
 
 /// Bytes of a name that Keepalived has room for.
 const NAME_MAX: usize = 31;
@@ -68,6 +69,24 @@ impl Context<'_> {
         if !bfd.to_vrrp && !bfd.to_checkers {
             (bfd.to_vrrp, bfd.to_checkers) = (true, true);
         }
+        if !bfd.to_checkers {
+            self.names.sessions_of_vrrp.insert(bfd.name.text.as_str().into(), bfd.name.span);
+        }
         Some(bfd)
+    }
+
+    /// Whether a `BFD_CHECK` can follow this session. Reports why not.
+    pub(crate) fn is_session_for_checkers(&mut self, token: &Token) -> bool {
+        if self.find(Kind::Bfd, token).is_none() {
+            return false;
+        }
+        let Some(&span) = self.names.sessions_of_vrrp.get(&token.text) else { return true };
+        Language::UnknownName
+            .error(format!("`bfd_instance {}` is for VRRP alone", &**token))
+            .at(token.span, "ignored")
+            .also(span, "this block has `vrrp`")
+            .help("add `checker` to that block")
+            .report_to(self);
+        false
     }
 }

@@ -58,6 +58,8 @@ pub(crate) struct Names {
     void: FxHashMap<(Kind, SmolStr), Span>,
     /// The families of groups of virtual servers that say theirs.
     families: FxHashMap<SmolStr, Family>,
+    /// BFD sessions of which checkers hear nothing.
+    pub(super) sessions_of_vrrp: FxHashMap<SmolStr, Span>,
 }
 
 impl Names {

@@ -80,6 +80,23 @@ fn void_checkers_are_left_out() {
     }
 }
 
+/// Such a check would never have a result. Keepalived 2.2.7 says "BFD path not configured".
+#[test]
+fn a_check_of_a_session_for_vrrp_alone_is_left_out() {
+    for (words, is_used) in
+        [("", true), ("checker", true), ("vrrp\n checker", true), ("vrrp", false)]
+    {
+        let lowered = read(&format!(
+            "bfd_instance path {{\n neighbor_ip 203.0.113.9\n {words}\n}}\n\
+             virtual_server 192.0.2.1 80 {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
+             real_server 203.0.113.9 80 {{\n BFD_CHECK {{\n name path\n }}\n }}\n}}\n"
+        ));
+        let checkers = &lowered.model.virtual_servers[0].real_servers[0].checkers;
+        assert_eq!(checkers.len(), usize::from(is_used), "{words}");
+        assert_eq!(codes(&lowered).is_empty(), is_used, "{words}");
+    }
+}
+
 #[test]
 fn payloads() {
     let (vs, _) = service("", "UDP_CHECK {\n payload Ab12f 3 456\n require_reply aX x5\n }");
