@@ -14,8 +14,9 @@ use std::time::Duration;
 use fastrand::Rng;
 use vrrp::State::{Backup, Master};
 use vrrp::{
-    AntiReplay, Auth, Config, Event, Family, GroupConfig, HmacConfig, HmacKey, HmacMode, Input,
-    Recorded, RouterConfig, Secret, State, Track, TrackKind, TrackerState, Version,
+    AntiReplay, Auth, Config, Event, Facts, Family, GroupConfig, HmacConfig, HmacKey, HmacMode,
+    Input, Recorded, RouterConfig, Secret, State, Track, TrackKind, TrackerId, TrackerState,
+    Version,
 };
 
 use super::capture::Capture;
@@ -79,6 +80,8 @@ struct Story {
     stride: usize,
     /// Whether a cluster can get over clocks that are set back.
     clocks_may_jump: bool,
+    /// Whether several facts change in one moment. Not for the seeds that tests name, which keep their stories.
+    has_facts: bool,
     /// Nodes that were told to run.
     up: Vec<bool>,
 }
@@ -184,6 +187,7 @@ impl Story {
             owner,
             stride,
             clocks_may_jump,
+            has_facts: matches!(seed % 10, 7 | 8),
             up,
         }
     }
@@ -304,8 +308,29 @@ impl Story {
                 config.routers[router].broken = Some("no key".into());
                 self.lan.input(node, Input::Reload(Box::new(config)));
             }
+            _ if self.has_facts && self.up[node] && !self.lan.nodes[node].stopped => {
+                self.facts(node);
+            }
             _ => {}
         }
+    }
+
+    /// The script, the file and all source addresses, in one moment.
+    fn facts(&mut self, node: usize) {
+        let script = if self.rng.bool() { TrackerState::Up } else { TrackerState::Down };
+        let file = TrackerState::Value(if self.rng.bool() { self.rng.i64(-300..=100) } else { 0 });
+        let trackers = [(TrackerId(SCRIPT), script), (TrackerId(FILE), file)];
+        let mut facts = Facts { trackers: trackers.into(), ..Facts::default() };
+        for name in &self.names {
+            let source = match self.rng.u8(0..6) {
+                0 => Ok(None),
+                1 => Err("no socket".to_owned()),
+                _ => Ok(Some(address(node, self.segment(name), self.family))),
+            };
+            facts.sources.insert(self.lan.id(node, name), source);
+        }
+        self.lan.nodes[node].trackers.extend(trackers);
+        self.lan.input(node, Input::Facts(facts));
     }
 
     /// One clock or all of them are set: a little or much, ahead or back.

@@ -103,7 +103,7 @@ pub struct Node {
     pub stopped: bool,
     pub saved: Vec<SavedRouter>,
     /// What the daemon's worker has found out last about tracked things.
-    trackers: BTreeMap<TrackerId, TrackerState>,
+    pub trackers: BTreeMap<TrackerId, TrackerState>,
     /// The daemon dies at its next step.
     pub death: Option<Death>,
     pub events: Vec<(Time, Event)>,
