@@ -259,7 +259,11 @@ impl Server {
                 let until = self.events.now() + nanos(RELEASE_WITHIN);
                 self.phase = Phase::Leaving { until, then: signal };
             }
-            Signal::Terminate | Signal::Interrupt => return Some(Ended::By(signal)),
+            Signal::Terminate | Signal::Interrupt => match &mut self.phase {
+                // `killall` and a terminal signal the master too, which passes it on.
+                Phase::Leaving { then, .. } => *then = signal,
+                _ => return Some(Ended::By(signal)),
+            },
             Signal::DumpData if self.phase == Phase::Serving => self.stop_softly(),
             Signal::Reload => notices::servers(&self.proxy.world()),
             Signal::Memory => notices::memory(&self.proxy.world()),
