@@ -366,7 +366,7 @@ fn the_installed_program_is_where_this_one_was_called() {
         sys::process::remember_program();
         let called = sys::process::installed().unwrap();
         assert_eq!(called.file_name().unwrap(), "called", "{called:?}");
-        if sys::process::predecessor().is_some() {
+        if sys::process::predecessor("message").is_some() {
             return;
         }
         assert!(!sys::process::is_outdated());

@@ -36,6 +36,8 @@ use super::start::{self, Read};
 use crate::cli::haproxy::Options;
 use crate::successor;
 
+/// The name of the memfd with what is left to the new program. Later versions look for it.
+const MESSAGE: &str = "haproxy-predecessor";
 /// Maximum size of what is left to the new program: addresses of listening sockets.
 const MOST_BYTES: u64 = 1 << 28;
 
@@ -73,7 +75,7 @@ pub(super) struct Predecessor {
 impl Predecessor {
     /// What was left to this program, if another one has become it.
     pub(super) fn take() -> Option<Self> {
-        let file: File = process::predecessor()?.into();
+        let file: File = process::predecessor(MESSAGE)?.into();
         let bytes = sys::memfd::read_all(&file, MOST_BYTES).ok()?;
         let left = serde_json::from_slice(&bytes)
             .inspect_err(|error| log::error!("the program before left something else: {error}"))
@@ -192,7 +194,7 @@ impl Master {
             refusal: None,
             entered: None,
         };
-        let written = sys::memfd::sealed_by("haproxy-predecessor", |to| {
+        let written = sys::memfd::sealed_by(MESSAGE, |to| {
             serde_json::to_writer(to, &predecessor).map_err(io::Error::from)
         });
         let file = match written {

@@ -34,6 +34,8 @@ use crate::cli::keepalived::{Action, parse};
 use crate::reading::{self, Read, Text};
 use crate::successor::{self, Trial};
 
+/// The name of the memfd with what is left to the new program. Later versions look for it.
+const MESSAGE: &str = "standfast-predecessor";
 /// Maximum size of what is left to the new program.
 const MOST_BYTES: u64 = 1 << 20;
 /// The part of it for accepted errors. JSON may need six bytes for one.
@@ -110,7 +112,7 @@ struct Left {
 impl Predecessor {
     /// What was left to this program, if another one has become it.
     pub(super) fn take() -> Option<Self> {
-        let file = process::predecessor()?.into();
+        let file = process::predecessor(MESSAGE)?.into();
         let bytes = sys::memfd::read_all(&file, MOST_BYTES).ok()?;
         serde_json::from_slice(&bytes)
             .inspect_err(|error| log::error!("the program before left something else: {error}"))
@@ -311,7 +313,7 @@ impl Supervisor {
             roles: Kind::all().into_iter().map(left).collect(),
             abandoned: abandoned.iter().map(|it| (it.id(), it.as_fd().as_raw_fd())).collect(),
         };
-        let written = sys::memfd::sealed_by("standfast-predecessor", |to| {
+        let written = sys::memfd::sealed_by(MESSAGE, |to| {
             serde_json::to_writer(to, &predecessor).map_err(io::Error::from)
         });
         let file = match written {

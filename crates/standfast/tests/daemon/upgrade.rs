@@ -46,6 +46,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("signals_for_all_processes_do_not_end_the_trial", signals_at_trial),
     ("a_second_daemon_right_after_the_exec_does_not_start", start_at_exec),
     ("a_program_that_is_told_nothing_does_not_take_itself_for_another_daemon", untold),
+    ("a_script_that_clears_the_environment_leaves_no_second_role", without_environment),
     ("the_name_of_the_namespace_need_not_be_there", without_namespace),
     ("a_pid_file_that_cannot_be_made_again_ends_nothing", without_pid_file),
     ("a_program_that_cannot_run_ends_after_the_roles", cannot_run),
@@ -598,7 +599,7 @@ exec /run/lab/keepalived \"$@\"
 
 fn untold(stage: &mut Stage) {
     const PROGRAM: &str = "#!/bin/sh
-unset STANDFAST_PREDECESSOR
+export STANDFAST_PREDECESSOR=nothing
 exec /run/lab/keepalived \"$@\"
 ";
     stage.start(CONFIG);
@@ -607,6 +608,17 @@ exec /run/lab/keepalived \"$@\"
     let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
     stage.wait_line_since("Startup complete", since);
     assert_eq!(stage.lines("daemon is already running"), 0);
+}
+
+fn without_environment(stage: &mut Stage) {
+    stage.start(CONFIG);
+    let role = stage.wait_pid("/run/vrrp.pid");
+    install(stage, "#!/bin/sh\nexec env -i /run/lab/keepalived \"$@\"\n");
+    let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
+    stage.wait_line("resumed as MASTER");
+    wait_gone(role);
+    assert_eq!(stage.removals(), 0, "the address blinked");
+    assert_eq!(stage.stop(), 0);
 }
 
 fn start_at_exec(stage: &mut Stage) {

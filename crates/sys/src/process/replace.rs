@@ -102,6 +102,15 @@ pub fn replace(command: &Command, message: BorrowedFd<'_>, kept: &[BorrowedFd<'_
 
 /// The message of the program that has [replaced](replace) itself by this one. Only the first call
 /// gets it.
-pub fn predecessor() -> Option<OwnedFd> {
-    inherited::take(std::env::var(VARIABLES[0]).ok()?.parse().ok()?).ok()
+///
+/// A script in between may have cleared the environment (`env -i`). The message is then found if it is a memfd of this
+/// name: else the processes of the program before would go on beside ours.
+pub fn predecessor(memfd: &str) -> Option<OwnedFd> {
+    let number = std::env::var_os(VARIABLES[0]).or_else(|| {
+        let wanted = PathBuf::from(format!("/memfd:{memfd} (deleted)"));
+        let mut open = fs::read_dir("/proc/self/fd").ok()?.flatten();
+        let found = open.find(|it| fs::read_link(it.path()).is_ok_and(|it| it == wanted))?;
+        Some(found.file_name())
+    })?;
+    inherited::take(number.to_str()?.parse().ok()?).ok()
 }
