@@ -49,9 +49,9 @@ impl Explained {
     }
 }
 
-/// Explains a log line, or the four letters of an HTTP termination state. `None`: it is neither.
+/// Explains a log line, or an HTTP termination state such as `sC--`. `None`: it is neither, or may be a name, as `PROD` is.
 pub(crate) fn explain(text: &str) -> Option<Explained> {
-    line::explain(text).or_else(|| letters(text).filter(|_| text.len() == 4))
+    line::explain(text).or_else(|| letters(text).filter(|_| text.len() == 4 && text.contains('-')))
 }
 
 /// What `SC` means where no server was chosen: nobody refused anything.
@@ -65,7 +65,7 @@ pub(crate) fn meaning(text: &str) -> Option<&'static str> {
     termination::meaning_of(text)
 }
 
-/// Explains what has turned out to be no name: the two letters of a TCP termination state, or the four of
+/// Explains what has turned out to be no name: the letters of a termination state, or the four of
 /// an HTTP one in a line that is cut short or has a `log-format` of its own. A client can write such letters into
 /// its path, so they count only where there are no others.
 pub(crate) fn explain_letters(text: &str) -> Option<Explained> {
@@ -131,5 +131,11 @@ mod tests {
         assert!(text.starts_with(begin), "{text}");
         assert!(text.contains("\n  limit        timeout connect\n"), "{text}");
         assert!(explain_letters("--").unwrap().text().lines().count() == 1);
+    }
+
+    #[test]
+    fn letters_that_may_be_a_name_come_after_names() {
+        assert!(explain("PROD").is_none());
+        assert!(explain_letters("PROD").is_some());
     }
 }
