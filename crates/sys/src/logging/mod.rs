@@ -172,8 +172,8 @@ impl Logger {
         })
     }
 
-    /// Sends a line to all destinations. Returns whether an available one accepted it, or none is
-    /// available.
+    /// Sends a line to all destinations. Returns whether each accepted it. A syslog that does not run, as in a
+    /// container, counts only if it is the only one.
     fn deliver(
         &self,
         level: Level,
@@ -183,7 +183,13 @@ impl Logger {
     ) -> bool {
         let priority = priority(level);
         let mut delivered = true;
-        if self.console || self.file.is_some() {
+        let has_other = self.console || self.file.is_some();
+        let is_done = |sent: io::Result<usize>| match sent.map_err(|error| error.kind()) {
+            Ok(_) => true,
+            Err(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => has_other,
+            Err(_) => false,
+        };
+        if has_other {
             let stamped = line::plain(&time::local_time(unix_now().as_secs()), text);
             if self.console {
                 // Not through Rust's `Stderr`, which has a lock.
@@ -199,7 +205,7 @@ impl Logger {
         match &self.datagrams {
             Some(Datagrams { socket, to: Protocol::Journal }) => {
                 let message = line::journal(&self.ident, self.facility, priority, text, fields);
-                delivered &= socket.send_to(&message, &paths.journal).is_ok();
+                delivered &= is_done(socket.send_to(&message, &paths.journal));
             }
             Some(Datagrams { socket, to: Protocol::Syslog }) => {
                 let stamp = time::syslog_time(unix_now().as_secs());
@@ -207,7 +213,7 @@ impl Logger {
                 for text in text.lines() {
                     let message =
                         line::syslog(self.facility, priority, &stamp, &self.ident, pid, text);
-                    delivered &= socket.send_to(message.as_bytes(), &paths.syslog).is_ok();
+                    delivered &= is_done(socket.send_to(message.as_bytes(), &paths.syslog));
                 }
             }
             None => {}

@@ -129,6 +129,17 @@ fn a_file_gets_keepalived_s_lines() {
 }
 
 #[test]
+fn a_file_is_not_told_of_lines_that_an_absent_syslog_misses() {
+    let place = Place::new();
+    let path = place.directory.path().join("k.log");
+    let logger = place.logger(Settings { file: Some(path.clone()), ..Settings::syslog("test") });
+    place.log(&logger, Level::Info, "first");
+    place.log(&logger, Level::Info, "second");
+    let text = std::fs::read_to_string(&path).unwrap();
+    assert_eq!(text.lines().count(), 2, "{text}");
+}
+
+#[test]
 fn a_full_pipe_is_not_waited_for() {
     let (_reader, writer) = nix::unistd::pipe().unwrap();
     let mut written = 0;
