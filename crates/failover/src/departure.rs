@@ -30,6 +30,12 @@ impl Departure {
         let routers: Vec<_> = names.iter().filter_map(|name| engine.find(name)).collect();
         Self { returning: routers.clone(), routers, ..Self::default() }
     }
+
+    /// What the next process needs for [`Self::resume`].
+    pub(crate) fn names(&self, engine: &vrrp::Engine) -> Vec<String> {
+        let configs = self.returning.iter().filter_map(|&it| engine.config(it));
+        configs.map(|it| it.name.clone()).collect()
+    }
 }
 
 impl Role {
@@ -70,11 +76,8 @@ impl Role {
 
     /// An operator hands a router over: it and its sync group do not come back with the proxy.
     pub(crate) fn outlast_departure(&mut self, router: RouterId) {
-        let returning = &mut self.departure.returning;
-        returning.retain(|&it| !self.engine.moves_with(router, it));
-        let configs = returning.iter().filter_map(|&it| self.engine.config(it));
-        let names: Vec<String> = configs.map(|it| it.name.clone()).collect();
-        self.store.update(|kept| kept.departing = names);
+        self.departure.returning.retain(|&it| !self.engine.moves_with(router, it));
+        self.store.update(|kept| kept.departing = self.departure.names(&self.engine));
     }
 
     /// Lets the proxy stop once nobody needs it any more.

@@ -170,6 +170,11 @@ impl Role {
         self.store.update(|kept| {
             kept.generation = generation;
             kept.reload_refused = refused;
+            // A reload may have renamed them. The old names stay: until the supervisor has heard of its end, the
+            // next process begins with the configuration before.
+            let mut renamed = self.departure.names(&self.engine);
+            renamed.retain(|name| !kept.departing.contains(name));
+            kept.departing.extend(renamed);
         });
         self.keep_devices();
     }

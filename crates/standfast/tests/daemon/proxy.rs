@@ -317,6 +317,20 @@ fn an_instance_that_is_left_outlasts_a_restart(play: &mut Play) {
     assert!(!log.iter().any(|it| it.at >= since && it.text.contains("(ALONE) Entering FAULT")));
 }
 
+/// While the instance that is left has its grace, the other one is renamed, and the VRRP role dies.
+fn a_renamed_instance_returns_with_the_proxy(play: &mut Play) {
+    let ended = play.cluster.program(1, "haproxy").expect("it runs").stop(LIMIT);
+    assert!(ended.is_some(), "the proxy waits for ever");
+    let (daemon, since) = (play.cluster.program(1, "keepalived").expect("it runs"), play.now());
+    let rename = format!("sed -i s/WEB/SHOP/ {}", daemon.subject().config);
+    play.cluster.lab().node(1).command(&rename).expect("a file");
+    daemon.reload();
+    assert!(daemon.wait_line("Reload complete", since, LIMIT).is_some());
+    daemon.roles().iter().for_each(|role| send(*role, Signal::SIGKILL));
+    assert!(daemon.wait_line("(ALONE) resumed", since, LIMIT).is_some());
+    play.start_proxy();
+}
+
 /// The proxies of both nodes are restarted at the same time, as a playbook does it.
 fn a_restart_without_a_successor_moves_nothing(play: &mut Play, interval: &str, more: &str) {
     // As much time as can be had for the start: 4 s of this count.
@@ -507,6 +521,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     play.settled(1, play.now());
 
     an_instance_that_is_left_outlasts_a_restart(&mut play);
+    a_renamed_instance_returns_with_the_proxy(&mut play);
     let draining = "announce_instance many {\n virtual_ipaddress {\n 203.0.113.80\n }\n \
                     drain_time 3\n track_proxy\n}\n";
     // With the second the draining takes longer than the proxy waits, with the third the handover.
