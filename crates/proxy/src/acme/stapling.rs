@@ -23,7 +23,7 @@ use super::client::Url;
 use super::now;
 use crate::api::{self, Running};
 use crate::flow::Side;
-use crate::health::names;
+use crate::health::names::{self, system::Asker};
 use crate::log::level;
 use crate::state::{World, lock};
 use crate::stream::{Socket, Stream};
@@ -465,7 +465,14 @@ impl Question {
                 let resolvers = config.resolvers_of_own_requests();
                 let ipv4_first = config.global.own_ipv4_first;
                 (
-                    names::look_up_anywhere(resolvers, ipv4_first, url.host, url.port).await,
+                    names::look_up_anywhere(
+                        Asker::Service,
+                        resolvers,
+                        ipv4_first,
+                        url.host,
+                        url.port,
+                    )
+                    .await,
                     url.target.as_str(),
                 )
             }

@@ -14,7 +14,7 @@ mod ports;
 mod secured;
 mod share;
 mod silent;
-mod system;
+pub(crate) mod system;
 mod turns;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -600,6 +600,7 @@ pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &s
 /// Where it does, its `/etc/hosts` goes first. A section that was chosen for this is asked alone.
 /// Without `ipv4_first` the system has its own order, and name servers are asked for IPv4 first.
 pub(crate) async fn look_up_anywhere(
+    asker: system::Asker,
     section: Option<&Resolvers>,
     ipv4_first: Option<bool>,
     host: &str,
@@ -607,7 +608,7 @@ pub(crate) async fn look_up_anywhere(
 ) -> Vec<SocketAddr> {
     let is_chosen =
         section.is_some_and(|it| it.name != "default") && host.parse::<IpAddr>().is_err();
-    let of_system = system::look_up(host, port);
+    let of_system = system::look_up(asker, host, port);
     let of_section = async {
         let Some(section) = section else { return Vec::new() };
         let found = look_up_host(section, ipv4_first.unwrap_or(true), host).await;

@@ -19,6 +19,7 @@ use super::wait::{CONNECT, FOREVER, LARGEST, PAUSE, connect, plain_host};
 use crate::ask;
 use crate::flow::Side;
 use crate::health::names::look_up_anywhere;
+use crate::health::names::system::Asker;
 use crate::stream::Stream;
 use crate::tls;
 
@@ -245,5 +246,5 @@ fn request(method: &[u8], host: &str, path: &str, about: &Datum) -> Head {
 async fn look_up(host: &str, port: u16) -> Vec<SocketAddr> {
     let resolvers = RESOLVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
     let ipv4_first = *IPV4_FIRST.read().unwrap_or_else(PoisonError::into_inner);
-    look_up_anywhere(resolvers.as_deref(), ipv4_first, host, port).await
+    look_up_anywhere(Asker::Script, resolvers.as_deref(), ipv4_first, host, port).await
 }

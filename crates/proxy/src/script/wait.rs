@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::client;
 use super::socket::{self, Opened, Used};
+use crate::health::names::system::{self, Asker};
 use crate::stream::{Socket, Stream};
 use crate::tls;
 
@@ -155,7 +156,10 @@ pub(super) async fn connect(
                 _ => {
                     let (host, port) =
                         host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
-                    let found = sys::blocking::look_up(host, port).await?;
+                    let found = system::look_up(Asker::Script, host, port).await;
+                    if found.is_empty() {
+                        return Err(io::ErrorKind::NotFound.into());
+                    }
                     sys::blocking::connect(found).await?
                 }
             };

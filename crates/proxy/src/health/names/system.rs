@@ -4,12 +4,23 @@
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Mutex;
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::state::lock;
 
 /// About so many look-ups of one name run at a time. With only one, a lost datagram would hold up all who ask.
 const AT_ONCE: usize = 16;
+
+/// The share of scripts in the 512 threads of [`sys::blocking`]. Clients may choose their names, and give up at once; the
+/// rest is for OCSP and for the handover of sockets.
+static OF_SCRIPTS: Semaphore = Semaphore::const_new(384);
+
+/// Who wants a name looked up.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Asker {
+    Script,
+    Service,
+}
 
 /// A host and a port.
 type Name = (String, u16);
@@ -19,12 +30,14 @@ type Told = watch::Receiver<Vec<SocketAddr>>;
 static RUNNING: Mutex<Vec<(Name, Told)>> = Mutex::new(Vec::new());
 
 /// The addresses of a host; none if the system finds none.
-pub(super) async fn look_up(host: &str, port: u16) -> Vec<SocketAddr> {
+pub(crate) async fn look_up(asker: Asker, host: &str, port: u16) -> Vec<SocketAddr> {
     if let Ok(ip) = host.parse() {
         return vec![SocketAddr::new(ip, port)];
     }
-    ask((host.to_owned(), port), |name| name.to_socket_addrs().into_iter().flatten().collect())
-        .await
+    ask(asker, (host.to_owned(), port), |name| {
+        name.to_socket_addrs().into_iter().flatten().collect()
+    })
+    .await
 }
 
 /// The look-up to wait for, if enough of them run for this name.
@@ -33,6 +46,7 @@ fn shared(name: &Name) -> Option<Told> {
 }
 
 async fn ask(
+    asker: Asker,
     name: Name,
     find: impl FnOnce(&Name) -> Vec<SocketAddr> + Send + 'static,
 ) -> Vec<SocketAddr> {
@@ -40,10 +54,15 @@ async fn ask(
         let _ = told.changed().await;
         return told.borrow().clone();
     }
+    let turn = match asker {
+        Asker::Script => OF_SCRIPTS.acquire().await.ok(),
+        Asker::Service => None,
+    };
     let asking = sys::blocking::call(move || {
         let (tell, told) = watch::channel(Vec::new());
         lock(&RUNNING).push((name.clone(), told.clone()));
         let found = find(&name);
+        drop(turn);
         lock(&RUNNING).retain(|it| !it.1.same_channel(&told));
         let _ = tell.send(found.clone());
         Ok(found)
@@ -70,7 +89,7 @@ mod tests {
             let (begin, has_begun) = oneshot::channel::<()>();
             let (hold, end) = std::sync::mpsc::channel::<()>();
             holds.push(hold);
-            let caller = tokio::spawn(ask(name("slow"), move |_| {
+            let caller = tokio::spawn(ask(Asker::Script, name("slow"), move |_| {
                 drop(begin);
                 let _ = end.recv();
                 vec![address]
@@ -78,9 +97,9 @@ mod tests {
             let _ = has_begun.await;
             caller.abort();
         }
-        let mut further = pin!(ask(name("slow"), |_| Vec::new()));
+        let mut further = pin!(ask(Asker::Script, name("slow"), |_| Vec::new()));
         assert!(timeout(Duration::ZERO, &mut further).await.is_err());
-        assert_eq!(ask(name("other"), move |_| vec![address]).await, [address]);
+        assert_eq!(ask(Asker::Script, name("other"), move |_| vec![address]).await, [address]);
         drop(holds);
         assert_eq!(further.await, [address]);
         assert!(shared(&name("slow")).is_none());
