@@ -4,6 +4,7 @@ mod support;
 
 use std::fs;
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -422,18 +423,25 @@ fn a_file_is_found_again_when_its_filesystem_is_back() {
         }
         let (dir, none) = (tempfile::tempdir().unwrap(), None::<&str>);
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
-        let file = TrackFile { path: dir.path().join("f"), ..TrackFile::new("f".into()) };
+        let file =
+            |name: &str| TrackFile { path: dir.path().join(name), ..TrackFile::new(name.into()) };
         let mount_with_file = || {
             mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), none).unwrap();
             fs::write(dir.path().join("f"), "1").unwrap();
         };
         mount_with_file();
-        let harness = Harness::start(with_files(vec![file]));
+        let harness = Harness::start(with_files(vec![file("f"), file("g")]));
         harness.until_tracker("f", TrackerState::Value(1));
         umount2(dir.path(), MntFlags::MNT_DETACH).unwrap();
         harness.until_tracker("f", TrackerState::Value(0));
         mount_with_file();
         harness.until_tracker("f", TrackerState::Value(1));
+        // `slow_command > FILE` keeps "f" empty. Each new value of "g", which stays open, tells of a poll.
+        let open = ["f", "g"].map(|name| fs::File::create(dir.path().join(name)).unwrap());
+        for value in 2..5 {
+            open[1].write_all_at(value.to_string().as_bytes(), 0).unwrap();
+            assert_eq!(harness.tracker().state, TrackerState::Value(value));
+        }
         umount2(dir.path(), MntFlags::MNT_DETACH).unwrap();
     });
     thread.join().unwrap();

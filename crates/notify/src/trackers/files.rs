@@ -230,17 +230,21 @@ impl Slots {
                 slot.read(Reading::Confirmed, outbox, now);
             }
         }
-        let watch = self.watch.as_ref();
-        let is_polled = |slot: &FileSlot| {
-            let is_blind = watch.is_none_or(|watch| watch.may_miss(slot.path()));
-            is_blind || slot.silent || slot.tracker.is_unreadable()
-        };
+        let blind = self.watch.as_ref().is_none_or(FileWatch::has_gaps);
+        let is_polled = |slot: &FileSlot| blind || slot.silent || slot.tracker.is_unreadable();
         if self.next_look.take_if(|at| *at <= now).is_some() {
-            for slot in self.slots.iter_mut().filter(|slot| is_polled(slot)) {
-                slot.read(Reading::Fresh, outbox, now);
+            for slot in &mut self.slots {
+                if is_polled(slot) {
+                    slot.read(Reading::Fresh, outbox, now);
+                } else if self.watch.as_mut().is_some_and(|it| it.follow_unmounted(slot.path()))
+                    && slot.doubtful.is_none()
+                {
+                    slot.read(Reading::Unprompted, outbox, now);
+                }
             }
         }
-        if self.slots.iter().any(is_polled) {
+        let awaits_mount = self.watch.as_ref().is_some_and(FileWatch::has_unmounted);
+        if awaits_mount || self.slots.iter().any(is_polled) {
             self.next_look.get_or_insert(now + POLL_INTERVAL);
         }
     }

@@ -64,9 +64,23 @@ impl FileWatch {
         self.forget_unused();
     }
 
-    /// Whether changes of this file may go unreported.
-    pub(super) fn may_miss(&self, file: &Path) -> bool {
-        self.has_gaps || self.unmounted.contains(file)
+    /// Whether changes may go unreported.
+    pub(super) fn has_gaps(&self) -> bool {
+        self.has_gaps
+    }
+
+    /// Whether a file has lost a filesystem in its path.
+    pub(super) fn has_unmounted(&self) -> bool {
+        !self.unmounted.is_empty()
+    }
+
+    /// Whether this file has. If so, whatever is mounted there now is watched.
+    pub(super) fn follow_unmounted(&mut self, file: &Path) -> bool {
+        let is_unmounted = self.unmounted.contains(file);
+        if is_unmounted {
+            self.follow(file);
+        }
+        is_unmounted
     }
 
     /// The watched files that may have changed since the last call.
