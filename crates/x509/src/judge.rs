@@ -482,6 +482,11 @@ pub struct Flaw {
 }
 
 impl Flaw {
+    /// The issuer that the certificate names has not signed it.
+    pub fn is_forgery(&self) -> bool {
+        self.number == BAD_SIGNATURE
+    }
+
     /// Sorts flaws as OpenSSL finds them: it goes along the chain once for each kind, upwards or downwards.
     pub fn turn(&self) -> (u8, usize) {
         let (upwards, downwards) = (self.depth, usize::MAX - self.depth);

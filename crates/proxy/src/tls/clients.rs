@@ -77,16 +77,19 @@ impl Clients {
     }
 }
 
-/// What HAProxy keeps of these flaws.
+/// What HAProxy keeps of these flaws. But no flaw that a rule may forgive hides a forged signature.
 fn told(flaws: &[Flaw]) -> Verified {
     let number = |flaw: Option<&Flaw>| flaw.map_or(0, |it| it.number);
-    let above = flaws.iter().find(|it| it.depth > 0);
+    let forged = flaws.iter().filter(|it| it.is_forgery());
+    let ranked = forged.clone().chain(flaws);
+    let above = ranked.clone().find(|it| it.depth > 0);
+    let last = forged.clone().next().or(flaws.last());
     Verified {
-        own: number(flaws.iter().find(|it| it.depth == 0)),
+        own: number(ranked.clone().find(|it| it.depth == 0)),
         authority: number(above),
         depth: above.map_or(0, |it| u8::try_from(it.depth).unwrap_or(u8::MAX)),
-        last: number(flaws.last()),
-        is_last_above: flaws.last().is_some_and(|it| it.depth > 0),
+        last: number(last),
+        is_last_above: last.is_some_and(|it| it.depth > 0),
     }
 }
 
@@ -144,5 +147,21 @@ impl ClientCertVerifier for Clients {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.signatures.offer()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Flaw, told};
+
+    #[test]
+    fn neither_an_expired_list_nor_a_date_hides_a_forged_signature() {
+        let of = |numbers: &[u32]| {
+            let flaws: Vec<_> = numbers.iter().map(|&number| Flaw { depth: 0, number }).collect();
+            let told = told(&flaws);
+            (told.own, told.last)
+        };
+        assert_eq!(of(&[12, 10]), (12, 10));
+        assert_eq!(of(&[12, 7, 10]), (7, 7));
     }
 }
