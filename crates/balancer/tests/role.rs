@@ -464,6 +464,18 @@ fn orders_for_servers_that_do_not_exist_say_what_there_is() {
 }
 
 #[test]
+fn an_order_is_for_the_protocol_that_the_real_server_is_named_with() {
+    let (a, b) = two();
+    let stage = Scene::new(&(plain() + &plain().replace("TCP", "UDP"))).start();
+    let reply = stage.server(ServerOrder::Disable, "all", "[203.0.113.2]:udp:80");
+    assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
+    stage.await_table("UDP 198.51.100.1:80", &[(b, 1)]);
+    stage.await_table(VIP, &[(a, 3), (b, 1)]);
+    let reply = stage.server(ServerOrder::Disable, "tcp:198.51.100.1:80", "udp:203.0.113.3:80");
+    assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
+}
+
+#[test]
 fn an_order_is_for_the_family_of_a_mark_that_has_the_server() {
     let marked = |family: &str, server: &str| {
         let server = real_server(at(server), "");

@@ -487,7 +487,8 @@ impl RealServer {
     }
 
     /// Whether `text` selects this one: its name, `10.0.0.2:80`, `10.0.0.2` (any port), or its DNS
-    /// name, with or without the port. The port may be one of [`Self::written_ports`].
+    /// name, with or without the port. The port may be one of [`Self::written_ports`]. A protocol
+    /// counts unless the server has none, as that of a firewall mark.
     pub fn answers_to(&self, text: &str) -> bool {
         let text = text.trim();
         let found_by = self.found_by.as_deref();
@@ -496,7 +497,8 @@ impl RealServer {
             || found_by.and_then(|name| name.rsplit_once(':')).is_some_and(|(host, _)| host == text)
             || self.address.is_some_and(|address| {
                 let wanted = ServerPattern::of(text);
-                let means = |port: &u16| wanted.means((address.ip(), *port).into(), "");
+                let protocol = names::protocol_in(&self.name);
+                let means = |port: &u16| wanted.means((address.ip(), *port).into(), protocol);
                 means(&address.port()) || self.written_ports.iter().any(means)
             })
     }

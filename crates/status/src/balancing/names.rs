@@ -73,6 +73,11 @@ impl ServerPattern {
     }
 }
 
+/// The protocol in a name such as `[10.0.0.2]:tcp:80`; empty if it has none.
+pub(super) fn protocol_in(name: &str) -> &str {
+    name.rsplit(':').nth(1).filter(|it| ["tcp", "udp", "sctp"].contains(it)).unwrap_or_default()
+}
+
 /// Splits host and port: `[v6]:80`, `v4:80`, `v4 80`, an address alone.
 fn split(text: &str) -> Option<(&str, Option<&str>)> {
     if let Some(rest) = text.strip_prefix('[') {
