@@ -120,7 +120,7 @@ fn lines(entries: &[Entry], choice: &Choice) -> String {
         let Some(event) = entry.event() else { continue };
         let wanted = choice.since.is_none_or(|since| event.time >= since)
             && choice.until.is_none_or(|until| event.time <= until)
-            && choice.name.as_ref().is_none_or(|name| event.subject.as_ref() == Some(name));
+            && choice.name.as_ref().is_none_or(|name| event.is_about(name));
         if let Some(text) = wanted.then(|| serde_json::to_string(entry).ok()).flatten() {
             out.push_str(&text);
             out.push('\n');

@@ -13,6 +13,7 @@ mod text;
 
 use serde::{Deserialize, Serialize};
 
+use crate::balancing::ServerPattern;
 use crate::journal::Entry;
 use crate::{Record, Timestamp};
 
@@ -126,11 +127,19 @@ impl Incident {
 
 impl Record {
     /// Whether this is about an instance, a group, a server or its backend: `10.0.0.2:80 of 198.51.100.1:80`
-    /// is about both, and so is `app/web1`.
+    /// is about both, and so is `app/web1`. Virtual and real servers may be written as in orders.
     pub fn is_about(&self, name: &str) -> bool {
+        let wanted = ServerPattern::of(name);
+        // `[GROUP]:0`
+        let is_of_group = |part: &str| {
+            let group = part.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
+            group.is_some_and(|(group, _)| group == name)
+        };
         self.subject.as_deref().is_some_and(|subject| {
             let parts = subject.split(" of ").chain(subject.split('/'));
-            subject == name || parts.into_iter().any(|part| part == name)
+            subject == name
+                || parts.into_iter().any(|part| part == name)
+                || subject.split(" of ").any(|part| wanted.means_name(part) || is_of_group(part))
         })
     }
 }

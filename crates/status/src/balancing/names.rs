@@ -71,6 +71,17 @@ impl ServerPattern {
             && self.port.is_none_or(|port| port == address.port())
             && (protocol.is_empty() || self.protocol.as_deref().is_none_or(|p| p == protocol))
     }
+
+    /// Whether it selects the server of this name, as records have it: `[10.0.0.2]:tcp:80`,
+    /// `[10.0.0.2]:none:80`, `FWM 3 IPv6`.
+    pub(crate) fn means_name(&self, name: &str) -> bool {
+        let own = || Self::of(&name.trim_end_matches(" IPv6").replace(":none:", ":"));
+        if self.address.is_none() {
+            return self.mark.is_some() && self.mark == own().mark;
+        }
+        let Self { address: Some(ip), port: Some(port), .. } = own() else { return false };
+        self.means(SocketAddr::new(ip, port), protocol_in(name))
+    }
 }
 
 /// The protocol in a name such as `[10.0.0.2]:tcp:80`; empty if it has none.
