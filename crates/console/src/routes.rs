@@ -411,9 +411,10 @@ async fn filter(console: &Console, name: Option<&str>) -> Result<Filter, Problem
     let groups = seen.status.failover.iter().flat_map(|snapshot| &snapshot.groups);
     let backends = seen.status.proxies.iter().flat_map(|proxy| &proxy.backends);
     let is_known = filter.has_servers()
-        || backends
-            .into_iter()
-            .any(|it| it.name == name || it.servers.iter().any(|s| s.name == name))
+        || backends.into_iter().any(|it| {
+            let server = name.strip_prefix(&format!("{}/", it.name)).unwrap_or(name);
+            it.name == name || it.servers.iter().any(|s| s.name == server)
+        })
         || groups.into_iter().any(|group| group.name == name)
         || seen.status.find(name).is_ok();
     // A removed server may still have stored events.

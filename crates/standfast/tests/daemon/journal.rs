@@ -20,6 +20,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_journal_that_got_no_thread_is_tried_again", late_journal),
     ("a_proxy_and_its_successor_count_together", succession),
     ("the_proxy_calls_the_webhooks_that_the_daemon_has_in_force", followed),
+    ("a_server_of_a_proxy_is_named_with_its_backend_before_its_first_event", uneventful),
 ];
 
 /// The journal of the failover role.
@@ -271,4 +272,13 @@ fn followed(stage: &mut Stage) {
     send(proxy.0.id().cast_signed(), Signal::SIGTERM);
     assert_eq!(next_of_proxy(&new), "stopping");
     assert!(old.try_iter().all(|it| it["role"] != "proxy"));
+}
+
+fn uneventful(stage: &mut Stage) {
+    stage.start(CONFIG);
+    stage.write("/run/haproxy.cfg", "listen web\n bind :80\n server a 127.0.0.1:81\n");
+    let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
+    let is_known = |name| stage.run("standfast", &["events", name]).status.success();
+    wait_until(LIMIT, || is_known("web/a").then_some(())).expect("it is known");
+    assert!(!is_known("web/b") && !is_known("other/a"));
 }
