@@ -91,7 +91,7 @@ proxy: ## The same clients and servers with HAProxy and with Standfast: tests/pr
 	$(TEST) --test proxy_soak $(AGAIN)
 
 regressions: ## HAProxy's own regression tests, from its source package, with our program (a minute)
-	@tools/deps regressions
+	@tools/deps test
 	$(PROGRAM)
 	@tests/proxy/original
 
