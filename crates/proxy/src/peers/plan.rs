@@ -96,11 +96,12 @@ impl Plan {
             }
         }
         let mut peers = Vec::new();
-        for (place, server) in settings.peers.iter().enumerate() {
+        let own = Arc::clone(&settings.peers[local].name);
+        for server in &settings.peers {
             let tls = server.tls.as_ref().filter(|tls| tls.traffic);
             let tls = tls.map(|tls| tls::connecting(tls)).transpose();
             let tls = tls.map_err(|error| format!("peer {}: {error}", server.name))?;
-            let called = place != local && !server.disabled;
+            let called = server.name != own && !server.disabled;
             let header = server.send_proxy.as_ref().map(header_without_client).unwrap_or_default();
             peers.push(Peer {
                 name: Arc::clone(&server.name),
@@ -110,7 +111,6 @@ impl Plan {
             });
         }
         let affinity = bound_sockets.first().and_then(|bound| bound.way_in());
-        let own = Arc::clone(&settings.peers[local].name);
         let bound_sockets = RefCell::new(bound_sockets);
         Ok(Self { name: settings.name.clone(), own, tables, peers, bound_sockets, affinity })
     }

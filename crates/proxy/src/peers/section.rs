@@ -256,8 +256,8 @@ impl Section {
         let place = place.ok_or(Status::Unknown)?;
         let own = *greeting.from == *self.plan.own;
         // After reloads in quick succession several processes bring their tables: one after the other.
-        let is_busy = self.members[place].session.get().is_some();
-        if own && (is_busy || greeting.process == std::process::id()) {
+        // The number of a process says nothing: in another container it may be ours.
+        if own && self.members[place].session.get().is_some() {
             return Err(Status::Later);
         }
         Ok(place)
