@@ -243,7 +243,11 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         },
         _ => return Err(format!("Required arguments: {usage}\n")),
     };
-    let mut wanted = Vec::new();
+    // As in HAProxy, what stands before a wrong word counts: a script that bans may never have read the answer.
+    let no_room = || Err("Unable to allocate a new entry\n".to_owned());
+    if !table.touch(&key, now) {
+        return no_room();
+    }
     for pair in values.chunks(2) {
         let Some((data, index)) = data(&pair[0]) else {
             return match pair[0].starts_with("data.") {
@@ -257,11 +261,9 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         let Some(value) = pair.get(1).and_then(|value| value.parse().ok()) else {
             return Err("Require a valid integer value to store\n".to_owned());
         };
-        wanted.push((data, index, value));
+        if !table.set(&key, data, index, value, now) {
+            return no_room();
+        }
     }
-    let set = |(data, index, value)| table.set(&key, data, index, value, now);
-    match table.touch(&key, now) && wanted.into_iter().all(set) {
-        true => Ok(String::new()),
-        false => Err("Unable to allocate a new entry\n".to_owned()),
-    }
+    Ok(String::new())
 }
