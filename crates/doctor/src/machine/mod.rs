@@ -5,6 +5,7 @@ mod balancing;
 pub mod facts;
 mod kernel;
 mod network;
+mod orders;
 mod programs;
 mod proxy;
 mod routing;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use keepalived_conf::model::Tracks;
 
 use super::facts::Program;
-use super::{Complaint, Facts, Subject};
+use super::{Complaint, Facts, Subject, orders};
 
 /// The service of the original program, and ours.
 const SERVICES: [(&str, &str); 2] = [("keepalived", "standfast"), ("haproxy", "standfast-proxy")];
@@ -288,8 +288,19 @@ fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complain
     still_needed(facts, used, former, found);
 }
 
-/// Units that depend on the `former` service.
+/// Units and scripts that depend on the `former` service.
 fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complaint>) {
+    let is_misled = |text| orders::are_given(text, former) && !orders::are_given(text, used);
+    if let Some((script, _)) = facts.script_texts.iter().find(|(_, text)| is_misled(text)) {
+        found.push(
+            Complaint::warning(
+                "orders-another-service",
+                format!("{script} gives orders to {former}.service, which {used}.service has replaced"),
+                "A stop or a reload does nothing: a check that gives up the virtual IP in this way keeps it. A start ends the other service.",
+            )
+            .mend(format!("in that script, or its line of keepalived.conf: write {used} for {former}")),
+        );
+    }
     let mut tied = facts.tied.iter().filter(|(service, _)| service != former);
     if let Some((service, _)) = tied.find(|(_, needed)| *needed == former) {
         found.push(

@@ -1,7 +1,8 @@
 //! Looks at this machine for [`Facts`]. What cannot be found out is left out, and named where a whole area
 //! depends on it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,6 +28,8 @@ use crate::services;
 
 /// How long other machines may take to say that they have an address.
 const PATIENCE: Duration = Duration::from_millis(700);
+/// So many bytes of a script are looked at.
+const SCRIPT_SIZE: u64 = 64 * 1024;
 /// `IFF_MULTICAST`
 const MULTICAST: LinkFlags = LinkFlags::from_bits_retain(0x1000);
 
@@ -48,6 +51,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         tied: system::tied(),
         has_haproxy: machine::has_original("haproxy"),
         scripts: scripts(model),
+        script_texts: script_texts(model),
         ..Facts::default()
     };
     if system::are_hidden() {
@@ -331,6 +335,27 @@ fn scripts(model: &Model) -> Vec<Script> {
         }
     }
     found
+}
+
+fn script_texts(model: &Model) -> Vec<(String, String)> {
+    let mut seen = BTreeSet::new();
+    let mut texts = Vec::new();
+    for command in commands_of(model) {
+        texts.push((command.program().to_owned(), command.words.join(" ")));
+        // As in `/bin/bash /etc/keepalived/check.sh`.
+        let handed = command.args().first().filter(|_| command.program().ends_with("sh"));
+        let files = handed.map(String::as_str).into_iter().chain([command.program()]);
+        let files = files.filter(|file| file.starts_with('/') && seen.insert(*file));
+        texts.extend(files.filter_map(|file| Some((file.to_owned(), script_text(file)?))));
+    }
+    texts
+}
+
+/// `None`: it cannot be read, or is no text.
+fn script_text(file: &str) -> Option<String> {
+    let mut bytes = Vec::new();
+    sys::fsafe::open(Path::new(file)).ok()?.take(SCRIPT_SIZE).read_to_end(&mut bytes).ok()?;
+    (!bytes.contains(&0)).then(|| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn binds(config: &Config) -> impl Iterator<Item = &Bind> {
