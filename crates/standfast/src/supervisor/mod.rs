@@ -328,7 +328,9 @@ impl Supervisor {
         };
         // The other daemon's own pid file may have been removed, or be elsewhere.
         let wanted = Kind::all().into_iter().filter(|&kind| settings.wants_with(&options, kind));
-        let mut of_wanted = wanted.filter_map(|kind| paths.pid_of(kind));
+        // `-r` may name the file of `-p`, which we hold ourselves.
+        let mut of_wanted =
+            wanted.filter_map(|kind| paths.pid_of(kind)).filter(|it| *it != paths.pid);
         if predecessor.is_none()
             && let Some(file) = of_wanted.find(|file| sys::pidfile::is_held(file))
         {

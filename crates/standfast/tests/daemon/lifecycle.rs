@@ -16,6 +16,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_new_master_logs_its_announcements_once", announcements),
     ("dont_release_vrrp_leaves_an_address_on_its_vmac", dont_release),
     ("a_second_daemon_is_told_and_ends_with_0", already_running),
+    ("one_pid_file_for_two_processes_is_no_other_daemon", shared_pid_file),
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
     ("notify_stop_runs_once_and_before_the_addresses_go", releasing_scripts),
     ("the_resignation_waits_for_notify_stop", awaited_script),
@@ -107,6 +108,13 @@ fn already_running(stage: &mut Stage) {
     assert_eq!(output.status.code(), Some(0));
     assert!(text(&output.stderr).contains("daemon is already running"));
     assert_eq!(stage.removals(), 0);
+}
+
+fn shared_pid_file(stage: &mut Stage) {
+    stage.launch(CONFIG, &["-r", "/run/keepalived.pid"]);
+    stage.wait_vip();
+    assert_eq!(stage.wait_pid("/run/keepalived.pid"), stage.daemon().pid());
+    assert_eq!(stage.stop(), 0);
 }
 
 fn pid_of_launcher(stage: &mut Stage) {
