@@ -16,6 +16,7 @@ use crate::reading::{self, Opened};
 pub(crate) fn config_test(options: &Options, log: Option<&Path>) -> u8 {
     let mut out: Box<dyn Write> = match log {
         None => Box::new(std::io::stderr().lock()),
+        Some(path) if path == Path::new("/dev/null") => Box::new(std::io::sink()),
         Some(path) => match sys::fsafe::append(path, 0o644) {
             Ok(file) => Box::new(file),
             Err(error) => {

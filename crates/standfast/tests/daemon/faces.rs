@@ -136,6 +136,8 @@ fn config_test(stage: &mut Stage) {
     // A pattern stands for all files that it matches.
     stage.write("/run/1.part", CONFIG);
     assert_eq!(stage.run("keepalived", &["-t", "-f", "/run/*.part"]).status.code(), Some(0));
+    let silent = stage.run("keepalived", &["--config-test=/dev/null", "-f", "/run/*.part"]);
+    assert_eq!(silent.status.code(), Some(0));
     stage.write("/run/2.part", "frobnicate\n");
     assert_eq!(stage.run("keepalived", &["-t", "-f", "/run/*.part"]).status.code(), Some(5));
     for path in ["/run/none.conf", "/run/*.none", "/run"] {
