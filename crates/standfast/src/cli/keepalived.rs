@@ -258,7 +258,7 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Error> {
 
 fn narrow(before: Option<Only>, now: Only) -> Only {
     match before {
-        Some(other) if other != now => Only::All,
+        Some(other) if other != now && other != Only::All => Only::All,
         _ => now,
     }
 }
@@ -361,6 +361,7 @@ mod tests {
         assert_eq!(o.vrrp_pid_file, Some("/run/b".into()));
         assert_eq!(options("--dont-fork --log-detail -DD").detail, 3);
         assert_eq!(options("-P -C").only, Some(Only::All));
+        assert_eq!(options("--all -C").only, Some(Only::Checks));
         assert_eq!(options("-P").only, Some(Only::Vrrp));
         assert_eq!(options("").config, PathBuf::from(DEFAULT_CONFIG));
     }
