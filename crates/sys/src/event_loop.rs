@@ -1,4 +1,4 @@
-//! A small event loop: epoll, one timerfd with absolute nanosecond deadlines, and an eventfd for
+//! A small event loop: epoll, one timerfd for deadlines in nanoseconds, and an eventfd for
 //! wake-ups by other threads.
 //!
 //! It has no callbacks: [`EventLoop::wait`] returns what is ready. One timer is enough because each
@@ -12,13 +12,14 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::eventfd::{EfdFlags, EventFd};
-use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 
 use crate::clock::Clock;
 
 /// Room for events at first; it grows when more descriptors are ready at once.
 const FIRST_EVENTS: usize = 64;
+/// Nanoseconds by which the timer may be set too late.
+const MOST_LATE: u64 = 100_000;
 const TOKEN_TIMER: u64 = u64::MAX;
 const TOKEN_WAKER: u64 = u64::MAX - 1;
 
@@ -181,14 +182,26 @@ impl EventLoop {
             return Ok(());
         }
         match deadline {
-            Some(deadline) => {
-                // A time of zero would disarm the timer.
-                let time = TimeSpec::from_duration(Duration::from_nanos(deadline.max(1)));
-                self.timer.set(Expiration::OneShot(time), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
-            }
+            Some(deadline) => self.set_timer(deadline)?,
             None => self.timer.unset()?,
         }
         self.armed = deadline;
+        Ok(())
+    }
+
+    /// Sets the time that is left, not the deadline itself. libfaketime, with which people try what a wrong clock does,
+    /// moves absolute deadlines of every clock: the timer would be an hour late, or refused.
+    fn set_timer(&self, deadline: u64) -> io::Result<()> {
+        // If the thread was held up after it read the clock, the timer is late by as much.
+        for _ in 0..3 {
+            let now = self.clock.now();
+            // A time of zero would disarm the timer.
+            let left = Duration::from_nanos(deadline.saturating_sub(now).max(1));
+            self.timer.set(Expiration::OneShot(left.into()), TimerSetTimeFlags::empty())?;
+            if self.clock.now().saturating_sub(now) <= MOST_LATE {
+                break;
+            }
+        }
         Ok(())
     }
 }
