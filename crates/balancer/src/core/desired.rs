@@ -1,5 +1,6 @@
 //! The desired IPVS table, updated per service.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -98,14 +99,18 @@ impl Core {
             // After a start the servers of an earlier daemon serve on, until the checks have decided the quorum.
             let is_open = active && vs.may_start_up();
             let limits = limits(vs, key);
+            let written = LazyCell::new(|| written(vs, key));
             for server in &vs.servers {
                 // It starts down (`alpha`): what is there stays until its first result.
                 let undecided =
                     server.may_get_clients() && (server.is_undecided() || is_open && server.alive);
                 let forwarding = vs.plan_of(server).settings.model.forwarding;
                 let place = destination(key, server.address, forwarding);
-                // Written for another port, and its twin has failed or was given less: that one decides.
+                // Written for another port: a twin decides that is written for this one, has failed or was given less.
                 let stands_in = place.filter(|it| it.port() != server.address.port());
+                if stands_in.is_some_and(|it| written.contains(&it)) {
+                    continue;
+                }
                 let limit = stands_in.and_then(|it| limits.get(&it));
                 let may_serve = server.alive || undecided;
                 if may_serve && limit.is_some_and(|limit| *limit < share(vs, server)) {
@@ -143,6 +148,15 @@ impl Core {
         }
         Some(entry)
     }
+}
+
+/// The destinations of a service that have a `real_server` with their very port.
+fn written(vs: &VirtualServer, key: &ServiceKey) -> BTreeSet<SocketAddr> {
+    let own = |server: &RealServer| {
+        let forwarding = vs.plan_of(server).settings.model.forwarding;
+        destination(key, server.address, forwarding).filter(|it| *it == server.address)
+    };
+    vs.servers.iter().filter_map(own).collect()
 }
 
 /// The least that checks and orders have made of each destination. Without NAT, a server that a group has once

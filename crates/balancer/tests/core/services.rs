@@ -495,6 +495,44 @@ fn the_weight_of_a_server_that_a_group_has_for_each_port_can_be_lowered_for_one(
     assert_eq!(world.table(), ["FWM 1000 wrr", "-> 203.0.113.11:0 2 DR"]);
 }
 
+/// A group with DR that has one server for each of its two ports, with these weights.
+fn twins(settings: &str, weights: [u32; 2]) -> String {
+    let block = |(port, weight)| {
+        format!("real_server 203.0.113.11 {port} {{\n weight {weight}\n TCP_CHECK {{\n }}\n }}\n")
+    };
+    let blocks: String = [80, 443].into_iter().zip(weights).map(block).collect();
+    format!(
+        "virtual_server_group G {{\n 198.51.100.101 80\n 198.51.100.101 443\n}}\n\
+         virtual_server group G {{\n lb_algo wrr\n lb_kind DR\n protocol TCP\n{settings}{blocks}}}\n"
+    )
+}
+
+fn destinations(world: &World) -> Vec<String> {
+    world.table().into_iter().filter(|line| line.starts_with("->")).collect()
+}
+
+#[test]
+fn each_port_of_a_group_has_the_weight_of_its_own_block() {
+    let mut world = World::new(&twins("", [0, 5]));
+    assert_eq!(destinations(&world), ["-> 203.0.113.11:80 0 DR", "-> 203.0.113.11:443 5 DR"]);
+    world.reload(&twins("", [5, 0]));
+    assert_eq!(destinations(&world), ["-> 203.0.113.11:80 5 DR", "-> 203.0.113.11:443 0 DR"]);
+    let group = world.core.plans().next().unwrap().key.clone();
+    world.core.order(&group, address("203.0.113.11:443"), Order::Weight(50), world.now).unwrap();
+    world.settle();
+    assert_eq!(destinations(&world), ["-> 203.0.113.11:80 5 DR", "-> 203.0.113.11:443 50 DR"]);
+}
+
+#[test]
+fn a_disabled_port_does_not_get_its_persistent_clients_back_when_another_port_fails() {
+    let mut world = World::new(&twins("persistence_timeout 60\n inhibit_on_failure\n", [1, 1]));
+    let group = world.core.plans().next().unwrap().key.clone();
+    world.core.order(&group, address("203.0.113.11:443"), Order::Disable, world.now).unwrap();
+    world.settle();
+    world.down("203.0.113.11:80", 0);
+    assert_eq!(destinations(&world), ["-> 203.0.113.11:80 0 DR"]);
+}
+
 #[test]
 fn a_reload_adds_and_removes_the_block_of_a_port() {
     let text = |ports: &[u16]| {
