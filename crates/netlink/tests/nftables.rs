@@ -248,6 +248,27 @@ fn a_flush_by_others_is_noticed_and_mended() {
 }
 
 #[test]
+fn what_others_remove_from_the_table_is_put_back() {
+    inside("what_others_remove_from_the_table_is_put_back", || {
+        let (mut nftables, mut watch) = (nftables(), Watch::open().unwrap());
+        let wanted = firewall(&[closed("198.51.100.1")], &[]);
+        nftables.apply_watched(&wanted, Some(&mut watch)).unwrap();
+        let whole = ruleset();
+        for what in ["table ip keepalived", "chain ip keepalived input", "set ip keepalived closed"]
+        {
+            run(&format!("nft flush {what}"));
+            nftables.apply_watched(&wanted, Some(&mut watch)).unwrap();
+            assert_eq!(ruleset(), whole, "{what}");
+        }
+        run("nft add table inet keepalived");
+        run("nft add chain inet keepalived theirs");
+        run("nft add rule inet keepalived theirs accept");
+        run("nft flush table inet keepalived");
+        assert!(!watch.saw_removal("keepalived"), "we have no table of that family");
+    });
+}
+
+#[test]
 fn five_thousand_addresses_fit() {
     inside("five_thousand_addresses_fit", || {
         let mut nftables = nftables();

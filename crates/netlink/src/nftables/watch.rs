@@ -1,18 +1,20 @@
-//! Detects when others remove a table, as `nft flush ruleset` does: most firewall services start a
-//! reload with it.
+//! Detects when others remove a table or something in it, as `nft flush ruleset` does: most firewall
+//! services start a reload with it.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
 use nix::sys::socket::SockProtocol;
 
 use super::NFNL_SUBSYS_NFTABLES;
-use super::table::NFT_MSG_DELTABLE;
+use super::table::{NFT_MSG_DELRULE, NFT_MSG_DELSETELEM, NFT_MSG_DELTABLE};
 use crate::KernelError;
-use crate::codec::Messages;
+use crate::codec::{self, Messages};
 use crate::socket::{DATAGRAM, Received, Socket};
 
 /// `NFNLGRP_NFTABLES`, as a bit.
 const GROUP: u32 = 1 << (7 - 1);
+/// Each has the name of the table as its first attribute. No chain or set that is in use goes without its rules.
+const REMOVALS: [u16; 3] = [NFT_MSG_DELTABLE, NFT_MSG_DELRULE, NFT_MSG_DELSETELEM];
 
 /// A subscription to changes of nftables. It never blocks.
 #[derive(Debug)]
@@ -32,8 +34,8 @@ impl Watch {
         Ok(Self { socket, buffer: vec![0; DATAGRAM].into_boxed_slice() })
     }
 
-    /// Whether a table of this name was removed since the last call, or may have been because
-    /// events were lost. Our own removals count too, unless they are made by
+    /// Whether an `ip` or `ip6` table of this name, or a rule or an element in it, was removed since the last call, or
+    /// may have been because events were lost. Our own removals count too, unless they are made by
     /// [`Nftables::apply_watched`](super::Nftables::apply_watched).
     pub fn saw_removal(&mut self, table: &str) -> bool {
         self.read(table, None)
@@ -42,14 +44,16 @@ impl Watch {
     /// The same after a change by the socket with the port `own`. Its removals do not count, nor do lost
     /// events: a large change loses some each time.
     pub(super) fn read(&mut self, table: &str, own: Option<u32>) -> bool {
+        let is_removal = |kind| REMOVALS.iter().any(|it| NFNL_SUBSYS_NFTABLES << 8 | it == kind);
         let mut removed = false;
         loop {
             match self.socket.receive(&mut self.buffer) {
                 Ok(Received::Datagram(len)) => {
                     removed |= Messages(&self.buffer[..len])
-                        .filter(|it| it.kind == NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_DELTABLE)
+                        .filter(|it| is_removal(it.kind))
                         .filter(|it| Some(it.port) != own)
                         .filter_map(|message| message.split(4))
+                        .filter(|(head, _)| codec::family(head[0]).is_some())
                         .any(|(_, mut all)| all.any(|it| it.kind == 1 && it.text() == table));
                 }
                 Ok(Received::Junk) => {}
