@@ -33,6 +33,9 @@ pub(super) struct Piece {
     /// It existed before us and belongs to the machine. If it is removed it is restored, but it
     /// stays when we stop.
     pub(super) stood_before: bool,
+    /// The machine has removed its own IPv6 address, which had another prefix, and may be about to set it again: whether
+    /// the link worked at the last look.
+    pub(super) left_to_ifup: Option<bool>,
     /// Another program removed it, and it is not tracked.
     pub(super) given_up: bool,
     /// It is an IPv6 route whose source address was gone: the kernel may have kept it without one.
@@ -512,6 +515,7 @@ fn pieces(holding: &Holding) -> Vec<Piece> {
         set: false,
         ours: false,
         stood_before: false,
+        left_to_ifup: None,
         given_up: false,
         lost_source: false,
         chosen: Vec::new(),

@@ -110,19 +110,34 @@ impl KernelState {
         }
     }
 
-    /// An interface has an IPv6 address once, whatever its prefix. So a removed one may have stood in for a virtual
-    /// address with another prefix, which the kernel has refused because it existed.
+    /// An interface has an IPv6 address once, whatever its prefix. So a removed one may have stood in for one of ours
+    /// with another prefix, which the kernel has refused because it existed.
     fn take_the_place_of(&mut self, gone: &netlink::Address, now: Time) {
         let lengths = (0..=128_u8).filter(|length| *length != gone.prefix_len);
         let keys = lengths.map(|length| Key::Address(gone.ifindex, gone.ip, length));
         let mut places: Vec<(Owner, usize)> =
             keys.filter_map(|key| self.held.get(&key)).flatten().copied().collect();
         places.retain(|&(owner, index)| {
-            self.piece_mut(owner, index)
-                .is_some_and(|it| it.set && it.tracked && !it.ours && !it.stood_before)
+            self.piece_mut(owner, index).is_some_and(|it| it.set && it.tracked && !it.ours)
         });
-        self.lost.extend(places.iter().map(|&(owner, _)| (owner, gone.ip)));
-        self.request_again(places, now);
+        for (owner, index) in places {
+            self.lost.push((owner, gone.ip));
+            if let Some(piece) = self.piece_mut(owner, index).filter(|it| it.stood_before) {
+                (piece.set, piece.left_to_ifup) = (false, Some(false));
+                self.goals.put_off(Goal::Present(owner, index), now, PAUSE);
+            } else {
+                self.request_again(vec![(owner, index)], now);
+            }
+        }
+    }
+
+    /// Whether the machine gets more time to set its own IPv6 address again: until the link works at two looks in a row.
+    /// Ours would keep it from that, and lacks the route of its subnet.
+    fn gives_ifup_time(&mut self, owner: Owner, index: usize) -> bool {
+        let form = self.piece_mut(owner, index).and_then(|it| it.form.clone());
+        let works = form.is_some_and(|form| self.works(&form));
+        let last = self.piece_mut(owner, index).and_then(|it| it.left_to_ifup.as_mut());
+        last.is_some_and(|last| !(std::mem::replace(last, works) && works))
     }
 
     /// The held addresses that others have removed since the last call, or that a reload has set anew.
@@ -445,6 +460,8 @@ impl KernelState {
                 Goal::Present(owner, index) => {
                     if self.waits_for_ifup(owner, index) {
                         self.goals.refused(goal, now);
+                    } else if self.gives_ifup_time(owner, index) {
+                        self.goals.put_off(goal, now, PAUSE);
                     } else if !self.ask(owner, index) {
                         self.goals.met(goal);
                     }

@@ -79,7 +79,7 @@ impl KernelState {
             _ => {}
         }
         if let Some(piece) = self.piece_mut(owner, index) {
-            piece.asked = true;
+            (piece.asked, piece.left_to_ifup) = (true, None);
         }
         self.queue.push_back(Job { request, goal: Goal::Present(owner, index) });
         true

@@ -58,3 +58,39 @@ fn an_untracked_route_stays_when_its_source_goes_behind() {
     assert_eq!(bench.order(), ["198.51.100.1", "198.51.100.100"]);
     assert_eq!(bench.routes(), 1);
 }
+
+/// The machine has had `2001:db8::7/64`, which the file lists without a prefix, and has just removed it.
+fn without_the_machines_ipv6_address() -> Bench {
+    let mut bench = Bench::new();
+    bench.add_others("2001:db8::7", 64, at(1));
+    bench.state.define(Owner::Static, Holding { of_the_machine: true, ..vips(&["2001:db8::7"]) });
+    bench.state.hold(Owner::Static);
+    bench.settle(at(1));
+    bench.remove("2001:db8::7", 64, at(2));
+    bench
+}
+
+#[test]
+fn an_ipv6_address_that_the_machine_had_with_another_prefix_is_put_back() {
+    let mut bench = without_the_machines_ipv6_address();
+    assert_eq!(bench.pursue(at(2)), at(4));
+    assert_eq!(bench.addresses(), set(&["2001:db8::7/128@1"]));
+}
+
+#[test]
+fn ifup_has_time_to_set_it_with_its_own_prefix() {
+    let mut bench = without_the_machines_ipv6_address();
+    bench.kernel.0.borrow_mut().set_down(1);
+    for second in 2..10 {
+        if second == 9 {
+            bench.other_hand(Request::SetLinkUp { ifindex: 1 });
+        }
+        bench.settle(at(second));
+        bench.state.handle_timeout(at(second));
+        bench.settle(at(second));
+    }
+    bench.add_others("2001:db8::7", 64, at(9));
+    bench.pursue(at(9));
+    assert_eq!(bench.addresses(), set(&["2001:db8::7/64@1"]));
+    assert!(bench.state.state_of(Owner::Static, What::Address, 0).0);
+}
