@@ -243,6 +243,22 @@ mod tests {
     }
 
     #[test]
+    fn a_deadline_is_kept_under_libfaketime() {
+        for offset in ["-1h", "+1000d"] {
+            let run = std::process::Command::new("timeout")
+                .args(["20", "faketime", "-m", "--exclude-monotonic", "-f", offset])
+                .arg(std::env::current_exe().unwrap())
+                .arg("a_deadline_is_not_early")
+                .output()
+                .unwrap();
+            assert!(
+                String::from_utf8_lossy(&run.stdout).contains(" 1 passed"),
+                "{offset}: {run:?}"
+            );
+        }
+    }
+
+    #[test]
     fn a_changed_deadline_replaces_the_old_one() {
         let (mut timing, mut ready) = event_loop();
         let (near, far) = (timing.now() + 3 * MILLISECOND, timing.now() + 3_600_000 * MILLISECOND);

@@ -17,7 +17,6 @@ pub(crate) const TESTS: &[Test] = &[
     ("dont_release_vrrp_leaves_an_address_on_its_vmac", dont_release),
     ("a_second_daemon_is_told_and_ends_with_0", already_running),
     ("one_pid_file_for_two_processes_is_no_other_daemon", shared_pid_file),
-    ("timers_are_on_time_under_libfaketime", faked_clock),
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
     ("notify_stop_runs_once_and_before_the_addresses_go", releasing_scripts),
     ("the_resignation_waits_for_notify_stop", awaited_script),
@@ -116,20 +115,6 @@ fn shared_pid_file(stage: &mut Stage) {
     stage.wait_vip();
     assert_eq!(stage.wait_pid("/run/keepalived.pid"), stage.daemon().pid());
     assert_eq!(stage.stop(), 0);
-}
-
-fn faked_clock(stage: &mut Stage) {
-    stage.write(CONFIG_PATH, CONFIG);
-    let environment = [
-        ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
-        ("FAKETIME", "-1h"),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-    ];
-    let _daemon = Reaped(stage.spawn("keepalived", &["-n", "-G", "-f", CONFIG_PATH], &environment));
-    let daemon = stage.wait_pid("/run/keepalived.pid");
-    let maps = std::fs::read_to_string(format!("/proc/{daemon}/maps")).expect("it runs");
-    assert!(maps.contains("libfaketime"), "install faketime");
-    assert!(wait_until(LIMIT, || stage.lab.holds(1, VIP).then_some(())).is_some());
 }
 
 fn pid_of_launcher(stage: &mut Stage) {
