@@ -2,7 +2,7 @@
 //! with all that the request asks for.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -411,8 +411,7 @@ fn header_address(txn: &Transaction, name: &str, place: i32) -> Option<SocketAdd
     } else {
         (place as usize).saturating_sub(1)
     };
-    let text = std::str::from_utf8(values.get(at)?).ok()?;
-    let ip: IpAddr = text.parse().or_else(|_| text.parse().map(|it: SocketAddr| it.ip())).ok()?;
+    let ip = sample::whole_address(values.get(at)?)?;
     Some(SocketAddr::new(ip.to_canonical(), 0))
 }
 

@@ -50,5 +50,5 @@ pub use expression::{Expression, Needs};
 pub use format::{Format, Makes, decimal, ip};
 pub use inputs::Inputs;
 pub use names::{converter_called, fetch_called};
-pub use value::{Found, Type, Value};
+pub use value::{Found, Type, Value, whole_address};
 pub use verdicts::verdict_number;

@@ -1,7 +1,7 @@
 //! What an expression gives: a value of a type, or that there is none, or that there is none yet.
 
 use std::borrow::Cow;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use balance::stick::{Key, KeyType};
 
@@ -206,6 +206,21 @@ impl<'a> From<Value<'a>> for Found<'a> {
     fn from(value: Value<'a>) -> Self {
         Self::Value(value)
     }
+}
+
+/// The address that a text consists of, perhaps with a port. One of IPv6 may stand in brackets. As in HAProxy, the
+/// parts of one of IPv4 may have leading zeros, and are decimal all the same.
+pub fn whole_address(text: &[u8]) -> Option<IpAddr> {
+    let text = std::str::from_utf8(text).ok()?;
+    let (host, port) = text.split_once(':').unwrap_or((text, "0"));
+    if host.contains('.') {
+        let is_plain = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b':'));
+        let address = leading_ipv4(host.as_bytes()).map(IpAddr::V4);
+        return address.filter(|_| is_plain && port.parse::<u16>().is_ok());
+    }
+    let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let plain = inner.unwrap_or(text).parse().map(IpAddr::V6).ok();
+    plain.or_else(|| text.parse().ok().map(|it: SocketAddr| it.ip()))
 }
 
 /// The IPv4 address that a text begins with: some proxies write its port behind it.

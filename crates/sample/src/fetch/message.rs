@@ -15,7 +15,7 @@ use crate::convert::text::{host_of, port_of};
 use crate::expression::Needs;
 use crate::inputs::Inputs;
 use crate::value::Type::{Address, Binary, Bool, Int, Method, Text};
-use crate::value::{Found, Value};
+use crate::value::{Found, Value, whole_address};
 
 const REQUEST: Needs = Needs::REQUEST;
 const RESPONSE: Needs = Needs::RESPONSE;
@@ -467,13 +467,8 @@ fn each_number<'a>(head: Option<&'a Head>, args: &'a [Arg], visitor: Visitor<'_,
     visit(|| all_headers(head, args), args, |text| Some(whole(text)), visitor)
 }
 
-/// An address, perhaps with a port. One of IPv6 may stand in brackets.
 fn address(text: &[u8]) -> Option<Value<'_>> {
-    let text = std::str::from_utf8(text).ok()?;
-    let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-    let plain = inner.map_or_else(|| text.parse(), |it| it.parse().map(IpAddr::V6)).ok();
-    let with_port = || text.parse::<std::net::SocketAddr>().ok().map(|it| it.ip());
-    plain.or_else(with_port).map(Value::Address)
+    whole_address(text).map(Value::Address)
 }
 
 fn names<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
@@ -577,7 +572,8 @@ fn destination(inputs: &Inputs<'_>) -> Option<(IpAddr, u32)> {
         [("http", 80), ("https", 443)].into_iter().find(|it| it.0.eq_ignore_ascii_case(scheme))?;
     let host = &authority[..host_of(authority.as_bytes()).len()];
     let port = port_of(authority.as_bytes());
-    Some((host.trim_matches(['[', ']']).parse().ok()?, if port == 0 { usual } else { port }))
+    let address = whole_address(host.trim_matches(['[', ']']).as_bytes())?;
+    Some((address, if port == 0 { usual } else { port }))
 }
 
 fn parameters<'a>(
