@@ -10,6 +10,8 @@ pub(super) struct Response {
     pub(super) body: Vec<u8>,
     /// All of the body is there, or more of it is not looked at.
     pub(super) complete: bool,
+    /// How many bytes of the input were good, if the chunks behind them are broken.
+    pub(super) broken_at: Option<usize>,
     /// How much of the input was looked at.
     read: usize,
     rest: Option<Body>,
@@ -49,9 +51,8 @@ impl Response {
         }
         let Some(rest) = &mut self.rest else { return Ok(()) };
         while self.read < input.len() && !rest.is_done() {
-            // A body that breaks its own rules ends here; its begin can still be judged.
             let Ok(piece) = rest.advance(&input[self.read..]) else {
-                self.complete = true;
+                (self.complete, self.broken_at) = (true, Some(self.read));
                 return Ok(());
             };
             if piece.consumed == 0 {

@@ -227,7 +227,9 @@ impl Run<'_> {
                     || link.is_stream();
                 let how = (&self.method[..], &limits, lenient);
                 let read = self.response.read(link.input.bytes(), head, how, ended);
-                if read.is_err() {
+                // Clients could not read it either. HAProxy sees no further than its buffer.
+                let seen = self.subject.world.config.global.tune.buffer;
+                if read.is_err() || self.response.broken_at.is_some_and(|at| at < seen) {
                     return Err(Verdict::new(Status::L7Response));
                 }
                 expect::http(self, wanted, step.comment.as_deref())
