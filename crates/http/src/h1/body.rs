@@ -10,6 +10,9 @@ use crate::{Head, list};
 /// Bytes of a line with the size of a chunk. More is no chunk but an attack.
 pub const LONGEST_CHUNK_LINE: usize = 8192;
 
+/// Bytes of such a line that are judged before it has ended.
+const TELLING: usize = 32;
+
 /// Bytes of all trailers: as many as a head usually may have. gRPC tells the details of an error there.
 const USUAL_TRAILERS: usize = 16384;
 /// The same for this process.
@@ -188,6 +191,8 @@ impl Body {
 
     fn size(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
         let Some(length) = self.line(input)? else {
+            // A sender that announces chunks and makes none may never end the line. Its begin tells enough.
+            size_line(self.held.get(..TELLING).unwrap_or(&self.held))?;
             return Ok(Piece { consumed: input.len(), data: 0..0, instead: Some(Vec::new()) });
         };
         let whole = self.held.is_empty();
