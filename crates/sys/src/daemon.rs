@@ -7,11 +7,14 @@ use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
 
 use nix::fcntl::OFlag;
+use nix::sys::signal::{Signal as NixSignal, kill};
 use nix::sys::stat::Mode;
 use nix::sys::wait::waitpid;
 use nix::unistd::{
     ForkResult, Pid, dup2_stderr, dup2_stdin, dup2_stdout, fork, pipe2, setpgid, setsid,
 };
+
+use crate::signals::{Signal, Signals};
 
 /// In the daemon: the foreground process, and the one between the two forks.
 static LAUNCHERS: OnceLock<[u32; 2]> = OnceLock::new();
@@ -51,7 +54,8 @@ impl Starting {
     }
 
     fn finish(self, status: u8) -> io::Result<()> {
-        match ManuallyDrop::into_inner(self.pipe).write_all(&[status]) {
+        let report = [&[status][..], &Pid::this().as_raw().to_ne_bytes()].concat();
+        match ManuallyDrop::into_inner(self.pipe).write_all(&report) {
             // The foreground process was killed; the daemon works nevertheless.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             other => other,
@@ -75,10 +79,14 @@ pub fn daemonize() -> io::Result<Starting> {
         ForkResult::Parent { child } => {
             drop(writer);
             let _ = waitpid(child, None);
-            let mut status = [1];
+            let mut report = [1, 0, 0, 0, 0];
             // No byte: the daemon has exited before it was ready.
-            let _ = File::from(reader).read(&mut status);
-            std::process::exit(i32::from(status[0]));
+            let _ = File::from(reader).read(&mut report);
+            let [status, daemon @ ..] = report;
+            if status == 0 {
+                pass_on_reloads(Pid::from_raw(i32::from_ne_bytes(daemon)));
+            }
+            std::process::exit(i32::from(status));
         }
         ForkResult::Child => {
             drop(reader);
@@ -98,6 +106,17 @@ pub fn daemonize() -> io::Result<Starting> {
                     Ok(Starting { pipe: ManuallyDrop::new(writer.into()), silence })
                 }
             }
+        }
+    }
+}
+
+/// Sends the daemon the signals for a reload that this process has [put off](crate::signals::put_off): a fork does not
+/// take them along, and the files may have been read before their change.
+fn pass_on_reloads(daemon: Pid) {
+    let Ok(mut waiting) = Signals::block(&[Signal::Reload, Signal::DumpStats]) else { return };
+    while let Ok(Some(received)) = waiting.read() {
+        if let Ok(signal) = NixSignal::try_from(received.signal.number()) {
+            let _ = kill(daemon, signal);
         }
     }
 }

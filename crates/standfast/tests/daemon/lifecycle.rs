@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_second_daemon_is_told_and_ends_with_0", already_running),
     ("one_pid_file_for_two_processes_is_no_other_daemon", shared_pid_file),
     ("a_start_waits_for_a_daemon_that_stops", start_during_stop),
+    ("a_reload_follows_a_start_into_the_background", background_reload),
     ("notify_stop_runs_once_and_before_the_addresses_go", releasing_scripts),
     ("the_resignation_waits_for_notify_stop", awaited_script),
     ("no_script_of_another_state_follows_notify_stop", last_script),
@@ -244,6 +245,25 @@ fn background(stage: &mut Stage) {
     wait_gone(pid);
     stage.wait_no_vip();
     assert!(!stage.exists("/run/keepalived.pid"));
+}
+
+fn background_reload(stage: &mut Stage) {
+    stage.write("/run/up.sh", "#!/bin/sh\necho $$ > /run/up.pid\nread line < /run/go\n");
+    stage.lab.node(1).command("mkfifo /run/go").expect("mkfifo");
+    let first = "global_defs {\n script_user root\n startup_script /run/up.sh\n}\n";
+    stage.write(CONFIG_PATH, &format!("{first}{}", CONFIG.replace("instance A", "instance OLD")));
+    let arguments = ["-f", CONFIG_PATH, "--log-file=k.log", "-G"];
+    let foreground = Reaped(stage.spawn("keepalived", &arguments, &[]));
+    stage.wait_pid("/run/up.pid");
+    stage.write(CONFIG_PATH, CONFIG);
+    send(foreground.0.id().cast_signed(), Signal::SIGHUP);
+    stage.lab.node(1).feed(&["sh", "-c", "echo > /run/go"], "").expect("a shell");
+    let reloaded = || stage.lab.read(1, "/run/k.log").contains("(A) Entering").then_some(());
+    let reloaded = wait_until(LIMIT, reloaded);
+    let pid = stage.wait_pid("/run/keepalived.pid");
+    send(pid, Signal::SIGTERM);
+    wait_gone(pid);
+    assert!(reloaded.is_some(), "{}", stage.lab.read(1, "/run/k.log"));
 }
 
 fn background_failures(stage: &mut Stage) {
