@@ -105,6 +105,11 @@ impl Body {
         self.state == State::Size && self.held.is_empty()
     }
 
+    /// Whether the last chunk has come, and only trailers are missing.
+    pub fn is_at_trailers(&self) -> bool {
+        self.state == State::Trailers
+    }
+
     /// Whether the sender may close now without cutting the body short.
     pub fn may_close(&self) -> bool {
         matches!(self.state, State::Done | State::UntilClose)

@@ -52,7 +52,9 @@ impl Response {
         let Some(rest) = &mut self.rest else { return Ok(()) };
         while self.read < input.len() && !rest.is_done() {
             let Ok(piece) = rest.advance(&input[self.read..]) else {
-                (self.complete, self.broken_at) = (true, Some(self.read));
+                self.complete = true;
+                // The body is whole by then, and HAProxy may take names of trailers that we do not.
+                self.broken_at = (!rest.is_at_trailers()).then_some(self.read);
                 return Ok(());
             };
             if piece.consumed == 0 {
@@ -83,6 +85,19 @@ mod tests {
         }
         assert!(response.complete);
         assert_eq!((head.status(), &response.body[..]), (200, &b"bar"[..]));
+    }
+
+    #[test]
+    fn a_malformed_trailer_is_no_broken_chunk() {
+        for (rest, is_broken) in [("0\r\nTime taken: 1\r\n\r\n", false), ("no size\r\n", true)] {
+            let input =
+                format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nOK\r\n{rest}");
+            let (mut response, how) =
+                (Response::default(), (&b"GET"[..], &Limits::default(), false));
+            response.read(input.as_bytes(), &mut Head::default(), how, false).expect("HTTP");
+            assert!(response.complete);
+            assert_eq!(response.broken_at.is_some(), is_broken, "{rest}");
+        }
     }
 
     #[test]
