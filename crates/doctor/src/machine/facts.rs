@@ -83,7 +83,7 @@ pub struct Facts {
     pub edited: Vec<&'static str>,
     /// Enabled services of any name, each with one of the four that its administrator has made it need: the service or its program.
     pub tied: Vec<(String, &'static str)>,
-    /// The programs that keepalived.conf names, each with its command line and the text of its script.
+    /// The commands of keepalived.conf and the scripts that they name: what to call each, and its text, which is never shown.
     pub script_texts: Vec<(String, String)>,
     /// HAProxy itself is installed.
     pub has_haproxy: bool,

@@ -341,7 +341,8 @@ fn script_texts(model: &Model) -> Vec<(String, String)> {
     let mut seen = BTreeSet::new();
     let mut texts = Vec::new();
     for command in commands_of(model) {
-        texts.push((command.program().to_owned(), command.words.join(" ")));
+        // Not by its first word, which may hold a password: `PGPASSWORD=… psql`.
+        texts.push(("a command in keepalived.conf".to_owned(), command.words.join(" ")));
         // As in `/bin/bash /etc/keepalived/check.sh`.
         let handed = command.args().first().filter(|_| command.program().ends_with("sh"));
         let files = handed.map(String::as_str).into_iter().chain([command.program()]);
