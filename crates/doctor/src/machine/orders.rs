@@ -3,6 +3,8 @@
 /// Words of `systemctl`, `service` and init scripts that change something.
 const ORDERS: [&str; 7] =
     ["start", "stop", "restart", "reload", "reload-or-restart", "try-restart", "kill"];
+/// What follows these programs is only text, or happens on another machine.
+const ELSEWHERE: [&str; 5] = ["echo", "printf", "logger", "mail", "ssh"];
 
 /// Whether a command of this text gives the service an order.
 pub(super) fn are_given(text: &str, service: &str) -> bool {
@@ -14,8 +16,8 @@ pub(super) fn are_given(text: &str, service: &str) -> bool {
 
 fn is_order(command: &str, service: &str) -> bool {
     let words = command.split([' ', '\t', '>']).map(|word| word.trim_matches(['"', '\'']));
-    // What follows these is only text, or happens on another machine.
-    let words = words.take_while(|word| !["echo", "printf", "logger", "ssh"].contains(word));
+    let words =
+        words.take_while(|word| !ELSEWHERE.contains(&word.rsplit('/').next().unwrap_or(word)));
     let words: Vec<&str> = words.collect();
     let is_manager = |word: &&str| {
         matches!(word.rsplit('/').next(), Some("systemctl" | "service" | "invoke-rc.d"))
@@ -46,6 +48,8 @@ mod tests {
             "#systemctl stop keepalived",
             "exit 1 # not systemctl stop keepalived",
             "echo \"say systemctl start keepalived\"",
+            "/usr/bin/logger 'failed to systemctl start keepalived'",
+            "mail -s 'please run systemctl restart keepalived' root",
             "ssh lb2 systemctl restart keepalived",
             "systemctl stop keepalived-exporter",
             "killall keepalived",
