@@ -76,17 +76,21 @@ impl Engine {
     /// the first tie is decided.
     ///
     /// A BACKUP that has not heard yet that our priority fell may ask with a higher one whether we are there
-    /// (`ask_master`), and its group need not be ready to take over. So just after a fall the first member
-    /// waits as for a tie: questions are over by then.
+    /// (`ask_master`). It need not take over: its group may not be ready, or BFD hears us again. So just after a fall
+    /// the first member waits as for a tie, and so does a router without a group: questions are over by then.
     pub(crate) fn must_yield(&mut self, id: RouterId, tie: bool) -> bool {
         let now = self.now.mono;
         let unit = self.unit(id);
         let router = &self.routers[id];
         let has_just_fallen =
             router.fell_at.is_some_and(|at| now.since(at) < router.config.advert_interval * 2);
-        let turn = 2 * self.place_in_group(id, &unit) + u32::from(tie);
-        let turn = turn.max(u32::from(has_just_fallen));
-        if unit.len() < 2 || turn == 0 {
+        let is_alone = unit.len() < 2;
+        let turn = if is_alone {
+            u32::from(has_just_fallen && router.config.gains_by_bfd())
+        } else {
+            (2 * self.place_in_group(id, &unit) + u32::from(tie)).max(u32::from(has_just_fallen))
+        };
+        if turn == 0 {
             return true;
         }
         let step = self.step(id);
@@ -97,6 +101,10 @@ impl Engine {
         router.contest = Some(Contest { turn, last: now });
         if before.is_none() {
             self.arm(id, Timer::Turn, Some(now + step));
+            // Who asks may have taken over after a step.
+            if is_alone && self.may_answer(id) {
+                self.advertise(id);
+            }
         }
         // Clocks differ, and who has just sent an advert does not answer the one that we send then.
         turn <= now + step / 2

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use vrrp::State::Master;
-use vrrp::{Config, EventKind, Family, GroupConfig, Input, Version};
+use vrrp::{Config, EventKind, Family, GroupConfig, Input, TrackerState, Version};
 
 use crate::support::lan::Lan;
-use crate::support::{ms, router_at};
+use crate::support::{ms, router_at, script};
 use crate::{V, until};
 
 const NAMES: [&str; 2] = [V, "W"];
@@ -18,6 +18,7 @@ fn cluster(priorities: &[u8], links: usize, delay: Option<u64>) -> Lan {
             let vrid = 51 + n as u8;
             let mut it = router_at(NAMES[n], node, n, vrid, Version::V2, Family::V4, priority);
             it.preempt = delay.is_some();
+            it.tracks = vec![script(1, Some(-20))];
             it.preempt_delay = Duration::from_secs(delay.unwrap_or(0));
             it
         };
@@ -208,4 +209,34 @@ fn a_third_node_of_the_same_priority_without_bfd_does_not_move_the_addresses_aga
     lan.kill(0);
     lan.run(ms(10_000));
     assert_eq!((lan.holders(V), transitions(&lan, 2)), (vec![1], 0));
+}
+
+/// What has disturbed BFD has also cost the master a weight (`track_bfd`), of which the backup has not heard when it asks.
+#[test]
+fn a_question_does_not_depose_a_master_whose_priority_has_just_fallen() {
+    for delay in [None, Some(0)] {
+        for phase in 0..20 {
+            let mut lan = cluster(&[110, 100], 1, delay);
+            lan.run(ms(50 * phase));
+            lan.track(0, 1, TrackerState::Down);
+            lan.faults[0].no_bfd = true;
+            lan.run(ms(500));
+            lan.track(0, 1, TrackerState::Up);
+            lan.faults[0].no_bfd = false;
+            lan.run(ms(10_000));
+            let changes = [0, 1].map(|node| transitions(&lan, node));
+            assert_eq!((lan.holders(V), changes), (vec![0], [0, 0]), "{delay:?} {phase}");
+        }
+    }
+}
+
+#[test]
+fn a_master_whose_priority_has_just_fallen_yields_to_one_that_has_taken_over() {
+    let mut lan = cluster(&[110, 100], 1, Some(0));
+    cut_off(&mut lan, 0, true);
+    lan.run(ms(10_000));
+    lan.track(0, 1, TrackerState::Down);
+    cut_off(&mut lan, 0, false);
+    let waited = until(&mut lan, |lan| lan.holders(V) == [1]);
+    assert!(waited < 1150.0, "{waited}");
 }
