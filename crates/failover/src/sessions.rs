@@ -349,7 +349,9 @@ impl Role {
             let index_of = |key: &Key| kernel.index_of(ids.interface_name(key.interface?)?);
             self.sessions.sockets.send(&packets, index_of);
         }
+        // Trackers first: the session that has lost a master may lower the priority with which it is asked.
         self.together(|role| changes.iter().for_each(|change| role.session_changed(change)));
+        changes.iter().for_each(|change| self.path_changed(change));
     }
 
     /// Carries out all outputs of the sessions, and saves the sessions if one has changed.
@@ -373,7 +375,6 @@ impl Role {
 
     /// A session has another state.
     fn session_changed(&mut self, change: &Change) {
-        self.path_changed(change);
         let Some(name) = self.sessions.names.get(&change.session).cloned() else { return };
         let now = self.now().mono;
         let sessions = &mut self.sessions;
