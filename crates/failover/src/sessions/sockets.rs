@@ -154,7 +154,10 @@ impl Sockets {
                 Family::of(&key.remote) == family && (key.hops == Hops::Private) == is_private
             };
             let due: Vec<&Transmit> = packets.iter().filter(|it| is_due(&it.key)).collect();
-            if due.is_empty() {
+            // Where another daemon has the port, the neighbour would take our packets for those of that one.
+            let is_foreign =
+                is_private && self.refused.contains_key(&token((Hops::Private, family)));
+            if due.is_empty() || is_foreign {
                 continue;
             }
             let list: Vec<Packet<'_>> = due
