@@ -477,7 +477,8 @@ fn locate(
     if path.is_absolute() {
         return Some(path.to_owned());
     }
-    if program.contains('/') {
+    // `PGPASSWORD=a/b` is no path, and findings about a path would show it.
+    if program.contains('/') && masked(program) == program {
         findings.push(Finding::Relative(path.to_owned()));
         return Some(system.current_dir().join(path));
     }

@@ -389,6 +389,7 @@ fn findings_quote_no_password() {
         ("/usr/bin/check --password=xyz`1", "root"),
         ("/usr/bin/check redis-cli -a xyz;", "root"),
         ("PGPASSWORD=xyz psql", "root"),
+        ("PGPASSWORD=xyz/1 psql", "root"),
         ("/usr/bin/check", "--password=xyz"),
     ] {
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
