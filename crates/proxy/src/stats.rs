@@ -191,6 +191,8 @@ impl Wanted {
     fn parse(suffix: &str) -> Self {
         let mut wanted = Self::default();
         for word in suffix.split([';', '?', '&']) {
+            // Tools add a slash to the URL that they are given.
+            let word = word.trim_end_matches('/');
             match word.split_once('=').unwrap_or((word, "")) {
                 (form, _) if form.starts_with("csv") => wanted.form = Some(Form::Plain),
                 ("typed", _) => wanted.form = Some(Form::Typed),
