@@ -53,7 +53,7 @@ pub use pattern::Drafts;
 pub use pem_files::revocation_lists;
 pub use process::usage;
 pub(crate) use show::states;
-pub use talk::{follows, is_http, split, with_payload};
+pub use talk::{follows, is_http, last_border, split, with_payload};
 
 use crate::accept::Awaited;
 use crate::listen::{Listener, Listeners, persist};

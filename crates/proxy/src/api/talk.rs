@@ -311,7 +311,7 @@ pub fn split<const N: usize>(text: &str, separators: [char; N]) -> impl Iterator
 }
 
 /// The place of the last `;` that no backslash escapes.
-fn last_border(text: &[u8]) -> Option<usize> {
+pub fn last_border(text: &[u8]) -> Option<usize> {
     let escapes = |at: usize| text[..at].iter().rev().take_while(|byte| **byte == b'\\').count();
     (0..text.len()).rfind(|at| text[*at] == b';' && escapes(*at) % 2 == 0)
 }

@@ -305,7 +305,7 @@ fn talk(client: &dyn Client, level: Level, shared: &Shared) -> io::Result<()> {
                 None => write!(writer, "master> ")?,
             }
         }
-        let line = line(&mut reader, LINE)?.filter(|line| !proxy::api::is_http(line));
+        let line = line(&mut reader, LINE, true)?.filter(|line| !proxy::api::is_http(line));
         let Some(line) = line else { return Ok(()) };
         let (commands, payload) = match proxy::api::with_payload(&line) {
             Some((commands, end)) => (commands, Some(payload(&mut reader, end)?)),
@@ -337,12 +337,15 @@ fn commands_of(line: &str) -> Vec<&str> {
     commands
 }
 
-/// The next line without its end; `None`: the client has ended, perhaps in the middle of a line.
-fn line(reader: &mut impl io::BufRead, most: u64) -> io::Result<Option<String>> {
+/// The next line without its end. Where the client ends within a line of commands, those before the last `;` count.
+/// `None`: the client has ended, or the line is too long.
+fn line(reader: &mut impl io::BufRead, most: u64, is_order: bool) -> io::Result<Option<String>> {
     let mut line = Vec::new();
-    reader.take(most).read_until(b'\n', &mut line)?;
-    if line.pop() != Some(b'\n') {
-        return Ok(None);
+    let is_whole = (reader.take(most).read_until(b'\n', &mut line)? as u64) < most;
+    if line.pop_if(|last| *last == b'\n').is_none() {
+        let end = proxy::api::last_border(&line).filter(|_| is_order && is_whole);
+        let Some(end) = end else { return Ok(None) };
+        line.truncate(end);
     }
     let line = sample::raw::hide(&line);
     Ok(Some(line.trim_end_matches('\r').to_owned()))
@@ -352,7 +355,8 @@ fn line(reader: &mut impl io::BufRead, most: u64) -> io::Result<Option<String>> 
 fn payload(reader: &mut impl io::BufRead, end: &str) -> io::Result<String> {
     let mut text = format!("<<{end}\n");
     while text.len() < LONGEST_PAYLOAD {
-        let line = line(reader, LONGEST_PAYLOAD as u64)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let line =
+            line(reader, LONGEST_PAYLOAD as u64, false)?.ok_or(io::ErrorKind::UnexpectedEof)?;
         text.push_str(&line);
         text.push('\n');
         if line == end {
@@ -675,7 +679,7 @@ mod tests {
         let talking = std::thread::spawn(move || talk(&served, Level::Admin, &shared));
         let worker = worker_of(&theirs);
         let mut heard = BufReader::new(&worker);
-        assert_eq!(line(&mut heard, LINE).unwrap().as_deref(), Some("show events r -w"));
+        assert_eq!(line(&mut heard, LINE, true).unwrap().as_deref(), Some("show events r -w"));
         for text in ["one\n", "two\n"] {
             (&worker).write_all(text.as_bytes()).unwrap();
             let mut copied = [0; 4];
@@ -683,7 +687,7 @@ mod tests {
             assert_eq!(copied, text.as_bytes());
         }
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        assert_eq!(line(&mut heard, LINE).unwrap(), None, "the worker knows");
+        assert_eq!(line(&mut heard, LINE, true).unwrap(), None, "the worker knows");
         (&worker).write_all(b"last\n").unwrap();
         drop(worker);
         talking.join().unwrap().unwrap();
