@@ -48,7 +48,7 @@ const NOT_COMPARED: &str = "not compared: passwords, keys, tokens, paths of webh
 
 /// What a reload does to a proxy even if its files are the same. It does not count as a change: a script that reloads
 /// whenever there is one would undo these orders for nothing.
-const UNDONE: &str = "any reload of the proxy undoes `add server`, and changes to maps and lists\n    that are not in their files\n";
+const UNDONE: &str = "any reload of the proxy undoes `add server`, and changes to maps, lists and\n    certificates that are not in their files\n";
 
 /// Only the daemon knows the errors of its first configuration.
 const ROLLBACK: &str = "but errors of keepalived.conf that the daemon was started with may come back:\n    put the file in its place and ask `standfast reload --dry-run`\n";

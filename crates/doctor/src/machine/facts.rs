@@ -85,6 +85,8 @@ pub struct Facts {
     pub tied: Vec<(String, &'static str)>,
     /// The commands of keepalived.conf and the scripts that they name: what to call each, and its text, which is never shown.
     pub script_texts: Vec<(String, String)>,
+    /// Services of the originals whose names are only aliases of ours.
+    pub aliases: Vec<&'static str>,
     /// HAProxy itself is installed.
     pub has_haproxy: bool,
     /// Certificates that the proxy serves.

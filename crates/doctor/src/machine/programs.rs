@@ -290,7 +290,9 @@ fn left_behind(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complain
 
 /// Units and scripts that depend on the `former` service.
 fn still_needed(facts: &Facts, used: &str, former: &str, found: &mut Vec<Complaint>) {
-    let is_misled = |text| orders::are_given(text, former) && !orders::are_given(text, used);
+    let is_same = facts.aliases.iter().any(|alias| [used, former].contains(alias));
+    let is_misled =
+        |text| !is_same && orders::are_given(text, former) && !orders::are_given(text, used);
     if let Some((script, _)) = facts.script_texts.iter().find(|(_, text)| is_misled(text)) {
         found.push(
             Complaint::warning(

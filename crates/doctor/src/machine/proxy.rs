@@ -202,6 +202,19 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
             );
             continue;
         }
+        let is_overdue = left <= 0 || certificate.overdue <= subject.facts.now;
+        if is_overdue && served.is_some_and(|served| served > left.max(0)) {
+            let end = if left <= 0 { "has expired" } else { "expires soon" };
+            found.push(
+                Complaint::warning(
+                    "certificate-not-saved",
+                    format!("{path} {end}, and the proxy serves a newer one from its memory"),
+                    "A reload or a restart brings back the one in the file.",
+                )
+                .mend("write the new certificate into that file before the next reload"),
+            );
+            continue;
+        }
         let complaint = if left <= 0 {
             let what = match -left / DAY {
                 0 => format!("{path} expired today"),
@@ -213,7 +226,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 what,
                 "Browsers and programs refuse to connect.",
             )
-        } else if certificate.overdue <= subject.facts.now {
+        } else if is_overdue {
             let what = match left / DAY {
                 0 => format!("{path} expires today"),
                 1 => format!("{path} expires tomorrow"),

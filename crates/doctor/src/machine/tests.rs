@@ -247,6 +247,10 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
     assert_eq!(with(60 * day, Some(-day)), ["certificate-not-loaded"]);
     assert!(with(60 * day, Some(59 * day)).is_empty());
     assert_eq!(with(-day, Some(-day)), ["certificate-expired"]);
+    assert_eq!(with(-9 * day, Some(-day)), ["certificate-expired"]);
+    assert_eq!(with(-day, Some(60 * day)), ["certificate-not-saved"]);
+    assert_eq!(with(3 * day, Some(60 * day)), ["certificate-not-saved"]);
+    assert!(with(50 * day, Some(60 * day)).is_empty());
     let with = |until| with(until, None);
     assert_eq!(with(-day), ["certificate-expired"]);
     assert_eq!(with(3 * day), ["certificate-expires"]);
@@ -325,6 +329,8 @@ fn a_script_that_stops_the_former_service_is_found() {
         let facts = Facts { programs, script_texts: vec![("/c.sh".to_owned(), text)], ..healthy() };
         let said = names(&facts, VRRP, None);
         assert_eq!(said.contains(&"orders-another-service"), is_told, "{stopped}");
+        let facts = Facts { aliases: vec!["keepalived"], ..facts };
+        assert!(!names(&facts, VRRP, None).contains(&"orders-another-service"));
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -48,6 +49,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         enabled: services::enabled(),
         unwritten_file: Some(services::failover()).filter(|it| is_unwritten(it)),
         edited: system::edited(),
+        aliases: system::aliases(),
         tied: system::tied(),
         has_haproxy: machine::has_original("haproxy"),
         scripts: scripts(model),
@@ -343,13 +345,23 @@ fn script_texts(model: &Model) -> Vec<(String, String)> {
     for command in commands_of(model) {
         // Not by its first word, which may hold a password: `PGPASSWORD=… psql`.
         texts.push(("a command in keepalived.conf".to_owned(), command.words.join(" ")));
-        // As in `/bin/bash /etc/keepalived/check.sh`.
-        let handed = command.args().first().filter(|_| command.program().ends_with("sh"));
-        let files = handed.map(String::as_str).into_iter().chain([command.program()]);
-        let files = files.filter(|file| file.starts_with('/') && seen.insert(*file));
+        let files = programs(&command.words).filter(|file| seen.insert(*file));
         texts.extend(files.filter_map(|file| Some((file.to_owned(), script_text(file)?))));
     }
     texts
+}
+
+/// The files that a command may run, also behind `sudo`, `timeout 3` or `sh -c`. Logs that it names are none.
+fn programs(words: &[String]) -> impl Iterator<Item = &str> {
+    let words = words.iter().flat_map(|word| word.split_whitespace());
+    let mut follows_shell = false;
+    words.filter(|word| !word.starts_with('-')).filter(move |word| {
+        // What a shell is handed need not be executable.
+        let is_handed =
+            std::mem::replace(&mut follows_shell, word.ends_with("sh") && !word.contains('.'));
+        let is_executable = || Path::new(word).metadata().is_ok_and(|it| it.mode() & 0o111 != 0);
+        word.starts_with('/') && (is_handed || is_executable())
+    })
 }
 
 /// `None`: it cannot be read, or is no text.
@@ -402,4 +414,20 @@ fn folders(config: &Config) -> Vec<Folder> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_are_found_behind_other_programs() {
+        let of = |words: &[&str]| {
+            let words: Vec<_> = words.iter().map(ToString::to_string).collect();
+            programs(&words).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(of(&["timeout", "3", "/bin/ls", "/etc/passwd"]), "/bin/ls");
+        assert_eq!(of(&["env", "bash", "-x", "/check.sh", "/etc/passwd"]), "/check.sh");
+        assert_eq!(of(&["/bin/sh", "-c", "/check now"]), "/bin/sh /check");
+    }
 }

@@ -229,6 +229,12 @@ pub(super) fn edited() -> Vec<&'static str> {
     edited
 }
 
+/// Services of the originals whose names are only aliases of ours.
+pub(super) fn aliases() -> Vec<&'static str> {
+    let same = PAIRS.into_iter().filter(|it| services::is_alias(it.0, it.1));
+    same.map(|(original, _)| original).collect()
+}
+
 /// Those of our four services that a unit cannot do without: it starts or stops with them, or runs their program.
 fn needs(text: &str) -> Vec<&'static str> {
     const TIES: [&str; 6] = ["Requires", "Requisite", "BindsTo", "PartOf", "Wants", "Upholds"];
