@@ -102,7 +102,8 @@ impl Context<'_> {
             // What follows is probably its value, and not worth another word.
             let options = block(BlockId::AddressOptions);
             let meant = similar(options, word).and_then(|guess| options.find(guess.word));
-            if meant.is_some_and(|keyword| keyword.value != Value::Flag) {
+            let is_option = words.peek().is_some_and(|next| options.find(next).is_some());
+            if meant.is_some_and(|keyword| keyword.value != Value::Flag) && !is_option {
                 words.next();
             }
             return Some(());

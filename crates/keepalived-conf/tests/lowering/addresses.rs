@@ -27,6 +27,12 @@ fn more_addresses_than_an_advert_lists() {
 }
 
 #[test]
+fn a_misspelt_option_does_not_take_the_next_one_for_its_value() {
+    let lowered = read("static_ipaddress {\n 192.0.2.1 lable dev eth1\n}\n");
+    assert_eq!(lowered.model.static_addresses[0].to_string_for_test(), "192.0.2.1/32 eth1");
+}
+
+#[test]
 fn addresses_and_their_options() {
     let text = "static_ipaddress {\n 192.0.2.1\n 192.0.2.2/24 brd + dev eth1 scope link label eth1:v\n \
                 2001:db8::1\n 2001:db8::2/64 home preferred_lft 60 -nodad\n 192.0.2.3/33\n \
