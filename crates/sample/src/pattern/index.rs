@@ -274,7 +274,8 @@ fn range(key: &str) -> Option<(i64, i64)> {
         let at = key.bytes().rposition(|byte| byte == b'-').filter(|at| *at > 0)?;
         Some((&key[..at], &key[at + 1..]))
     };
-    let (from, to) = match key.split_once(':').or_else(dash) {
+    let ends = key.split_once(':').or_else(dash);
+    let (from, to) = match ends {
         None => number(key).map(|number| (number, number))?,
         Some((from, to)) => (
             if from.is_empty() { i64::MIN } else { number(from)? },
@@ -286,6 +287,8 @@ fn range(key: &str) -> Option<(i64, i64)> {
     }
     Some(match operator {
         "eq" => (from, to),
+        // As in HAProxy, a range is what it says.
+        "ge" | "gt" | "le" | "lt" if ends.is_some() => (from, to),
         "ge" => (from, i64::MAX),
         "gt" => (from.saturating_add(1), i64::MAX),
         "le" => (i64::MIN, to),

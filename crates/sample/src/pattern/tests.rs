@@ -118,3 +118,11 @@ fn numbers_may_be_as_odd_as_they_like() {
     }
     assert!(numbers.find(&Value::Int(7), |_| ()).is_some());
 }
+
+#[test]
+fn an_operator_does_not_change_a_range() {
+    let numbers =
+        Patterns::of_lists(Method::Int, false, vec![list(&[("gt 5:10", "")])]).expect("a range");
+    let found = [4, 5, 10, 11].map(|number| numbers.find(&Value::Int(number), |_| ()).is_some());
+    assert_eq!(found, [false, true, true, false]);
+}
