@@ -91,7 +91,7 @@ pub(crate) struct Draft {
     kind: CheckKind,
     /// The request of `option httpchk`.
     request: Option<HttpRequest>,
-    /// That of `defaults`, once a proxy's own lines have replaced it. It is still sent if they expect an answer and ask nothing.
+    /// The first request of `defaults`, once a proxy's own lines have replaced it. It is still sent if they expect an answer and ask nothing.
     replaced: Option<HttpRequest>,
     /// The script for HTTP came from `defaults`: the first line of a proxy's own replaces it.
     inherits_http: bool,
@@ -123,8 +123,13 @@ impl Draft {
     /// A proxy begins to say itself what it wants of HTTP.
     fn begin_http(&mut self) {
         if std::mem::take(&mut self.inherits_http) {
+            let request = self.request.take();
+            let sent = first_request(&mut self.http).map(|first| {
+                complete(first, &request.clone().unwrap_or_default(), self.has_uri);
+                first.clone()
+            });
+            self.replaced = sent.or(request).or(self.replaced.take());
             self.http.clear();
-            self.replaced = self.request.take().or(self.replaced.take());
         }
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use balance::health::Status;
-use haproxy_cfg::model::check::{CheckKind, ConversationStep as Step};
+use haproxy_cfg::model::check::{CheckKind, ConversationStep as Step, StepAction};
 use haproxy_cfg::{Memory, Options, load};
 
 /// The steps of a check such as `redis-check`.
@@ -200,5 +200,18 @@ fn no_answer_panics_and_every_end_is_a_verdict() {
                 assert_ne!(judge(answer, &seed[..length], true), None, "{answer:?}");
             }
         }
+    }
+}
+
+#[test]
+fn an_expectation_alone_is_about_the_request_of_defaults() {
+    for lines in ["option httpchk HEAD /up", "option httpchk HEAD /\n http-check send uri /up"] {
+        let text = format!("defaults\n {lines}\nbackend b\n http-check expect status 200\n");
+        let files = Memory::new().with("a.cfg", text.as_str());
+        let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &files).config;
+        let kind = &config.expect("a good file").proxies[0].checks.kind;
+        let CheckKind::Http(steps) = kind else { panic!("{kind:?}") };
+        let StepAction::Request(request) = &steps[0].action else { panic!("{steps:?}") };
+        assert_eq!((&*request.method, request.uri.text()), ("HEAD", "/up"));
     }
 }
