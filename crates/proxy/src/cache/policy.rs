@@ -100,6 +100,20 @@ fn has_pragma(head: &Head) -> bool {
     head.all(b"pragma").any(|value| list::has(value, b"no-cache"))
 }
 
+/// The response says that it is not for other clients.
+pub(super) fn is_private(response: &Head) -> bool {
+    use Directive::{MaxAge, NoCache, NoStore, Private, SharedMaxAge};
+    let forbids = |it| {
+        matches!(it, NoStore | NoCache(_) | Private(_) | MaxAge(Some(0)) | SharedMaxAge(Some(0)))
+    };
+    has_pragma(response) || directives(response).any(forbids)
+}
+
+/// The response says that it is for all clients.
+pub(super) fn is_public(response: &Head) -> bool {
+    directives(response).any(|it| it == Directive::Public)
+}
+
 /// How old a response is, and how long it can be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Life {

@@ -38,6 +38,8 @@ pub(crate) struct Visit {
     found: Option<Found>,
     /// Caches that may have an answer from behind `auth-request`. They are asked when the request's [`Way`] is known.
     guarded: Vec<(Arc<Cache>, Option<Accepts>)>,
+    /// An earlier `cache-store` has refused the response as private.
+    is_private: bool,
     /// What is to be copied of the response.
     copies: Vec<Copying>,
 }
@@ -88,8 +90,9 @@ pub(crate) fn visit(txn: &mut Transaction, name: &str) {
             None => {}
         }
     }
-    let copies = Vec::new();
-    txn.visit = Some(Box::new(Visit { key, site, accepts, purpose, found, guarded, copies }));
+    let (is_private, copies) = (false, Vec::new());
+    let visit = Visit { key, site, accepts, purpose, found, guarded, is_private, copies };
+    txn.visit = Some(Box::new(visit));
 }
 
 /// Of lookups and of hits.
@@ -107,10 +110,14 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
         Purpose::Change if matches!(txn.response.status(), 200..=399) => cache.forget(&visit.key),
         // A rule behind `cache-use` has changed the method.
         Purpose::Read { .. } if txn.request.method() != b"GET" => {}
+        // A rule that has replaced the fields since must say `public` to overrule that, as in HAProxy.
+        Purpose::Read { .. } if visit.is_private && !policy::is_public(&txn.response) => {}
         // `set-status 200` does not make a page for everybody of a 304, a 401 or a 503.
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
-            visit.copies.extend(cache.copy(visit.key, visit.accepts, way, &txn.response, now));
+            let copy = cache.copy(visit.key, visit.accepts, way, &txn.response, now);
+            visit.is_private = copy.is_none() && policy::is_private(&txn.response);
+            visit.copies.extend(copy);
         }
         _ => {}
     }
