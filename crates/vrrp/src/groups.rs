@@ -86,7 +86,8 @@ impl Engine {
             router.fell_at.is_some_and(|at| now.since(at) < router.config.advert_interval * 2);
         let is_alone = unit.len() < 2;
         let turn = if is_alone {
-            u32::from(has_just_fallen && router.config.gains_by_bfd())
+            // Whether a backup asks depends on its own settings. Who never answers cannot be asked.
+            u32::from(has_just_fallen && !router.config.lower_prio_no_advert)
         } else {
             (2 * self.place_in_group(id, &unit) + u32::from(tie)).max(u32::from(has_just_fallen))
         };
@@ -108,6 +109,14 @@ impl Engine {
         }
         // Clocks differ, and who has just sent an advert does not answer the one that we send then.
         turn <= now + step / 2
+    }
+
+    /// The priority of a MASTER has fallen. A turn that is long over must not count for the next question.
+    pub(crate) fn note_fall(&mut self, id: RouterId) {
+        let (now, step) = (self.now.mono, self.step(id));
+        let router = &mut self.routers[id];
+        router.fell_at = Some(now);
+        router.contest.take_if(|contest| contest.turn + step * 3 < now);
     }
 
     /// Sends adverts to the other group: at each step while it is heard, and when it is the turn of

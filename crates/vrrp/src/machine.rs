@@ -92,8 +92,9 @@ impl Engine {
         let before = router.effective;
         router.effective = now.effective;
         if started && router.state == State::Master && router.effective < before {
-            router.fell_at = Some(self.now.mono);
+            self.note_fall(id);
         }
+        let router = &mut self.routers[id];
         router.total = now.total;
         router.terms = now.terms;
         router.waiting_for = now.waiting_for;

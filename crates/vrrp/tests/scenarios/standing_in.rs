@@ -5,9 +5,10 @@ use std::time::Duration;
 use vrrp::State::Master;
 use vrrp::{Config, EventKind, Family, GroupConfig, Input, TrackerState, Version};
 
+use crate::path::routers;
 use crate::support::lan::Lan;
 use crate::support::{ms, router_at, script};
-use crate::{V, until};
+use crate::{V, lan, until};
 
 const NAMES: [&str; 2] = [V, "W"];
 
@@ -227,6 +228,33 @@ fn a_question_does_not_depose_a_master_whose_priority_has_just_fallen() {
             let changes = [0, 1].map(|node| transitions(&lan, node));
             assert_eq!((lan.holders(V), changes), (vec![0], [0, 0]), "{delay:?} {phase}");
         }
+    }
+}
+
+/// With a long interval BFD is trusted again before the first question is forgotten. The master's own setting does not
+/// keep a backup from asking.
+#[test]
+fn nor_does_a_second_question() {
+    let mut routers = routers(&[110, 100], Version::V2);
+    for router in &mut routers {
+        router.advert_interval = Duration::from_secs(5);
+        router.tracks = vec![script(1, Some(-20))];
+    }
+    routers[0].fast_takeover = false;
+    let mut lan = lan(routers);
+    lan.bfd.answers = true;
+    (0..2).for_each(|node| lan.boot(node));
+    lan.run(ms(32_000));
+    lan.nodes.iter_mut().for_each(|node| node.events.clear());
+    for round in 0..2 {
+        assert!(lan.bfd.is_up(1), "{round}");
+        lan.track(0, 1, TrackerState::Down);
+        lan.faults[0].no_bfd = true;
+        lan.run(ms(500));
+        lan.track(0, 1, TrackerState::Up);
+        lan.faults[0].no_bfd = false;
+        lan.run(ms(12_000));
+        assert_eq!([0, 1].map(|node| transitions(&lan, node)), [0, 0], "{round}");
     }
 }
 
