@@ -234,10 +234,12 @@ fn stand_still(ours: &Subject) -> Outcome {
     let down = told(2, "(path) Entering Down state", stopped);
     signal_all(Signal::SIGCONT)?;
     down?;
-    let left = told(1, "Entering BACKUP STATE", stopped)?.at;
-    let back = told(1, "Entering MASTER STATE", left)?.at;
+    // The first node stays MASTER if its session is back soon; else it yields, and preempts later. Either way its adverts go on
+    // when the second one has yielded: after an interval, not after three.
     let yielded = told(2, "Entering BACKUP STATE", stopped)?.at;
-    if yielded + Duration::from_secs(1) < back {
+    let later = yielded + Duration::from_millis(200);
+    let advert = || lab.adverts(1, later).iter().find(|(_, it)| it.priority > 1).map(|(at, _)| *at);
+    if wait_until(LIMIT, advert).is_none_or(|at| at > later + Duration::from_secs(2)) {
         return Err(format!("nobody was MASTER\n{}", lab.story()).into());
     }
     Ok(())
