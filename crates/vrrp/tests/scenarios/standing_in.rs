@@ -212,18 +212,22 @@ fn a_third_node_of_the_same_priority_without_bfd_does_not_move_the_addresses_aga
     assert_eq!((lan.holders(V), transitions(&lan, 2)), (vec![1], 0));
 }
 
-/// What has disturbed BFD has also cost the master a weight (`track_bfd`), of which the backup has not heard when it asks.
+/// BFD fails for half a second. That costs the master a weight (`track_bfd`), of which the backup has not heard when it asks.
+fn disturb_bfd(lan: &mut Lan) {
+    lan.track(0, 1, TrackerState::Down);
+    lan.faults[0].no_bfd = true;
+    lan.run(ms(500));
+    lan.track(0, 1, TrackerState::Up);
+    lan.faults[0].no_bfd = false;
+}
+
 #[test]
 fn a_question_does_not_depose_a_master_whose_priority_has_just_fallen() {
     for delay in [None, Some(0)] {
         for phase in 0..20 {
             let mut lan = cluster(&[110, 100], 1, delay);
             lan.run(ms(50 * phase));
-            lan.track(0, 1, TrackerState::Down);
-            lan.faults[0].no_bfd = true;
-            lan.run(ms(500));
-            lan.track(0, 1, TrackerState::Up);
-            lan.faults[0].no_bfd = false;
+            disturb_bfd(&mut lan);
             lan.run(ms(10_000));
             let changes = [0, 1].map(|node| transitions(&lan, node));
             assert_eq!((lan.holders(V), changes), (vec![0], [0, 0]), "{delay:?} {phase}");
@@ -234,7 +238,7 @@ fn a_question_does_not_depose_a_master_whose_priority_has_just_fallen() {
 /// With a long interval BFD is trusted again before the first question is forgotten. The master's own setting does not
 /// keep a backup from asking.
 #[test]
-fn nor_does_a_second_question() {
+fn a_second_question_does_not_depose_such_a_master() {
     let mut routers = routers(&[110, 100], Version::V2);
     for router in &mut routers {
         router.advert_interval = Duration::from_secs(5);
@@ -248,11 +252,7 @@ fn nor_does_a_second_question() {
     lan.nodes.iter_mut().for_each(|node| node.events.clear());
     for round in 0..2 {
         assert!(lan.bfd.is_up(1), "{round}");
-        lan.track(0, 1, TrackerState::Down);
-        lan.faults[0].no_bfd = true;
-        lan.run(ms(500));
-        lan.track(0, 1, TrackerState::Up);
-        lan.faults[0].no_bfd = false;
+        disturb_bfd(&mut lan);
         lan.run(ms(12_000));
         assert_eq!([0, 1].map(|node| transitions(&lan, node)), [0, 0], "{round}");
     }
