@@ -353,7 +353,11 @@ fn script_texts(model: &Model) -> Vec<(String, String)> {
 
 /// The files that a command may run, also behind `sudo`, `timeout 3` or `sh -c`. Logs that it names are none.
 fn programs(words: &[String]) -> impl Iterator<Item = &str> {
-    let words = words.iter().flat_map(|word| word.split_whitespace());
+    // A word with spaces is the name of a file, or a line for a shell.
+    let words = words.iter().flat_map(|word| match Path::new(word).exists() {
+        true => vec![word.as_str()],
+        false => word.split_whitespace().collect(),
+    });
     let mut follows_shell = false;
     words.filter(|word| !word.starts_with('-')).filter(move |word| {
         // What a shell is handed need not be executable.
@@ -429,5 +433,8 @@ mod tests {
         assert_eq!(of(&["timeout", "3", "/bin/ls", "/etc/passwd"]), "/bin/ls");
         assert_eq!(of(&["env", "bash", "-x", "/check.sh", "/etc/passwd"]), "/check.sh");
         assert_eq!(of(&["/bin/sh", "-c", "/check now"]), "/bin/sh /check");
+        let file = tempfile::Builder::new().prefix("my check").tempfile().unwrap();
+        let path = file.path().to_str().unwrap();
+        assert_eq!(of(&["bash", path]), path);
     }
 }
