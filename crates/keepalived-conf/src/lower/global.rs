@@ -316,30 +316,33 @@ fn sync_daemon(
     daemon
 }
 
-/// A number (octal with a leading 0, hexadecimal with 0x) or names of bits joined by `|`.
 fn umask(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<u32> {
     let token = cx.argument(item, keyword)?;
     let text: String = item.args.iter().map(|t| &*t.text).collect();
+    let mask = permission_bits(&text);
+    if mask.is_none() {
+        Language::OutOfRange
+            .error("`umask` takes permission bits")
+            .at(token.span, "0 to 0777, or names such as IWGRP|IRWXO")
+            .help("0177 stays")
+            .report_to(cx);
+    }
+    mask
+}
+
+/// Reads a umask: a number (octal with a leading 0, hexadecimal with 0x) or names of bits joined by `|`.
+#[must_use]
+pub fn permission_bits(text: &str) -> Option<u32> {
     let number = if let Some(hex) = text.strip_prefix("0x") {
         u32::from_str_radix(hex, 16).ok()
     } else if text.len() > 1 && text.starts_with('0') {
-        u32::from_str_radix(&text, 8).ok()
+        u32::from_str_radix(text, 8).ok()
     } else if text.starts_with(|c: char| c.is_ascii_digit()) {
         text.parse().ok()
     } else {
         text.split('|').map(mode_bit).try_fold(0, |bits, bit| Some(bits | bit?))
     };
-    match number {
-        Some(mask) if mask <= 0o777 => Some(mask),
-        _ => {
-            Language::OutOfRange
-                .error("`umask` takes permission bits")
-                .at(token.span, "0 to 0777, or names such as IWGRP|IRWXO")
-                .help("0177 stays")
-                .report_to(cx);
-            None
-        }
-    }
+    number.filter(|mask| *mask <= 0o777)
 }
 
 fn mode_bit(name: &str) -> Option<u32> {

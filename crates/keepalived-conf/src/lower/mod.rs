@@ -34,6 +34,7 @@ mod strict;
 pub(crate) mod track;
 mod webhook;
 
+pub use global::permission_bits;
 pub use names::{BuiltinNames, NameKind, NameTables};
 
 use crate::diagnostic::Diagnostic;

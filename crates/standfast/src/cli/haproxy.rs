@@ -92,9 +92,11 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
     let mut args = args.iter().map(String::as_str).peekable();
     while let Some(arg) = args.next() {
         let word = match arg.strip_prefix('-').ok_or(Usage)? {
-            // HAProxy looks no further: `-cV`, `-vvv`, `-Ds`.
+            // HAProxy looks no further: `-cV`, `-vvv`, `-Ds`, `-pidfile`.
             word if word.starts_with("vv") => "vv",
-            word if word.starts_with(['v', 'D', 'q', 'V']) => &word[..1],
+            word if word.starts_with(|first| "vDqVfpnmNLCSx".contains(first)) => &word[..1],
+            word if word.starts_with("Ws") => "Ws",
+            word if word.starts_with('W') => "W",
             word if word.starts_with('c') && !word.starts_with("cc") => "c",
             word => word,
         };
@@ -200,6 +202,12 @@ mod tests {
         };
         assert_eq!((it.memory, it.proxy_maxconn), (Some(512), Some(7)));
         assert!(it.debug && it.trusts_servers && it.own_ports && it.only_ipv4);
+    }
+
+    #[test]
+    fn the_first_letters_name_an_option() {
+        assert_eq!(read("-Wc -file a -pidfile b"), read("-W -f a -p b"));
+        assert_eq!(read("-Wsx -f a"), read("-Ws -f a"));
     }
 
     #[test]

@@ -47,7 +47,7 @@ static SPECS: &[Spec] = &[
     flag(Some('G'), "no-syslog", "do not log to syslog or the journal"),
     maybe(Some('g'), "log-file", "FILE", "log to a file too (default /tmp/keepalived.log)"),
     flag(None, "flush-log-file", "write each line to the log file at once"),
-    with(Some('u'), "umask", "MASK", "umask for files (octal)"),
+    with(Some('u'), "umask", "MASK", "umask for files, as in 022"),
     flag(Some('X'), "release-vips", "remove addresses at the end (always so, but with -V)"),
     flag(Some('V'), "dont-release-vrrp", "leave addresses and routes in place at the end"),
     flag(Some('I'), "dont-release-ipvs", "keep the IPVS table when stopping"),
@@ -278,10 +278,8 @@ fn facility(text: &str) -> Result<u8, String> {
 }
 
 fn umask(text: &str) -> Result<u32, String> {
-    match u32::from_str_radix(text, 8) {
-        Ok(mask) if mask <= 0o777 => Ok(mask),
-        _ => Err(format!("Invalid umask '{text}': an octal number up to 777; it is ignored")),
-    }
+    keepalived_conf::lower::permission_bits(text)
+        .ok_or_else(|| format!("Invalid umask '{text}': a number up to 0777; it is ignored"))
 }
 
 fn signum(name: &str) -> Result<i32, Error> {
@@ -377,7 +375,9 @@ mod tests {
             assert_eq!((options.facility, options.not_honoured.len()), (3, 1), "{wrong}");
         }
         assert_eq!(options("-u 999").umask, None);
-        assert_eq!(options("-u 022").umask, Some(0o22));
+        for mask in ["-u 022", "-u 18", "-u 0x12"] {
+            assert_eq!(options(mask).umask, Some(0o22), "{mask}");
+        }
     }
 
     #[test]
