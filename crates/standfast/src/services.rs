@@ -69,7 +69,8 @@ pub(crate) fn makes(folder: &Path) -> bool {
     has_systemd() && ["/run/haproxy", "/var/run/haproxy"].map(Path::new).contains(&folder)
 }
 
-fn has_systemd() -> bool {
+/// Whether systemd runs the services of this machine.
+pub(crate) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 

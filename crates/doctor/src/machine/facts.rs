@@ -79,6 +79,8 @@ pub struct Facts {
     pub unwritten_file: Option<PathBuf>,
     /// Services that start with the machine: `keepalived`, `standfast`, `haproxy`, `standfast-proxy`.
     pub enabled: BTreeSet<String>,
+    /// Services are run by init scripts, or by nothing.
+    pub lacks_systemd: bool,
     /// Of these four those with files, or settings by `systemctl edit`, that the service in their place lacks.
     pub edited: Vec<&'static str>,
     /// Enabled services of any name, each with one of the four that its administrator has made it need: the service or its program.

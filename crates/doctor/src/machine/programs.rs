@@ -12,6 +12,10 @@ const SERVICES: [(&str, &str); 2] = [("keepalived", "standfast"), ("haproxy", "s
 
 /// The service of the proxy that serves here.
 pub(super) fn proxy_service(facts: &Facts) -> &'static str {
+    // Only the original has an init script, and it starts either program.
+    if facts.lacks_systemd {
+        return "haproxy";
+    }
     let mut proxies = facts.programs.iter().filter(|it| it.role == "haproxy");
     match proxies.clone().find_map(|it| it.service.as_deref()) {
         Some("haproxy") => return "haproxy",
@@ -24,6 +28,14 @@ pub(super) fn proxy_service(facts: &Facts) -> &'static str {
         "standfast-proxy"
     } else {
         "haproxy"
+    }
+}
+
+/// The command that gives a service an order such as `reload`.
+pub(super) fn order(facts: &Facts, verb: &str, service: &str) -> String {
+    match facts.lacks_systemd {
+        true => format!("service {service} {verb}"),
+        false => format!("systemctl {verb} {service}"),
     }
 }
 
@@ -105,7 +117,7 @@ fn outdated(facts: &Facts, role: &str, found: &mut Vec<Complaint>) {
         return;
     }
     let (daemon, command) = match role {
-        "haproxy" => ("the proxy", format!("systemctl reload {}", proxy_service(facts))),
+        "haproxy" => ("the proxy", order(facts, "reload", proxy_service(facts))),
         _ => ("the daemon", "standfast upgrade".to_owned()),
     };
     found.push(

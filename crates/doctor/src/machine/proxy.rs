@@ -124,12 +124,11 @@ pub fn unreachable_proxy(facts: &Facts) -> Option<Complaint> {
         "It serves, and nobody can ask it. `track_proxy` counts it as down, at the latest after an upgrade or a \
          restart of the daemon. A restart of the proxy makes the socket anew, and ends its connections.",
     );
-    Some(complaint.mend(format!("systemctl restart {}", programs::proxy_service(facts))))
+    Some(complaint.mend(programs::order(facts, "restart", programs::proxy_service(facts))))
 }
 
 /// What authorities have signed besides the certificates, and has an end too.
-fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
-    let reload = format!("systemctl reload {}", programs::proxy_service(facts));
+fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
     for path in &facts.expired_lists {
         found.push(
             Complaint::error(
@@ -138,7 +137,7 @@ fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
                 "Every client or server with a certificate of that authority is refused, revoked or not.",
             )
             .mend("put the authority's present list there, and take out those of keys that it no longer uses")
-            .mend(&reload),
+            .mend(reload),
         );
     }
     for (path, authorities) in &facts.missing_lists {
@@ -155,7 +154,7 @@ fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
                  one that has none is refused.",
             )
             .mend("add a list that is signed with the authority's present key, or take the authority out of `ca-file`")
-            .mend(&reload),
+            .mend(reload),
         );
     }
     for path in &facts.unloaded_lists {
@@ -165,7 +164,7 @@ fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
                 format!("{} is new, and the proxy still uses the list before", path.display()),
                 "Certificates that were revoked since are accepted. Once the old list has expired, all of that authority are refused.",
             )
-            .mend(&reload),
+            .mend(reload),
         );
     }
     for path in &facts.expired_chains {
@@ -176,17 +175,17 @@ fn of_authorities(facts: &Facts, found: &mut Vec<Complaint>) {
                 "Clients that do not know a newer one refuse to connect.",
             )
             .mend("put the authority's present chain there")
-            .mend(&reload),
+            .mend(reload),
         );
     }
 }
 
 pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
-    of_authorities(subject.facts, found);
+    let reload = programs::order(subject.facts, "reload", programs::proxy_service(subject.facts));
+    of_authorities(subject.facts, &reload, found);
     for certificate in &subject.facts.certificates {
         let left = certificate.until - subject.facts.now;
         let path = certificate.path.display();
-        let service = programs::proxy_service(subject.facts);
         let served = certificate.served_until.map(|until| until - subject.facts.now);
         if let Some(served) = served.filter(|served| *served < left.min(SOON)) {
             let end = if served <= 0 { "has expired" } else { "expires soon" };
@@ -198,7 +197,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                     ),
                     "It reads the file at a reload: whatever renews it should ask for one.",
                 )
-                .mend(format!("systemctl reload {service}")),
+                .mend(&reload),
             );
             continue;
         }
@@ -243,7 +242,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         found.push(if certificate.is_managed {
             complaint.mend("echo 'acme status' | socat - UNIX:/run/haproxy/admin.sock")
         } else {
-            complaint.mend("certbot renew").mend(format!("systemctl reload {service}"))
+            complaint.mend("certbot renew").mend(&reload)
         });
     }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use keepalived_conf::model::Address;
 use keepalived_conf::model::announcement::ANNOUNCED;
 
-use super::{Complaint, Subject};
+use super::{Complaint, Subject, programs};
 
 const FRR: &str = "bgpd";
 
@@ -24,6 +24,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         return;
     }
     let Some(routing) = &subject.facts.routing else {
+        let restart = programs::order(subject.facts, "restart", "frr");
         found.push(
             Complaint::error(
                 "no-routing-daemon",
@@ -32,7 +33,7 @@ pub(super) fn routing(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                  interrupts its other protocols, such as OSPF.",
             )
             .mend("apt install frr")
-            .mend("sed -i 's/^bgpd=no/bgpd=yes/' /etc/frr/daemons && systemctl restart frr"),
+            .mend(format!("sed -i 's/^bgpd=no/bgpd=yes/' /etc/frr/daemons && {restart}")),
         );
         return;
     };

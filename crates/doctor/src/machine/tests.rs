@@ -454,3 +454,16 @@ fn what_no_router_hears_is_told() {
     });
     assert_eq!(names(&facts, text, None), ["announced-address-on-loopback"]);
 }
+
+#[test]
+fn remedies_fit_the_manager_of_services() {
+    for (lacks_systemd, command) in
+        [(false, "systemctl reload standfast-proxy"), (true, "service haproxy reload")]
+    {
+        let proxy =
+            Program { role: "haproxy", is_ours: true, is_replaced: true, ..Program::default() };
+        let facts = Facts { lacks_systemd, programs: vec![proxy], ..healthy() };
+        let examination = examine(&Subject { facts: &facts, model: &model(VRRP), proxy: None });
+        assert_eq!(examination.complaints[0].remedy, [command]);
+    }
+}

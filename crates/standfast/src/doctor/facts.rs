@@ -47,6 +47,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
         tracked_connections: number("net/netfilter/nf_conntrack_count"),
         programs: system::programs(),
         enabled: services::enabled(),
+        lacks_systemd: !services::has_systemd(),
         unwritten_file: Some(services::failover()).filter(|it| is_unwritten(it)),
         edited: system::edited(),
         aliases: system::aliases(),
