@@ -146,7 +146,7 @@ async fn ask_over_udp(check: &Dns, query: &Query) -> Result<(Head, Vec<u8>), Fai
     let target = &check.target;
     let fail = |cause: Cause| Failure::new(cause, target.to, began.elapsed());
     let socket = connect_udp(target)?;
-    socket.send(query.bytes()).await.map_err(|error| fail(Cause::of(&error)))?;
+    socket.send(query.bytes()).await.map_err(|error| fail(Cause::of_datagram(&error)))?;
     // The timeout starts after sending, as in `udp::run`.
     let (within, mut deadline) = (target.timeout, Deadline::new(target.timeout));
     // Without EDNS an answer has at most 512 bytes (RFC 1035 §4.2.1); servers may send more.

@@ -160,6 +160,14 @@ impl Cause {
         }
     }
 
+    /// The cause of an error when sending a datagram. If the interface drops it, clients do not reach the server either.
+    pub fn of_datagram(error: &std::io::Error) -> Self {
+        match error.raw_os_error() {
+            Some(nix::libc::ENOBUFS) => Self::Unreachable(Errno::of(error)),
+            _ => Self::of(error),
+        }
+    }
+
     /// An unexpected answer.
     pub fn answer(failure: &impl fmt::Display) -> Self {
         Self::Answer(failure.to_string().into())

@@ -93,7 +93,7 @@ pub async fn run(target: &Target, access: &Access) -> Result<Success, Failure> {
     let socket = UdpSocket::from_std(socket.into())
         .map_err(|error| fail(Cause::Socket { step: Socket::Make, error: Errno::of(&error) }))?;
     let echo = Echo::new(target.to, raw);
-    socket.send(&echo.request()).await.map_err(|error| fail(Cause::of(&error)))?;
+    socket.send(&echo.request()).await.map_err(|error| fail(Cause::of_datagram(&error)))?;
     // The timeout starts after sending, as in `udp::run`.
     let mut deadline = Deadline::new(target.timeout);
     // A raw IPv4 socket also returns the IP header, at most 60 bytes.

@@ -104,7 +104,7 @@ pub async fn run(check: &Udp) -> Result<Success, Failure> {
     let socket = connect_udp(target)?;
     let payload = check.payload.as_deref().unwrap_or(FILLER);
     if let Err(error) = socket.send(payload).await {
-        return fail(Cause::of(&error));
+        return fail(Cause::of_datagram(&error));
     }
     // One more byte than allowed, to detect replies that are too long.
     let longest = check.reply.as_ref().map_or(0, |reply| usize::from(reply.max_length));

@@ -1,6 +1,7 @@
 //! UDP_CHECK.
 
 use std::net::UdpSocket;
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("udp_compares_as_far_as_reply_and_pattern_go", short_replies),
     ("udp_is_down_when_nobody_replies", nobody_replies),
     ("udp_is_down_without_a_route", no_route),
+    ("udp_is_down_when_our_interface_drops_it", dropped),
     ("udp_is_down_when_nobody_has_the_address", nobody_has_it),
     ("udp_is_not_fooled_by_others", not_fooled),
     ("udp_has_its_time_although_we_are_busy", busy),
@@ -141,6 +143,15 @@ fn nobody_replies() {
     run(async {
         let mut check = Watched::new(udp(None, abc()), often());
         assert_eq!(check.down().await, "no answer from 127.0.0.1:8000 within 0.2 s");
+    });
+}
+
+fn dropped() {
+    let queue = Command::new("tc").args("qdisc add dev lo root pfifo limit 0".split(' ')).status();
+    assert!(queue.expect("iproute2 is there").success());
+    run(async {
+        let said = Watched::new(udp(None, None), often()).down().await;
+        assert!(said.starts_with("127.0.0.1:8000 is unreachable: No buffer space"), "{said}");
     });
 }
 
