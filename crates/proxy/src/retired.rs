@@ -1,5 +1,6 @@
 //! What reloads leave behind. A session keeps the configuration that it began with, and all its lists, until it
-//! ends: a tunnel may do so for weeks. `hard-stop-after` sets a limit to that, as it does for HAProxy's old processes.
+//! ends: a tunnel may do so for weeks. `hard-stop-after` and `mworker-max-reloads` set limits to that, as they do for
+//! HAProxy's old processes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +21,22 @@ pub(crate) const REMINDER: Millis = 2000;
 #[derive(Debug, Default)]
 pub(crate) struct Retired {
     worlds: Vec<Arc<World>>,
-    /// When the time is over for sessions of configurations before this [`World::generation`].
-    limits: Vec<(Millis, u64)>,
+    limits: Vec<Limit>,
+    /// The [`World::generation`] that each reload has brought, as far back as `mworker-max-reloads` counts.
+    reloads: Vec<u64>,
     /// When clients are reminded of the first and of the last reload that they have not been reminded of, and its
     /// [`World::generation`].
     reminders: Vec<(Millis, u64)>,
+}
+
+/// The end of the sessions of earlier configurations.
+#[derive(Debug)]
+struct Limit {
+    at: Millis,
+    /// The first [`World::generation`] that stays.
+    generation: u64,
+    /// The keyword that asks for it.
+    keyword: &'static str,
 }
 
 impl Retired {
@@ -33,16 +45,27 @@ impl Retired {
         self.worlds.push(before);
         self.reminders.truncate(1);
         self.reminders.push((clock::tick() + REMINDER, now.generation));
+        if cause != Cause::Reload {
+            return;
+        }
         let global = &now.config.global;
-        if let Some(after) = global.hard_stop_after.filter(|_| cause == Cause::Reload) {
-            let after = after + global.grace.unwrap_or_default();
-            self.limits.push((clock::tick() + clock::span(Some(after)), now.generation));
+        if let Some(after) = global.hard_stop_after {
+            let at = clock::tick() + clock::span(Some(after + global.grace.unwrap_or_default()));
+            self.limits.push(Limit { at, generation: now.generation, keyword: "hard-stop-after" });
+        }
+        let Some(most) = global.max_reloads else { return self.reloads.clear() };
+        self.reloads.push(now.generation);
+        let excess = self.reloads.len().saturating_sub(most as usize);
+        if let Some(generation) = self.reloads.drain(..excess).next_back() {
+            let at = clock::tick();
+            self.limits.push(Limit { at, generation, keyword: "mworker-max-reloads" });
         }
     }
 
     /// How long until there may be something to do. `None`: nothing is left.
     pub(crate) fn patience(&self) -> Option<Duration> {
-        let times = self.limits.iter().chain(&self.reminders).map(|(at, _)| at);
+        let times =
+            self.limits.iter().map(|it| it.at).chain(self.reminders.iter().map(|(at, _)| *at));
         let limits = times.map(|at| at.saturating_sub(clock::tick()));
         let look = (!self.worlds.is_empty()).then_some(LOOK);
         limits.chain(look).min().map(Duration::from_millis)
@@ -59,11 +82,13 @@ impl Retired {
 
     /// Ends the sessions whose time is over. `world` is in force.
     pub(crate) fn cut_overdue(&mut self, world: &World) {
-        let over = self.limits.extract_if(.., |(at, _)| *at <= clock::tick());
-        let Some(generation) = over.map(|(_, generation)| generation).max() else { return };
+        let over = self.limits.extract_if(.., |it| it.at <= clock::tick());
+        let Some(Limit { generation, keyword, .. }) = over.max_by_key(|it| it.generation) else {
+            return;
+        };
         world.process.former.overdue.send_modify(|before| *before = generation.max(*before));
         if let count @ 1.. = world.process.clients.hard_stop(Some(generation)) {
-            let text = format!("hard-stop-after: closing {count} session(s) from before a reload.");
+            let text = format!("{keyword}: closing {count} session(s) from before a reload.");
             log::warn!("{text}");
             world.logger().process_event(&world.config.global, level::WARNING, &text);
         }

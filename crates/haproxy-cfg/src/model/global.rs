@@ -25,7 +25,7 @@ pub struct Global {
     pub outlives_programs: bool,
     /// `setenv STANDFAST_RELOAD new-worker`: each reload starts another worker.
     pub renews_worker: bool,
-    /// `mworker-max-reloads`: an old worker that has outlived more of them is terminated.
+    /// `mworker-max-reloads`: an old worker or a session that has outlived more of them is ended.
     pub max_reloads: Option<u32>,
     /// `maxconn`: connections of the process.
     pub maxconn: Option<u32>,
