@@ -313,7 +313,8 @@ impl FakeKernel {
         let position = self.rules.iter().position(|known| {
             let priority = rule.priority.or(known.priority);
             let protocol = if rule.protocol == 0 { known.protocol } else { rule.protocol };
-            *known == Rule { priority, protocol, ..rule.clone() }
+            let iif = rule.iif.clone().or_else(|| known.iif.clone());
+            *known == Rule { priority, protocol, iif, ..rule.clone() }
         });
         let gone = self.rules.remove(position.ok_or(Errno::ENOENT)?);
         self.events.push_back(MonitorEvent::RuleRemoved(gone));

@@ -290,8 +290,7 @@ impl KernelState {
         self.moved |= std::mem::take(&mut slot.held);
         slot.hops = Hops::default();
         let mut gone = Vec::new();
-        // Rules and routes first, because they depend on the addresses.
-        for piece in slot.pieces.iter_mut().rev() {
+        for piece in &mut slot.pieces {
             (piece.set, piece.former_way) = (false, None);
             piece.chosen.clear();
             if std::mem::take(&mut piece.ours)
@@ -300,7 +299,7 @@ impl KernelState {
                 gone.push((piece.text.clone(), form.clone()));
             }
         }
-        for (text, form) in gone {
+        for (text, form) in in_order_of_removal(gone) {
             self.remove_unless_shared(owner, text, form);
         }
     }
@@ -310,7 +309,7 @@ impl KernelState {
         self.resolve(owner);
         let Some(slot) = self.slots.get(&owner).filter(|slot| !slot.held) else { return };
         let mut found = Vec::new();
-        for piece in slot.pieces.iter().rev() {
+        for piece in &slot.pieces {
             let Some(form) = &piece.form else { continue };
             let left = match form {
                 Form::Address(a) => {
@@ -323,7 +322,7 @@ impl KernelState {
                 found.push((piece.text.clone(), form.clone()));
             }
         }
-        for (text, form) in found {
+        for (text, form) in in_order_of_removal(found) {
             self.remove(owner, text, form);
         }
     }
@@ -531,4 +530,13 @@ fn pieces(holding: &Holding) -> Vec<Piece> {
     let routes = holding.routes.iter().map(|r| piece(What::Route, text::route(r), !r.no_track));
     let rules = holding.rules.iter().map(|r| piece(What::Rule, text::rule(r), !r.no_track));
     addresses.chain(routes).chain(rules).collect()
+}
+
+/// Takes objects in the order of their addition. Rules and routes go first, because they depend on the addresses.
+/// Rules keep their order: of those with one priority the kernel removes the first that has all that is asked for,
+/// even if it has more.
+fn in_order_of_removal(objects: Vec<(String, Form)>) -> impl Iterator<Item = (String, Form)> {
+    let (rules, others): (Vec<_>, Vec<_>) =
+        objects.into_iter().partition(|(_, form)| matches!(form, Form::Rule(_)));
+    rules.into_iter().chain(others.into_iter().rev())
 }

@@ -87,3 +87,16 @@ fn an_ipv6_address_with_two_prefixes_stays_while_one_owner_holds_it() {
     bench.settle(at(2));
     assert!(bench.addresses().contains("2001:db8::7/128@1"));
 }
+
+#[test]
+fn a_wide_rule_behind_a_narrow_one_goes_too() {
+    let mut bench = Bench::new();
+    let rule = "from 198.51.100.0/24 table 5 priority 100";
+    bench.state.define(A, holding(&format!(" virtual_rules {{\n {rule} iif eth1\n {rule}\n }}")));
+    bench.state.hold(A);
+    bench.settle(at(1));
+    assert_eq!(bench.kernel.rules().unwrap().len(), 2);
+    bench.state.withdraw(A);
+    bench.settle(at(2));
+    assert_eq!(bench.kernel.rules().unwrap(), []);
+}
