@@ -53,13 +53,14 @@ fn member(member: &Member, state: &State, out: &mut String) {
     let activity = if state.active { "active" } else { "inactive" };
     let address = member.address.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
     let status = match state.status {
-        None => "NONE",
-        Some(Status::Welcome) => "ESTA",
-        Some(Status::Later) => "TRYA",
-        Some(Status::Protocol) => "SHTM",
+        Some(Status::Welcome) if state.active || member.local => "ESTA",
+        None if state.calls == 0 => "NONE",
+        None | Some(Status::Welcome) => "CONN",
+        Some(Status::Later) => "RETR",
+        Some(Status::Protocol) => "PROT",
         Some(Status::Version) => "VERS",
-        Some(Status::NotMe) => "LOCA",
-        Some(Status::Unknown) => "REMT",
+        Some(Status::NotMe) => "NAME",
+        Some(Status::Unknown) => "UNKN",
     };
     let ago = |at: Option<Instant>| {
         at.map_or_else(|| "<NEVER>".to_owned(), |at| format!("{}s", at.elapsed().as_secs()))

@@ -32,6 +32,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Between two calls of a peer that does not answer: the first pause, which doubles, and the longest. A
 /// HAProxy that starts waits only five seconds for somebody to learn from, and may not be able to call us.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
+/// After so many calls without success the log tells of a peer. One that is only reloaded answers sooner.
+const MISSED: u32 = 4;
 /// Callers who have not said yet who they are.
 const STRANGERS: usize = 64;
 /// A connection that we began so short ago is not given up for one of the other side.
@@ -55,6 +57,8 @@ struct Member {
     /// The session that stands: its number, when it began, and the process that called, unless we did.
     session: Cell<Option<(u64, Instant, Option<u32>)>>,
     sessions: Cell<u64>,
+    /// Our calls that have failed since the last session.
+    failures: Cell<u32>,
     /// Rings when a session has ended, or has to.
     change: Notify,
 }
@@ -296,9 +300,7 @@ impl Section {
                         pause = PAUSES.0;
                     }
                 }
-                Err(error) => {
-                    log::debug!("peers '{}': {address}: {error}", self.plan.name);
-                }
+                Err(error) => self.note_failure(place, &address, &error),
             }
             // Not all at the same moment.
             let change = member.change.notified();
@@ -307,6 +309,21 @@ impl Section {
                 () = change => {}
             }
             pause = (pause * 2).min(PAUSES.1);
+        }
+    }
+
+    /// A call has failed.
+    fn note_failure(&self, place: usize, address: &To, error: &io::Error) {
+        let (member, name) = (&self.members[place], &self.plan.peers[place].name);
+        log::debug!("peers '{}': {address}: {error}", self.plan.name);
+        // It may have called us meanwhile.
+        if member.session.get().is_some() {
+            return;
+        }
+        member.failures.update(|it| it.saturating_add(1));
+        if member.failures.get() == MISSED {
+            let section = &self.plan.name;
+            log::warn!("peers '{section}': tables are not shared with {name} ({address}): {error}");
         }
     }
 
@@ -353,6 +370,10 @@ impl Section {
         let member = &self.members[place];
         let number = member.sessions.get() + 1;
         member.sessions.set(number);
+        if member.failures.take() >= MISSED {
+            let name = &self.plan.peers[place].name;
+            log::warn!("peers '{}': tables are shared with {name} now", self.plan.name);
+        }
         let timed = greeting.as_ref().is_none_or(|it| it.minor > 0);
         let caller = greeting.map(|it| it.process);
         // Both have called at once, or the same process again. Another one, as at a reload, has numbers of its own.
