@@ -289,6 +289,10 @@ fn state(
         .collect();
     crate::restore::restore_new_health(&proxy.name, &servers, before, reload);
     let (pool, waiters) = pool_of(settings, proxy, old, &servers, &known, is_reload);
+    let is_static = lock(&pool).is_static();
+    for server in &servers {
+        lock(&server.health).set_static(is_static);
+    }
     let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
     let built = Arc::new(ProxyState {
         latest: Arc::clone(&latest),

@@ -195,6 +195,21 @@ fn names_may_have_underscores() {
 }
 
 #[test]
+fn a_static_hash_keeps_the_weights_of_the_file() {
+    for (balance, weight) in [("roundrobin", "1 "), ("source", "10 ")] {
+        let servers = " server-template s 1 _http._tcp.example weight 10\n";
+        let stage = Stage::start(&format!(" balance {balance}\n{servers}"));
+        // A server gets its weight before it leaves maintenance.
+        let until = Instant::now() + Duration::from_secs(10);
+        while stage.say("show stat").contains("MAINT") {
+            assert!(Instant::now() < until, "it has no address");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        assert!(stage.say("get weight be/s1").starts_with(weight), "{balance}");
+    }
+}
+
+#[test]
 fn the_state_of_a_server_names_the_host_of_its_srv_record() {
     let stage = Stage::start(" server-template s 1 _http._tcp.example\n");
     stage.expect(&["203.0.113.1:81"]);

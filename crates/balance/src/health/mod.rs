@@ -48,8 +48,10 @@ pub struct Health {
     /// See [`Self::give_chance`].
     has_chance: bool,
     hearing: Hearing,
-    /// The last weight that the agent has told.
+    /// The last weight that the agent has told, and the pool has taken.
     agent_weight: Option<u32>,
+    /// Its pool takes only the weight of the file, and 0.
+    is_static: bool,
     /// The agent has told a `maxconn`, which is still in force.
     is_limited_by_agent: bool,
     tracked: Option<View>,
@@ -90,6 +92,7 @@ impl Health {
             has_chance: false,
             hearing: Hearing::Over,
             agent_weight: None,
+            is_static: false,
             is_limited_by_agent: false,
             tracked: None,
             errors: 0,
@@ -265,6 +268,11 @@ impl Health {
         }
     }
 
+    /// Whether its pool is static: a weight that this refuses counts as not told.
+    pub fn set_static(&mut self, is_static: bool) {
+        self.is_static = is_static;
+    }
+
     /// As configured.
     pub fn settings(&self) -> &Settings {
         &self.settings
@@ -341,7 +349,9 @@ impl Health {
     fn told_by_agent(&mut self, report: &Report, now: Time, changes: &mut Vec<Change>) {
         let is_new = std::mem::replace(&mut self.hearing, Hearing::Over) != Hearing::Over;
         let was_emptied = is_new && self.agent_weight == Some(0);
-        let weight = report.weight.or(was_emptied.then_some(self.settings.weight));
+        let usual = self.settings.weight;
+        let told = report.weight.filter(|it| !self.is_static || [0, usual].contains(it));
+        let weight = told.or(was_emptied.then_some(usual));
         self.agent_weight = weight.or(self.agent_weight);
         changes.extend(weight.map(Change::Weight));
         let was_limited = is_new && std::mem::take(&mut self.is_limited_by_agent);

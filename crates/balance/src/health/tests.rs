@@ -218,6 +218,18 @@ fn a_weight_of_0_ends_if_the_agent_does_not_repeat_it_after_a_reload() {
 }
 
 #[test]
+fn a_weight_that_a_static_pool_refuses_does_not_hide_an_agents_0() {
+    let agent = Some(Duration::from_secs(2));
+    let mut health = Health::new(Settings { agent, weight: 10, ..Settings::default() }, START);
+    health.set_static(true);
+    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 10).unwrap());
+    assert_eq!(health.handle(said("0%\n"), START), [Change::Weight(0)]);
+    assert_eq!(health.handle(said("80%\n"), START), []);
+    health.hear_agent_afresh();
+    assert_eq!(health.handle(said("80%\n"), START), [Change::Weight(10)]);
+}
+
+#[test]
 fn an_agent_moves_state_weight_and_limits() {
     let settings =
         Settings { agent: Some(Duration::from_secs(2)), weight: 10, ..Settings::default() };

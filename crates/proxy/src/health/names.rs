@@ -412,6 +412,8 @@ impl Group {
         if let Some((_, weight)) = answer.service.filter(|_| !server.config.ignores_weight) {
             let mut pool = lock(&self.proxy.pool);
             if let Some(place) = self.proxy.place(&pool, server) {
+                let usual = server.config.weight;
+                let weight = if pool.takes_weight(weight, usual) { weight } else { usual };
                 pool.set_weight(place, weight);
             }
             drop(pool);
