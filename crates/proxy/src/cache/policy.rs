@@ -100,13 +100,9 @@ fn has_pragma(head: &Head) -> bool {
     head.all(b"pragma").any(|value| list::has(value, b"no-cache"))
 }
 
-/// The response says that it is not for other clients.
-pub(super) fn is_private(response: &Head) -> bool {
-    use Directive::{MaxAge, NoCache, NoStore, Private, SharedMaxAge};
-    let forbids = |it| {
-        matches!(it, NoStore | NoCache(_) | Private(_) | MaxAge(Some(0)) | SharedMaxAge(Some(0)))
-    };
-    has_pragma(response) || directives(response).any(forbids)
+/// The response says that it is not for other clients, or nothing that lets a cache keep it, as most personal pages do.
+pub(super) fn is_private(response: &Head, now: u64) -> bool {
+    life(response, u64::MAX, now, false).is_none()
 }
 
 /// The response says that it is for all clients.

@@ -116,7 +116,7 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
         Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
             let now = seconds_since_1970();
             let copy = cache.copy(visit.key, visit.accepts, way, &txn.response, now);
-            visit.is_private = copy.is_none() && policy::is_private(&txn.response);
+            visit.is_private = copy.is_none() && policy::is_private(&txn.response, now);
             visit.copies.extend(copy);
         }
         _ => {}
