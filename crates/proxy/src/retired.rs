@@ -87,6 +87,9 @@ impl Retired {
             return;
         };
         world.process.former.overdue.send_modify(|before| *before = generation.max(*before));
+        // Those that cannot go over, and only wait for `option idle-close-on-response`.
+        let clients = world.process.clients.all();
+        clients.iter().filter(|it| it.is_parting()).for_each(|served| served.remind());
         if let count @ 1.. = world.process.clients.hard_stop(Some(generation)) {
             let text = format!("{keyword}: closing {count} session(s) from before a reload.");
             log::warn!("{text}");

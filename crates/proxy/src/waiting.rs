@@ -81,9 +81,12 @@ impl Waiting {
         self.timer.poll(context, self.ready.saturating_add(time)).map(|_| None)
     }
 
-    /// `option idle-close-on-response`: it ends with its next answer, and not before.
+    /// `option idle-close-on-response`: it ends with its next answer, and not before, unless the time of its
+    /// configuration is over.
     fn is_patient(&self) -> bool {
+        let overdue = || *self.state.world.process.former.overdue.borrow();
         self.state.front().config.options.idle_close_on_response
+            && !self.state.served().is_some_and(|it| it.is_older(overdue()))
     }
 
     /// The process stops, and nothing is asked of us.
