@@ -52,6 +52,31 @@ pub struct Rule {
 }
 
 impl Rule {
+    /// How many selectors and options it has. To remove a rule, the kernel takes the first that has all which are asked
+    /// for, even if it has more.
+    #[must_use]
+    pub fn details(&self) -> usize {
+        let network = |it: Option<Network>| it.is_some_and(|it| it.prefix > 0);
+        let has = [
+            network(self.from),
+            network(self.to),
+            self.iif.is_some(),
+            self.oif.is_some(),
+            self.tos != 0,
+            self.fwmark.is_some(),
+            self.tun_id.is_some(),
+            self.uid_range.is_some(),
+            self.ip_proto.is_some(),
+            self.sport.is_some(),
+            self.dport.is_some(),
+            self.l3mdev,
+            self.realms.is_some(),
+            self.suppress_prefixlength.is_some(),
+            self.suppress_ifgroup.is_some(),
+        ];
+        has.into_iter().filter(|it| *it).count()
+    }
+
     /// A rule for every packet, with our protocol.
     #[must_use]
     pub fn new(family: Family, action: RuleAction) -> Self {

@@ -1,5 +1,6 @@
 //! Desired objects of each owner, and the requests that add and remove them.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
@@ -533,10 +534,12 @@ fn pieces(holding: &Holding) -> Vec<Piece> {
 }
 
 /// Takes objects in the order of their addition. Rules and routes go first, because they depend on the addresses.
-/// Rules keep their order: of those with one priority the kernel removes the first that has all that is asked for,
-/// even if it has more.
-fn in_order_of_removal(objects: Vec<(String, Form)>) -> impl Iterator<Item = (String, Form)> {
-    let (rules, others): (Vec<_>, Vec<_>) =
-        objects.into_iter().partition(|(_, form)| matches!(form, Form::Rule(_)));
-    rules.into_iter().chain(others.into_iter().rev())
+/// A narrow rule goes before a wide one, for which the kernel could take it.
+fn in_order_of_removal(mut objects: Vec<(String, Form)>) -> Vec<(String, Form)> {
+    objects.reverse();
+    objects.sort_by_key(|(_, form)| match form {
+        Form::Rule(rule) => Reverse(rule.details()),
+        _ => Reverse(0),
+    });
+    objects
 }

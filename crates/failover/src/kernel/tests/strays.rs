@@ -90,13 +90,19 @@ fn an_ipv6_address_with_two_prefixes_stays_while_one_owner_holds_it() {
 
 #[test]
 fn a_wide_rule_behind_a_narrow_one_goes_too() {
-    let mut bench = Bench::new();
-    let rule = "from 198.51.100.0/24 table 5 priority 100";
-    bench.state.define(A, holding(&format!(" virtual_rules {{\n {rule} iif eth1\n {rule}\n }}")));
-    bench.state.hold(A);
-    bench.settle(at(1));
-    assert_eq!(bench.kernel.rules().unwrap().len(), 2);
-    bench.state.withdraw(A);
-    bench.settle(at(2));
-    assert_eq!(bench.kernel.rules().unwrap(), []);
+    let wide = "from 198.51.100.0/24 table 5 priority 100\n";
+    let narrow = "from 198.51.100.0/24 iif eth1 table 5 priority 100\n";
+    // A reload adds the wide one: the kernel has it last, wherever the file does.
+    for both in [[narrow, wide], [wide, narrow]] {
+        let mut bench = Bench::new();
+        bench.state.define(A, holding(&format!(" virtual_rules {{\n{narrow}}}")));
+        bench.state.hold(A);
+        bench.settle(at(1));
+        bench.state.define(A, holding(&format!(" virtual_rules {{\n{}}}", both.concat())));
+        bench.settle(at(2));
+        assert_eq!(bench.kernel.rules().unwrap().len(), 2);
+        bench.state.withdraw(A);
+        bench.settle(at(3));
+        assert_eq!(bench.kernel.rules().unwrap(), []);
+    }
 }
