@@ -91,10 +91,12 @@ pub struct Facts {
     pub aliases: Vec<&'static str>,
     /// HAProxy itself is installed.
     pub has_haproxy: bool,
-    /// Certificates that the proxy serves.
+    /// Certificates that the proxy shows.
     pub certificates: Vec<Certificate>,
     /// Files of these in which the certificate of the issuer has expired.
     pub expired_chains: Vec<PathBuf>,
+    /// Files of `ca-file` whose authorities have all expired or are about to, with the end of the last one.
+    pub ending_authorities: BTreeMap<PathBuf, i64>,
     /// Files of `crl-file`, by which clients or servers are judged, with a list that has expired.
     pub expired_lists: Vec<PathBuf>,
     /// Such files, each with the names of the trusted authorities of which it has no list.
@@ -250,6 +252,8 @@ pub struct Certificate {
     pub served_until: Option<i64>,
     /// An authority renews it by ACME.
     pub is_managed: bool,
+    /// A frontend serves it. Others are shown to servers, peers or senders of logs.
+    pub is_of_frontend: bool,
 }
 
 /// A folder that is missing.

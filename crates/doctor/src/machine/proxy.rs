@@ -127,8 +127,28 @@ pub fn unreachable_proxy(facts: &Facts) -> Option<Complaint> {
     Some(complaint.mend(programs::order(facts, "restart", programs::proxy_service(facts))))
 }
 
-/// What authorities have signed besides the certificates, and has an end too.
+/// Authorities, and what they have signed besides the certificates: these have an end too.
 fn of_authorities(facts: &Facts, reload: &str, found: &mut Vec<Complaint>) {
+    for (path, until) in &facts.ending_authorities {
+        let (path, why) = (
+            path.display(),
+            "From then on every client or server that this file is to verify is refused.",
+        );
+        let complaint = if *until < facts.now {
+            Complaint::error(
+                "authority-expired",
+                format!("all authorities in {path} have expired"),
+                why,
+            )
+        } else {
+            let what = format!(
+                "the last authority in {path} expires within {} day(s)",
+                (until - facts.now) / DAY + 1
+            );
+            Complaint::warning("authority-expires", what, why)
+        };
+        found.push(complaint.mend("add the authority's new certificate there").mend(reload));
+    }
     for path in &facts.expired_lists {
         found.push(
             Complaint::error(
@@ -241,8 +261,10 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
         };
         found.push(if certificate.is_managed {
             complaint.mend("echo 'acme status' | socat - UNIX:/run/haproxy/admin.sock")
-        } else {
+        } else if certificate.is_of_frontend {
             complaint.mend("certbot renew").mend(&reload)
+        } else {
+            complaint.mend("put a new certificate there").mend(&reload)
         });
     }
 }

@@ -241,7 +241,14 @@ fn the_proxy_needs_descriptors_certificates_and_the_address() {
     let with = |until, served_until| {
         let path = "/a.pem".into();
         let overdue = until - 14 * day;
-        let certificate = Certificate { path, overdue, until, served_until, is_managed: false };
+        let certificate = Certificate {
+            path,
+            overdue,
+            until,
+            served_until,
+            is_managed: false,
+            is_of_frontend: true,
+        };
         said(|it| it.certificates = vec![certificate])
     };
     assert_eq!(with(60 * day, Some(-day)), ["certificate-not-loaded"]);

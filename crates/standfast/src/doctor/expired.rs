@@ -1,4 +1,4 @@
-//! What has expired in the proxy's files besides its own certificates: their issuers, and revocation lists.
+//! What has expired in the proxy's files besides its own certificates: their issuers, trusted authorities, and revocation lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -38,21 +38,31 @@ pub(super) fn unloaded_lists(config: &Config, in_force: &[LoadedList]) -> Vec<Pa
 
 /// OpenSSL's numbers, as `crt-ignore-err` has them.
 const NO_LIST: u32 = 3;
+const EXPIRED: u32 = 10;
 const LIST_EXPIRED: u32 = 12;
 
 /// A `crl-file`, and the files of the authorities that it goes with.
 type Files<'a> = (&'a PemFile, [Option<&'a PemFile>; 2]);
 
-/// Those by which clients or servers are judged, each once. A `bind` line that `forgives` does not count.
+/// Those of [`judges`] that have a `crl-file`.
 fn in_use<'a>(
     config: &'a Config,
     binds: impl Iterator<Item = &'a Bind>,
     forgives: impl Fn(&ServerTls) -> bool,
 ) -> impl Iterator<Item = Files<'a>> {
+    judges(config, binds, forgives).filter_map(|(lists, trusted)| Some((lists?, trusted)))
+}
+
+/// The files by which clients or servers are judged, each set once. A `bind` line that `forgives` does not count.
+fn judges<'a>(
+    config: &'a Config,
+    binds: impl Iterator<Item = &'a Bind>,
+    forgives: impl Fn(&ServerTls) -> bool,
+) -> impl Iterator<Item = (Option<&'a PemFile>, [Option<&'a PemFile>; 2])> {
     let mut all = BTreeMap::new();
     let mut add = |lists: Option<&'a PemFile>, trusted: [Option<&'a PemFile>; 2]| {
         let paths = trusted.map(|it| it.map(|it| &it.path));
-        all.extend(lists.map(|lists| ((&lists.path, paths), (lists, trusted))));
+        all.insert((lists.map(|it| &it.path), paths), (lists, trusted));
     };
     for tls in binds.filter_map(|it| it.tls.as_ref()).filter(|it| !forgives(it)) {
         for own in tls.certificates.iter().map(|it| it.settings.as_deref()) {
@@ -75,6 +85,28 @@ fn in_use<'a>(
 /// Whether `crt-ignore-err` or `ca-ignore-err` has this error. An empty list is `all`.
 fn ignores(errors: Option<&[u32]>, error: u32) -> bool {
     errors.is_some_and(|errors| errors.is_empty() || errors.contains(&error))
+}
+
+/// Files of `ca-file` with no authority that lasts beyond two weeks, or a quarter of its life; and when the last one ends.
+pub(super) fn authorities<'a>(
+    config: &'a Config,
+    binds: impl Iterator<Item = &'a Bind>,
+    now: i64,
+) -> BTreeMap<PathBuf, i64> {
+    const SOON: i64 = 14 * 86_400;
+    let ending = |trusted: [Option<&PemFile>; 2]| {
+        let files = trusted.into_iter().flatten();
+        let all: Vec<_> =
+            files.clone().flat_map(|it| certificates(it).unwrap_or_default()).collect();
+        let times = all.iter().filter_map(|der| Certificate::parse(der));
+        let times =
+            times.filter_map(|it| x509::seconds(it.not_after).zip(x509::seconds(it.not_before)));
+        let (until, from) = times.max()?;
+        let path = PathBuf::from(&*files.clone().next()?.path);
+        (until - now < ((until - from) / 4).clamp(0, SOON)).then_some((path, until))
+    };
+    let forgives = |tls: &ServerTls| ignores(tls.ignored_ca_errors.as_deref(), EXPIRED);
+    judges(config, binds, forgives).filter_map(|(_, trusted)| ending(trusted)).collect()
 }
 
 /// The certificates of the authorities and all lists, in DER. Lists count in `ca-file` too.

@@ -86,6 +86,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> Facts {
     if let Some(config) = proxy {
         facts.certificates = certificates(config);
         facts.expired_chains = expired::chains(binds(config), facts.now);
+        facts.ending_authorities = expired::authorities(config, binds(config), facts.now);
         facts.expired_lists = expired::lists(config, binds(config), facts.now);
         facts.missing_lists = expired::missing_lists(config, binds(config), facts.now);
         facts.unloaded_lists =
@@ -380,18 +381,38 @@ fn binds(config: &Config) -> impl Iterator<Item = &Bind> {
     config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.binds)
 }
 
-fn certificates(config: &Config) -> Vec<Certificate> {
+fn certificates<'a>(config: &'a Config) -> Vec<Certificate> {
     let mut found: Vec<Certificate> = Vec::new();
-    let all = binds(config).filter_map(|it| it.tls.as_ref()).flat_map(|it| &it.certificates);
+    let of_bind = |bind: &'a Bind| bind.tls.iter().flat_map(|it| &it.certificates).map(|it| &**it);
+    let peers = config.peers.iter().filter(|it| !it.disabled);
+    let other_binds = peers
+        .clone()
+        .flat_map(|it| &it.binds)
+        .chain(config.forwards.iter().flat_map(|it| &it.binds));
+    let servers = config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.servers);
+    let servers = servers
+        .filter_map(|it| it.tls.as_ref())
+        .chain(peers.flat_map(|it| &it.peers).filter_map(|it| it.tls.as_ref()));
+    let others =
+        other_binds.flat_map(of_bind).chain(servers.filter_map(|it| it.certificate.as_ref()));
+    let all =
+        binds(config).flat_map(of_bind).map(|it| (it, true)).chain(others.map(|it| (it, false)));
     let served = client::proxies::certificates();
-    for certificate in all {
+    for (certificate, is_of_frontend) in all {
         let Some(time) = certificate.overdue(config) else { continue };
         let (overdue, until) = (time.start, time.end);
         let path = certificate.path.clone();
         if found.iter().all(|it| it.path != path) {
             let served_until = served.iter().filter(|it| it.path == path).map(|it| it.until).min();
             let is_managed = config.renews(certificate);
-            found.push(Certificate { path, overdue, until, served_until, is_managed });
+            found.push(Certificate {
+                path,
+                overdue,
+                until,
+                served_until,
+                is_managed,
+                is_of_frontend,
+            });
         }
     }
     found

@@ -484,6 +484,7 @@ fn expired(stage: &mut Stage) {
         printf '[key]\nauthorityKeyIdentifier=keyid:always\n' >>ca.cnf
         $ca -cert new.crt -gencrl -crlexts key -crl_lastupdate 20200101000000Z -crl_nextupdate 20210101000000Z -out keys.crl
         openssl ca -config ca.cnf -md sha256 -keyfile next.key -cert next.crt -gencrl -crlexts key -crldays 9 >>keys.crl
+        cat old.crt ca.key >ended.pem; cat old.crt new.crt >both.crt
         for age in old new; do cat own.crt $age.crt own.key >$age.pem; done";
     stage.lab.node(1).feed(&["sh"], script).expect("openssl");
     for (chain, list, more, told) in [
@@ -524,6 +525,19 @@ fn expired(stage: &mut Stage) {
         let said =
             with_proxy(stage, &format!("listen web\n bind :80\n server a 127.0.0.1:1 {server}\n"));
         assert_eq!(said.contains("revocation-list-expired"), told, "{said}");
+    }
+    for (line, told) in [
+        ("server a 127.0.0.1:1 ssl ca-file /run/old.crt", [true, false]),
+        ("server a 127.0.0.1:1 ssl ca-file /run/old.crt verify none", [false, false]),
+        ("server a 127.0.0.1:1 ssl ca-file /run/both.crt crt /run/ended.pem", [false, true]),
+        ("bind :443 ssl crt /run/new.pem verify required ca-file /run/old.crt", [true, false]),
+    ] {
+        let said = with_proxy(stage, &format!("listen web\n bind :80\n {line}\n"));
+        assert_eq!(
+            ["authority-expired", "certificate-expired"].map(|it| said.contains(it)),
+            told,
+            "{said}"
+        );
     }
     let config = "listen web\n bind :443 ssl crt /run/new.pem verify required ca-file /run/new.crt crl-file /run/old.crl\n";
     stage.write("/run/h.cfg", config);
