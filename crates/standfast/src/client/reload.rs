@@ -10,7 +10,7 @@ use findings::render::whole;
 use haproxy_cfg::diagnostics::HaProxy;
 use serde_json::json;
 use status::Timestamp;
-use status::daemon::{History, Verdict};
+use status::daemon::{History, Status, Verdict};
 
 use super::{Api, Error, now, proxies};
 use crate::plan;
@@ -109,7 +109,8 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
         (None, false) => {
             let dropped =
                 if difference.is_empty() { String::new() } else { dropped_orders(&api, begun) };
-            Ok(format!("{told}{dropped}configuration {generation} is in force\n"))
+            let missing = api.read("/v1/status").map(|it| missing_proxy(&it)).unwrap_or_default();
+            Ok(format!("{told}{dropped}{missing}configuration {generation} is in force\n"))
         }
         (None, true) if difference.is_empty() => Ok(format!("{told}the text has not changed\n")),
         (None, true) => {
@@ -136,6 +137,18 @@ fn dropped_orders(api: &Api, since: Timestamp) -> String {
     dropped.map(|it| format!("! {}\n", it.message)).collect()
 }
 
+/// A line if the file tracks a proxy and none runs. Who goes on to the other node would leave nobody with the address.
+fn missing_proxy(status: &Status) -> &'static str {
+    let mut trackers = status.failover.iter().flat_map(|it| &it.trackers);
+    match status.proxies.is_empty() && trackers.any(|it| it.kind == "proxy") {
+        true => {
+            "! track_proxy: no proxy of Standfast answers, which counts as a failure: FAULT, or a lower priority. \
+             HAProxy itself needs a `vrrp_script`\n"
+        }
+        false => "",
+    }
+}
+
 /// A line for each file of a proxy that has changed since it was read. Who has edited it expects this command to put
 /// it in force too.
 fn waiting_for_the_proxy() -> String {
@@ -160,6 +173,9 @@ fn waiting_for_the_proxy() -> String {
 
 #[cfg(test)]
 mod tests {
+    use status::proxy::ProxyStatus;
+    use status::snapshot::{Snapshot, Tracker};
+
     use super::*;
 
     #[test]
@@ -175,6 +191,17 @@ mod tests {
         let (table, inode) = inode(&path);
         assert_eq!(listening(&table, &HashSet::from([inode])), BTreeSet::from([path]));
         assert_eq!(listening(&table, &HashSet::new()), BTreeSet::new());
+    }
+
+    #[test]
+    fn a_tracked_proxy_that_does_not_run_is_told() {
+        let trackers = vec![Tracker { kind: "proxy".into(), ..Tracker::default() }];
+        let failover = Some(Snapshot { trackers, ..Snapshot::default() });
+        let mut status = Status { failover, ..Status::default() };
+        assert!(missing_proxy(&status).starts_with("! track_proxy"));
+        status.proxies.push(ProxyStatus::default());
+        assert_eq!(missing_proxy(&status), "");
+        assert_eq!(missing_proxy(&Status::default()), "");
     }
 
     #[test]
