@@ -70,7 +70,7 @@ pub(crate) fn text(status: &Status) -> String {
         for it in &snapshot.announcements {
             missing.add(&[("announce_instance", &it.name)], it.missing_addresses().count());
         }
-        let mut up = text.gauge("tracker_up", "1 if a tracked script, file or process is up");
+        let mut up = text.gauge("tracker_up", "1 if a tracked script, interface or process is up");
         for tracker in &snapshot.trackers {
             let labels = [("kind", &*tracker.kind), ("name", &*tracker.name)];
             match &*tracker.state {

@@ -318,6 +318,9 @@ pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind
     if draft.ssl {
         context.not_acted_on("ssl of a stats socket", args.place);
     }
+    if draft.bind.maxconn.is_some() {
+        context.not_acted_on("maxconn of a stats socket", args.place);
+    }
     if draft.bind.accept_proxy {
         context.not_acted_on("accept-proxy of a stats socket", args.place);
     }
