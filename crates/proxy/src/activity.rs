@@ -1,7 +1,8 @@
 //! What the process did in the last second: how long it had nothing to do, and how much it sent.
 
-use std::sync::Mutex;
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::state::{World, lock};
@@ -13,6 +14,8 @@ pub struct Activity {
     busy: AtomicU32,
     /// Bytes that clients got in the last second (`BytesOutRate`).
     sent: AtomicU64,
+    /// Bytes that clients got from frontends which a reload has removed.
+    sent_by_former: AtomicU64,
     /// When it was taken last, the processors' time and the bytes until then.
     before: Mutex<Option<(Instant, Duration, u64)>>,
 }
@@ -29,6 +32,14 @@ impl Activity {
         self.sent.store((now.2.saturating_sub(before.2) as f64 / passed) as u64, Relaxed);
     }
 
+    /// `world` takes the place of `before`. The total must not fall: monitoring would take all of it for new traffic.
+    pub(crate) fn go_over(&self, before: &World, world: &World) {
+        let stay: HashSet<_> = world.proxies.iter().map(|it| Arc::as_ptr(&it.front)).collect();
+        let gone = before.proxies.iter().filter(|it| !stay.contains(&Arc::as_ptr(&it.front)));
+        self.sent_by_former
+            .fetch_add(gone.map(|it| it.front.bytes_out.load(Relaxed)).sum(), Relaxed);
+    }
+
     /// Percent of the last second that threads spent waiting (`Idle_pct`); 100 until something is known.
     pub(crate) fn idle(&self) -> u32 {
         100 - self.busy.load(Relaxed)
@@ -41,5 +52,6 @@ impl Activity {
 
 /// Bytes that clients have got since the start.
 pub(crate) fn sent(world: &World) -> u64 {
-    world.proxies.iter().map(|proxy| proxy.front.bytes_out.load(Relaxed)).sum()
+    let present: u64 = world.proxies.iter().map(|proxy| proxy.front.bytes_out.load(Relaxed)).sum();
+    present + world.process.activity.sent_by_former.load(Relaxed)
 }

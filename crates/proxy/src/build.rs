@@ -288,11 +288,10 @@ fn state(
         })
         .collect();
     crate::restore::restore_new_health(&proxy.name, &servers, before, reload);
-    let (pool, waiters) = pool_of(settings, proxy, old, &servers, &known, is_reload);
-    let is_static = lock(&pool).is_static();
     for server in &servers {
-        lock(&server.health).set_static(is_static);
+        lock(&server.health).set_static(settings.is_static());
     }
+    let (pool, waiters) = pool_of(settings, proxy, old, &servers, &known, is_reload);
     let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
     let built = Arc::new(ProxyState {
         latest: Arc::clone(&latest),
@@ -355,6 +354,7 @@ fn pool_of(
     };
     let is_another = is_reload && pools::is_another_application(proxy, known);
     let mut pool = lock(&old.pool);
+    let turns_static = settings.is_static() && !pool.is_static();
     let members: Vec<_> = offered
         .iter()
         .zip(known)
@@ -364,7 +364,12 @@ fn pool_of(
             });
             let now = place.and_then(|(place, old)| Some((old, *pool.member(place)?)));
             let place = place.filter(|(_, old)| server.is(old));
-            (member(server, now), Arc::clone(server), place.map(|(place, _)| place))
+            let mut member = member(server, now);
+            // Else it would deal clients otherwise than a node that starts with this file.
+            if turns_static && member.weight > 0 {
+                member.weight = server.config.weight;
+            }
+            (member, Arc::clone(server), place.map(|(place, _)| place))
         })
         .collect();
     // The old rules may still send requests here, as when their bodies have come.

@@ -427,6 +427,7 @@ impl Shared {
         }
         self.process.logger.configure(&world.config);
         *self.world.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&world);
+        self.process.activity.go_over(&before, &world);
         *lock(&self.listeners) = listeners;
         let ends_orders = cause == Cause::Reload && afresh::scripted::dismiss(&world, &before);
         // Orders go by the new configuration already, requests do not yet.

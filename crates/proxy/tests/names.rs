@@ -195,18 +195,20 @@ fn names_may_have_underscores() {
 }
 
 #[test]
-fn a_static_hash_keeps_the_weights_of_the_file() {
-    for (balance, weight) in [("roundrobin", "1 "), ("source", "10 ")] {
-        let servers = " server-template s 1 _http._tcp.example weight 10\n";
-        let stage = Stage::start(&format!(" balance {balance}\n{servers}"));
-        // A server gets its weight before it leaves maintenance.
-        let until = Instant::now() + Duration::from_secs(10);
-        while stage.say("show stat").contains("MAINT") {
-            assert!(Instant::now() < until, "it has no address");
-            std::thread::sleep(Duration::from_millis(5));
+fn srv_records_change_no_weight_of_a_static_hash() {
+    let stage =
+        Stage::start(" balance source\n server-template s 1 _http._tcp.example weight 10\n");
+    let weight_after_moves = || {
+        // The first answer has been applied whole when the second one shows.
+        for last in [2, 3] {
+            *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
+            stage.expect(&[&format!("203.0.113.{last}:81")]);
         }
-        assert!(stage.say("get weight be/s1").starts_with(weight), "{balance}");
-    }
+        stage.say("get weight be/s1")
+    };
+    assert!(weight_after_moves().starts_with("10 "));
+    stage.say("set weight be/s1 0");
+    assert!(weight_after_moves().starts_with("0 "));
 }
 
 #[test]

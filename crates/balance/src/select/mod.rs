@@ -401,14 +401,9 @@ impl<T> Pool<T> {
         }
     }
 
-    /// Weights and slow starts of servers change nothing but whether a server is used at all
-    /// (`static-rr`, `map-based` hashes).
+    /// See [`Settings::is_static`].
     pub fn is_static(&self) -> bool {
-        match self.settings.algorithm {
-            Algorithm::StaticRoundRobin => true,
-            Algorithm::Hash => !self.settings.hash.consistent,
-            _ => false,
-        }
+        self.settings.is_static()
     }
 
     /// Whether operators and agents may give this weight to a server that has `usual` in the file. In a static pool any

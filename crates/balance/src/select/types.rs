@@ -38,6 +38,18 @@ pub enum Affinity {
     WithQueue,
 }
 
+impl Settings {
+    /// Weights and slow starts of servers change nothing but whether a server is used at all
+    /// (`static-rr`, `map-based` hashes).
+    pub fn is_static(&self) -> bool {
+        match self.algorithm {
+            Algorithm::StaticRoundRobin => true,
+            Algorithm::Hash => !self.hash.consistent,
+            _ => false,
+        }
+    }
+}
+
 /// `balance`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Algorithm {

@@ -215,6 +215,29 @@ fn the_weight_of_an_srv_record_ends_when_it_is_to_be_ignored() {
 }
 
 #[test]
+fn a_pool_that_turns_static_keeps_only_a_weight_of_0() {
+    let text = "backend x\n server s 192.0.2.1:80 weight 10\n";
+    for (ordered, weight) in [(3, 10), (0, 0)] {
+        let before = world(text, None);
+        lock(&before.proxies[0].pool).set_weight(0, ordered);
+        let after = world(&format!("{text} balance source\n"), Some(&before));
+        assert_eq!(lock(&after.proxies[0].pool).member(0).unwrap().weight, weight);
+    }
+}
+
+#[test]
+fn the_bytes_of_a_removed_frontend_stay_in_the_total() {
+    let stays = "frontend a\n bind :80\n";
+    let before = world(&format!("{stays}frontend b\n bind :81\n"), None);
+    for proxy in &*before.proxies {
+        proxy.front.bytes_out.store(5, std::sync::atomic::Ordering::Relaxed);
+    }
+    let after = before.next((*world(stays, None).config).clone(), Cause::Reload, None);
+    after.process.activity.go_over(&before, &after);
+    assert_eq!(crate::activity::sent(&after), 10);
+}
+
+#[test]
 fn rules_of_a_request_that_outlasts_a_reload_see_the_server_that_they_name() {
     let stays = " server b 192.0.2.2:80 weight 7\n";
     let before = world(&format!("backend x\n server a 192.0.2.1:80\n{stays}"), None);

@@ -413,8 +413,14 @@ impl Group {
             let mut pool = lock(&self.proxy.pool);
             if let Some(place) = self.proxy.place(&pool, server) {
                 let usual = server.config.weight;
-                let weight = if pool.takes_weight(weight, usual) { weight } else { usual };
-                pool.set_weight(place, weight);
+                let was_emptied =
+                    server.checks.is_emptied_by_record.swap(weight == 0, Ordering::Relaxed);
+                // A weight that is refused ends the 0 of a record, but not that of an operator or an agent.
+                if pool.takes_weight(weight, usual) {
+                    pool.set_weight(place, weight);
+                } else if was_emptied {
+                    pool.set_weight(place, usual);
+                }
             }
             drop(pool);
             self.proxy.serve_queue();

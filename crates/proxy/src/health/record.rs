@@ -41,6 +41,8 @@ pub struct Record {
     pub(crate) untried: AtomicU64,
     /// The last reload has given it a chance, and no name server has told its address since.
     pub(crate) awaits_name: AtomicBool,
+    /// Its SRV record had the weight 0 in the last answer.
+    pub(super) is_emptied_by_record: AtomicBool,
     /// `World::loaded` of the latest scripts that have read the server's state, plus one; else 0.
     pub(crate) read_by_scripts: AtomicU64,
     /// Who has given its orders.
