@@ -240,11 +240,7 @@ pub(super) fn certificates(subject: &Subject<'_>, found: &mut Vec<Complaint>) {
                 1 => format!("{path} expired yesterday"),
                 days => format!("{path} expired {days} days ago"),
             };
-            Complaint::error(
-                "certificate-expired",
-                what,
-                "Browsers and programs refuse to connect.",
-            )
+            Complaint::error("certificate-expired", what, "The other side refuses the connection.")
         } else if is_overdue {
             let what = match left / DAY {
                 0 => format!("{path} expires today"),

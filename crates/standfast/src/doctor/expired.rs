@@ -76,7 +76,7 @@ fn judges<'a>(
         }
     }
     let servers = config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.servers);
-    for tls in servers.filter_map(|it| it.tls.as_ref()).filter(|it| it.verify != Verify::None) {
+    for tls in servers.filter_map(|it| it.tls_in_use()).filter(|it| it.verify != Verify::None) {
         add(tls.revoked.as_ref(), [tls.authorities.as_ref(), None]);
     }
     all.into_values()

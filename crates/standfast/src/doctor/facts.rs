@@ -391,8 +391,8 @@ fn certificates<'a>(config: &'a Config) -> Vec<Certificate> {
         .chain(config.forwards.iter().flat_map(|it| &it.binds));
     let servers = config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.servers);
     let servers = servers
-        .filter_map(|it| it.tls.as_ref())
-        .chain(peers.flat_map(|it| &it.peers).filter_map(|it| it.tls.as_ref()));
+        .filter_map(|it| it.tls_in_use())
+        .chain(peers.flat_map(|it| &it.peers).filter_map(|it| it.tls_in_use()));
     let others =
         other_binds.flat_map(of_bind).chain(servers.filter_map(|it| it.certificate.as_ref()));
     let all =

@@ -529,6 +529,7 @@ fn expired(stage: &mut Stage) {
     for (line, told) in [
         ("server a 127.0.0.1:1 ssl ca-file /run/old.crt", [true, false]),
         ("server a 127.0.0.1:1 ssl ca-file /run/old.crt verify none", [false, false]),
+        ("server a 127.0.0.1:1 ca-file /run/old.crt crt /run/ended.pem", [false, false]),
         ("server a 127.0.0.1:1 ssl ca-file /run/both.crt crt /run/ended.pem", [false, true]),
         ("bind :443 ssl crt /run/new.pem verify required ca-file /run/old.crt", [true, false]),
     ] {
