@@ -36,6 +36,23 @@ tests:
               summary: "web: several nodes have the virtual IP at once"
               action: "standfast status and standfast doctor, on each node; docs/troubleshooting.md, Both nodes have the address"
 
+  - name: the second master has no metrics
+    interval: 1s
+    input_series:
+      - series: 'standfast_vrrp_state{job="standfast", instance="lb1", vrrp_instance="web", state="MASTER"}'
+        values: "0x60 1x60"
+      - series: 'standfast_vrrp_split{job="standfast", instance="lb1", vrrp_instance="web"}'
+        values: "1x120"
+    alert_rule_test:
+      - { eval_time: 50s, alertname: VirtualIpWithTwoMasters, exp_alerts: [] }
+      - eval_time: 110s
+        alertname: VirtualIpWithTwoMasters
+        exp_alerts:
+          - exp_labels: { severity: critical, vrrp_instance: web }
+            exp_annotations:
+              summary: "web: several nodes have the virtual IP at once"
+              action: "standfast status and standfast doctor, on each node; docs/troubleshooting.md, Both nodes have the address"
+
   - name: two groups with instances of the same name, and one of them without a master
     interval: 1s
     input_series:

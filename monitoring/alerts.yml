@@ -24,8 +24,11 @@ groups:
           action: "standfast explain {{ $labels.vrrp_instance }}, on each node"
 
       # A machine that has died counts as MASTER until its next scrape has timed out: for up to 20 s.
+      # One MASTER that knows of another is enough: the other may run Keepalived, and have no metrics.
       - alert: VirtualIpWithTwoMasters
-        expr: sum by (cluster, vrrp_instance) (standfast_vrrp_state{state="MASTER"}) > 1
+        expr: >
+          sum by (cluster, vrrp_instance) (standfast_vrrp_state{state="MASTER"}) > 1
+          or sum by (cluster, vrrp_instance) (standfast_vrrp_state{state="MASTER"} * ignoring (state) standfast_vrrp_split) > 0
         for: 30s
         labels: { severity: critical }
         annotations:

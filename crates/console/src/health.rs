@@ -29,8 +29,9 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
         if instance.state == State::Fault {
             problems.push(format!("{} is in FAULT: {}", instance.name, instance.faults.join("; ")));
         }
-        if let Some(other) = &instance.second_master {
-            problems.push(format!("{}: {} is MASTER as well", instance.name, other.address));
+        let silent = instance.silent_masters.iter().map(|it| it.address);
+        for other in instance.second_master.iter().map(|it| it.address).chain(silent) {
+            problems.push(format!("{}: {other} is MASTER as well", instance.name));
         }
         for address in instance.missing_addresses() {
             problems.push(format!("{} is MASTER without {}", instance.name, address.text));

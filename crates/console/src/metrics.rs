@@ -128,7 +128,7 @@ fn vrrp(text: &mut Text, instances: &[Instance]) {
     });
     each(
         text.gauge("vrrp_split", "1 if two nodes are MASTER or reject each other's adverts"),
-        &|i| f64::from(u8::from(i.second_master.is_some() || !i.rejected.is_empty())),
+        &|i| f64::from(u8::from(i.is_split())),
     );
     each(text.gauge("vrrp_addresses_missing", "Addresses that a MASTER lacks"), &|i| {
         i.missing_addresses().count() as f64

@@ -42,6 +42,7 @@ impl Role {
                 .concat(),
                 held: &held,
                 barriers: &self.barriers,
+                silent_masters: &self.silent_masters,
                 mishaps: self.mishaps(timestamp(self.now().unix)),
                 watchers: &|router| self.watchers(router),
             },

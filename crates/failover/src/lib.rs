@@ -19,6 +19,7 @@
 //! | BFD sessions | `sessions` |
 //! | interfaces, scripts, files, processes and proxies that count | `interfaces`, `linkbeat`, `trackers`, `facts` |
 //! | what explains that others are silent, or that we were | `barriers`, `mishaps` |
+//! | a second MASTER that sends no adverts | `silent_masters` |
 //! | masters are watched by BFD | `watch` decides, `watching` joins |
 //! | a proxy that stops waits for a handover | `departure` |
 //! | addresses of many nodes, announced to routers | `anycast` |
@@ -62,6 +63,7 @@ mod routers;
 mod scripts;
 mod sessions;
 mod shutdown;
+mod silent_masters;
 mod sockets;
 mod startup;
 mod store;

@@ -327,6 +327,7 @@ impl Role {
         }
         self.frame.add_record_of(record, records::routers(event, &self.engine));
         self.suspect_firewall(event);
+        self.suspect_sender(event);
     }
 }
 

@@ -37,6 +37,7 @@ use crate::notifications::Notifications;
 use crate::plan::{self, Plan};
 use crate::routers::Routers;
 use crate::sessions::{self, Sessions};
+use crate::silent_masters::SilentMasters;
 use crate::sockets::FIRST_TOKEN;
 use crate::store::Store;
 use crate::sync_daemon::SyncDaemons;
@@ -82,6 +83,7 @@ pub struct Role {
     pub(crate) firewall: Firewall,
     /// Rules of others that drop adverts.
     pub(crate) barriers: Barriers,
+    pub(crate) silent_masters: SilentMasters,
     pub(crate) routers: Routers,
     pub(crate) adverts: Adverts,
     pub(crate) sessions: Sessions,
@@ -228,6 +230,7 @@ impl Role {
             devices,
             firewall: Firewall::default(),
             barriers: Barriers::default(),
+            silent_masters: SilentMasters::resume(&store.kept().suspects, now.mono),
             adverts: Adverts::new(),
             sessions: Sessions::new(found.sessions),
             announcements: Announcements::new(frames),
@@ -351,6 +354,7 @@ impl Role {
                 self.worker_report(report);
             }
             self.firewall_was_seen();
+            self.suspects_were_asked();
             self.links_were_told();
             self.handle_clients();
         }
@@ -369,6 +373,7 @@ impl Role {
             self.anycast.poll_timeout(),
             self.sessions.poll_timeout(),
             self.barriers.poll_timeout(),
+            self.silent_masters.poll_timeout(),
         ]
         .into_iter()
         .flatten()
@@ -420,6 +425,7 @@ impl Role {
             self.announce_extra(router);
         }
         self.announce_new_macs(now.mono);
+        self.ask_suspects(now.mono);
         self.follow_lost_addresses();
         self.repeat_master(now);
     }

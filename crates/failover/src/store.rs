@@ -17,6 +17,7 @@ use crate::anycast::Standing;
 use crate::kernel::Ways;
 use crate::routers::Routers;
 use crate::sessions::SavedSession;
+use crate::silent_masters::Suspect;
 use crate::trackers::SavedTrackers;
 
 const KEPT: Section = 0;
@@ -69,6 +70,9 @@ pub(crate) struct GeneralData {
     /// The highest `all/rp_filter` that other interfaces have got from us, and that somebody has replaced since.
     #[serde(default)]
     pub(crate) replaced_filter: Option<u32>,
+    /// Routers that may be MASTER without sending adverts.
+    #[serde(default)]
+    pub(crate) suspects: Vec<Suspect>,
 }
 
 /// The data of the previous process.

@@ -2,7 +2,7 @@
 //! and what the page and `standfast doctor` say of it.
 
 use crate::overview::{Kind, Problem, Weight};
-use crate::snapshot::{Instance, MasterReason, Peer, Snapshot, State, Tracker};
+use crate::snapshot::{Instance, MasterReason, Peer, SilentMaster, Snapshot, State, Tracker};
 use crate::{Record, Timestamp, span};
 
 /// What is wrong when this node hears another MASTER.
@@ -93,6 +93,15 @@ fn splits(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(Weight::Outage, &instance.name, TWO_MASTERS)
         });
     }
+    for SilentMaster { address, holds, sign, hint, since } in &instance.silent_masters {
+        found.push(Problem {
+            kind: Some(Kind::TwoMasters),
+            why: format!("{address} has {holds} too, and sends no adverts; earlier: {sign}"),
+            remedy: hint.clone().unwrap_or_default(),
+            since: Some(*since),
+            ..problem(Weight::Outage, &instance.name, TWO_MASTERS)
+        });
+    }
     for rejected in &instance.rejected {
         let is_master = instance.state == State::Master;
         let what = if is_master { TWO_MASTERS } else { "another node's adverts are rejected" };
@@ -119,7 +128,7 @@ fn silent(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
     let gone = |peer: &&Peer| {
         peer.heard_ago.is_some_and(|ago| ago > instance.master_down)
             && !instance.watched_by.contains(&peer.address)
-            && instance.rejected.iter().all(|it| it.address != peer.address)
+            && instance.rivals().all(|it| it != peer.address)
     };
     for peer in instance.peers.iter().filter(gone) {
         let Some(priority) = peer.priority.filter(|theirs| *theirs > ours) else { continue };

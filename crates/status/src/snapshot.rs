@@ -41,7 +41,7 @@ impl Snapshot {
     /// Whether two routers are MASTER, or would become so, because they do not receive or accept
     /// each other's adverts.
     pub fn is_split(&self) -> bool {
-        self.instances.iter().any(|i| i.second_master.is_some() || !i.rejected.is_empty())
+        self.instances.iter().any(Instance::is_split)
     }
 
     /// Whether a tracked object is down, and an instance has a lower priority for it.
@@ -138,6 +138,9 @@ pub struct Instance {
     /// Routers with this VRID whose adverts are currently rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rejected: Vec<Rejected>,
+    /// While MASTER: routers that have its addresses too, and send no adverts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent_masters: Vec<SilentMaster>,
     /// Firewall rules of this machine that drop its adverts, or those of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub barriers: Vec<Barrier>,
@@ -160,6 +163,18 @@ pub struct Instance {
 }
 
 impl Instance {
+    /// The other routers that are MASTER, or would become so, because adverts are not received or accepted.
+    pub fn rivals(&self) -> impl Iterator<Item = IpAddr> {
+        let heard = self.second_master.iter().map(|it| it.address);
+        let rejected = self.rejected.iter().map(|it| it.address);
+        heard.chain(rejected).chain(self.silent_masters.iter().map(|it| it.address))
+    }
+
+    /// Whether it has [rivals](Self::rivals).
+    pub fn is_split(&self) -> bool {
+        self.rivals().next().is_some()
+    }
+
     /// The addresses that a MASTER lacks.
     pub fn missing_addresses(&self) -> impl Iterator<Item = &Item> {
         self.addresses.iter().filter(|it| self.state == State::Master && !it.set)
@@ -212,6 +227,22 @@ pub struct Rejected {
     pub lasting: f64,
     /// Seconds since the last one.
     pub heard_ago: f64,
+}
+
+/// Another MASTER that sends no adverts, and is known by its answers to ARP.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SilentMaster {
+    /// Its address.
+    pub address: IpAddr,
+    /// A virtual IP for which it answers.
+    pub holds: IpAddr,
+    /// What was wrong with an advert that it sent earlier, as in the log.
+    pub sign: String,
+    /// What to check or do, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// When it was found.
+    pub since: Timestamp,
 }
 
 /// A firewall rule that drops adverts.

@@ -315,9 +315,7 @@ fn place(i: &Instance) -> String {
 fn master_now(i: &Instance) -> String {
     match (&i.master, i.state) {
         (_, State::Master) => {
-            let others = i.second_master.iter().map(|second| second.address);
-            let others = others.chain(i.rejected.iter().map(|rejected| rejected.address));
-            others.fold("this node".to_owned(), |text, other| format!("{text}, {other}"))
+            i.rivals().fold("this node".to_owned(), |text, other| format!("{text}, {other}"))
         }
         (Some(master), _) => match master.priority {
             Some(priority) => format!("{} (prio {priority})", master.address),

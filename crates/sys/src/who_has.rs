@@ -19,7 +19,23 @@ use crate::mmsg::Address;
 /// An answer: the address, and the MAC that has it.
 pub type Answer = (Ipv4Addr, [u8; 6]);
 
-/// Asks for each address on an Ethernet interface, and gathers answers for so long. `own`: the MAC of the
+/// An ARP request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Question {
+    /// An address of this machine, or none.
+    pub sender: Ipv4Addr,
+    /// The address that is asked for.
+    pub target: Ipv4Addr,
+}
+
+impl Question {
+    /// One without a sender, which changes no neighbour's cache.
+    pub const fn probe(target: Ipv4Addr) -> Self {
+        Self { sender: Ipv4Addr::UNSPECIFIED, target }
+    }
+}
+
+/// Asks on an Ethernet interface, and gathers answers for so long. `own`: the MAC of the
 /// interface. This machine itself does not answer.
 ///
 /// # Errors
@@ -27,16 +43,16 @@ pub type Answer = (Ipv4Addr, [u8; 6]);
 pub fn who_has(
     ifindex: u32,
     own: [u8; 6],
-    addresses: &[Ipv4Addr],
+    questions: &[Question],
     patience: Duration,
 ) -> io::Result<Vec<Answer>> {
     let arp = u16::from(EtherType::Arp);
     let fd = ffi::socket(libc::AF_PACKET, libc::SOCK_RAW, i32::from(arp.to_be()))?;
     ffi::bind(fd.as_fd(), &Address::link(ifindex, arp))?;
     let (nobody, everybody) = ([0; 6], [0xff; 6]);
-    for address in addresses {
-        let sender = (HardwareAddress::Ethernet(own), Ipv4Addr::UNSPECIFIED);
-        let target = (HardwareAddress::Ethernet(nobody), *address);
+    for question in questions {
+        let sender = (HardwareAddress::Ethernet(own), question.sender);
+        let target = (HardwareAddress::Ethernet(nobody), question.target);
         let Some(question) = Repr::new(Operation::Request, sender, target) else { continue };
         let mut frame = Vec::with_capacity(64);
         ethernet::Repr { destination: everybody, source: own, ethertype: EtherType::Arp }
@@ -63,7 +79,8 @@ pub fn who_has(
             Err(Errno::EAGAIN | Errno::EINTR) => continue,
             Err(error) => return Err(error.into()),
         };
-        if let Some(answer) = read(&buffer[..len]).filter(|(ip, _)| addresses.contains(ip))
+        if let Some(answer) = read(&buffer[..len])
+            && questions.iter().any(|it| it.target == answer.0)
             && answer.1 != own
             && !answers.contains(&answer)
         {

@@ -538,6 +538,7 @@ fn who_has_an_address_says_so() {
     let (near, _) = cable(0);
     let asked = [1, 200].map(|host| Ipv4Addr::new(203, 0, 113, host));
     let own = [2, 0, 0, 0, 0, 9];
-    let answers = sys::who_has::who_has(near, own, &asked, Duration::from_millis(300)).unwrap();
+    let probes = asked.map(sys::who_has::Question::probe);
+    let answers = sys::who_has::who_has(near, own, &probes, Duration::from_millis(300)).unwrap();
     assert_eq!(answers.iter().map(|(address, _)| *address).collect::<Vec<_>>(), asked[..1]);
 }

@@ -15,6 +15,7 @@ pub use types::{
 pub use verdict::{Status, Verdict};
 
 use crate::Time;
+use crate::select::takes_weight;
 
 /// Why a server is out of service or gets no new clients: the bits of `show servers state`.
 mod admin {
@@ -350,7 +351,7 @@ impl Health {
         let is_new = std::mem::replace(&mut self.hearing, Hearing::Over) != Hearing::Over;
         let was_emptied = is_new && self.agent_weight == Some(0);
         let usual = self.settings.weight;
-        let told = report.weight.filter(|it| !self.is_static || [0, usual].contains(it));
+        let told = report.weight.filter(|&it| takes_weight(self.is_static, it, usual));
         let weight = told.or(was_emptied.then_some(usual));
         self.agent_weight = weight.or(self.agent_weight);
         changes.extend(weight.map(Change::Weight));

@@ -19,6 +19,7 @@ mod types;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub(crate) use types::takes_weight;
 pub use types::{Affinity, Algorithm, Answer, Member, Settings, Ticket, Usable, Why, Wish};
 
 use crate::Time;
@@ -406,10 +407,9 @@ impl<T> Pool<T> {
         self.settings.is_static()
     }
 
-    /// Whether operators and agents may give this weight to a server that has `usual` in the file. In a static pool any
-    /// other than that and 0 would move the clients of all servers.
+    /// Whether operators and agents may give this weight to a server that has `usual` in the file.
     pub fn takes_weight(&self, weight: u32, usual: u32) -> bool {
-        !self.is_static() || weight == usual || weight == 0
+        takes_weight(self.is_static(), weight, usual)
     }
 
     /// A server as it is configured now, with what operators changed.

@@ -16,6 +16,7 @@ mod election;
 mod faults;
 mod groups;
 mod hostile;
+mod monitoring;
 mod notify;
 mod outputs;
 mod packets;
@@ -77,6 +78,12 @@ impl Scenario {
         self
     }
 
+    /// Only with ours on n1 and Keepalived on n2.
+    pub(crate) const fn beside_keepalived(mut self) -> Self {
+        self.pairs = |first, second| first.is_standfast() && !second.is_standfast();
+        self
+    }
+
     /// Only one program is needed: n1's. Runs once per program.
     pub(crate) const fn alone(mut self) -> Self {
         self.pairs = |first, second| first == second;
@@ -101,7 +108,7 @@ fn main() -> ExitCode {
         let text = info.payload_as_str().unwrap_or("panicked");
         COMPLAINT.set(format!("{place}: {text}"));
     }));
-    let families: [(&str, &'static [Scenario]); 12] = [
+    let families: [(&str, &'static [Scenario]); 13] = [
         ("addresses", addresses::SCENARIOS),
         ("dbus", dbus::SCENARIOS),
         ("demonstration", demonstration::SCENARIOS),
@@ -109,6 +116,7 @@ fn main() -> ExitCode {
         ("faults", faults::SCENARIOS),
         ("groups", groups::SCENARIOS),
         ("hostile", hostile::SCENARIOS),
+        ("monitoring", monitoring::SCENARIOS),
         ("notify", notify::SCENARIOS),
         ("outputs", outputs::SCENARIOS),
         ("packets", packets::SCENARIOS),

@@ -109,7 +109,7 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
         (None, false) => {
             let dropped =
                 if difference.is_empty() { String::new() } else { dropped_orders(&api, begun) };
-            let missing = api.read("/v1/status").map(|it| missing_proxy(&it)).unwrap_or_default();
+            let missing = api.read("/v1/status").map(|it| failed_tracking(&it)).unwrap_or_default();
             Ok(format!("{told}{dropped}{missing}configuration {generation} is in force\n"))
         }
         (None, true) if difference.is_empty() => Ok(format!("{told}the text has not changed\n")),
@@ -137,10 +137,10 @@ fn dropped_orders(api: &Api, since: Timestamp) -> String {
     dropped.map(|it| format!("! {}\n", it.message)).collect()
 }
 
-/// A line if the file tracks a proxy and none runs. Who goes on to the other node would leave nobody with the address.
-fn missing_proxy(status: &Status) -> &'static str {
+/// A line if the file tracks a proxy and none answers. Who goes on to the other node would leave nobody with the address.
+fn failed_tracking(status: &Status) -> &'static str {
     let mut trackers = status.failover.iter().flat_map(|it| &it.trackers);
-    match status.proxies.is_empty() && trackers.any(|it| it.kind == "proxy") {
+    match status.proxies.iter().all(|it| it.silent) && trackers.any(|it| it.kind == "proxy") {
         true => {
             "! track_proxy: no proxy of Standfast answers, which counts as a failure: FAULT, or a lower priority. \
              HAProxy itself needs a `vrrp_script`\n"
@@ -198,10 +198,12 @@ mod tests {
         let trackers = vec![Tracker { kind: "proxy".into(), ..Tracker::default() }];
         let failover = Some(Snapshot { trackers, ..Snapshot::default() });
         let mut status = Status { failover, ..Status::default() };
-        assert!(missing_proxy(&status).starts_with("! track_proxy"));
+        assert!(failed_tracking(&status).starts_with("! track_proxy"));
+        status.proxies.push(ProxyStatus { silent: true, ..ProxyStatus::default() });
+        assert!(failed_tracking(&status).starts_with("! track_proxy"));
         status.proxies.push(ProxyStatus::default());
-        assert_eq!(missing_proxy(&status), "");
-        assert_eq!(missing_proxy(&Status::default()), "");
+        assert_eq!(failed_tracking(&status), "");
+        assert_eq!(failed_tracking(&Status::default()), "");
     }
 
     #[test]

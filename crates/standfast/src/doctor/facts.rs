@@ -282,7 +282,8 @@ fn duplicates(model: &Model, links: &[Link], addresses: &[netlink::Address], fac
             .collect();
         asked.sort_unstable();
         asked.dedup();
-        let answers = match sys::who_has::who_has(link.index, mac, &asked, PATIENCE) {
+        let probes: Vec<_> = asked.iter().copied().map(sys::who_has::Question::probe).collect();
+        let answers = match sys::who_has::who_has(link.index, mac, &probes, PATIENCE) {
             Ok(answers) => answers,
             Err(error) => {
                 facts.unseen.push(("duplicate addresses", needs_root(&error.to_string())));

@@ -1,0 +1,378 @@
+//! Finds a second MASTER that sends no adverts. Keepalived 2.2 becomes one when it rejects ours: it takes the addresses,
+//! sends one advert, and restarts its timer at each packet of ours. So after an advert that does not fit, a MASTER
+//! asks by ARP whether the sender has its addresses. That only reports; no election depends on it.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::mpsc::TryRecvError;
+use std::time::Duration;
+
+use role::timestamp;
+use serde::{Deserialize, Serialize};
+use status::snapshot::SilentMaster;
+use status::{Severity, Timestamp};
+use sys::queue::{Receiver, channel};
+use sys::who_has::{Answer, Question, who_has};
+use vrrp::{Event, EventKind, Family, Now, RouterSnapshot, State, Time};
+
+use crate::kernel::Owner;
+use crate::role::Role;
+
+/// The interval of questions.
+const AGAIN: Duration = Duration::from_secs(3);
+/// How long answers are awaited.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// How long a router is asked after its last advert or answer. The engine tells of the same trouble only every five minutes.
+const SUSPICION: Duration = Duration::from_secs(320);
+/// So many equal results in a row count: a former master keeps its addresses for a moment, and a frame may be lost.
+const AGREEING: u8 = 2;
+/// Limits for the broadcasts that forged adverts can cause: routers, and addresses for each.
+const SUSPECTS: usize = 16;
+const ADDRESSES: usize = 4;
+
+/// A router whose advert did not fit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Suspect {
+    instance: String,
+    address: Ipv4Addr,
+    /// What was wrong with the advert.
+    sign: String,
+    hint: Option<String>,
+    /// The virtual IP that it has, and since when that is known.
+    holds: Option<(Ipv4Addr, Timestamp)>,
+}
+
+#[derive(Debug)]
+struct Case {
+    suspect: Suspect,
+    until: Time,
+    /// Results in a row that contradict `suspect.holds`.
+    doubts: u8,
+}
+
+/// What is asked about one suspect.
+#[derive(Debug)]
+struct Inquiry {
+    instance: String,
+    suspect: Ipv4Addr,
+    ifindex: u32,
+    /// Our hardware address and our address on that interface.
+    mac: [u8; 6],
+    own: Ipv4Addr,
+    virtual_mac: [u8; 6],
+    virtual_ips: Vec<Ipv4Addr>,
+}
+
+impl Inquiry {
+    /// The suspect's own address gets no probe: a machine that is booting would take that for a conflict.
+    fn questions(&self) -> Vec<Question> {
+        let probes = self.virtual_ips.iter().chain([&self.own]).copied().map(Question::probe);
+        probes.chain([Question { sender: self.own, target: self.suspect }]).collect()
+    }
+
+    /// The virtual IP for which the suspect answers.
+    fn held(&self, answers: &[Answer]) -> Option<Ipv4Addr> {
+        let is_its = |mac: [u8; 6]| {
+            (mac == self.virtual_mac || answers.contains(&(self.suspect, mac)))
+                // The network of a cloud may answer for every address, ours too.
+                && !answers.contains(&(self.own, mac))
+        };
+        let is_held = |ip: &Ipv4Addr| answers.iter().any(|&(it, mac)| it == *ip && is_its(mac));
+        self.virtual_ips.iter().copied().find(is_held)
+    }
+}
+
+/// The virtual IP that a suspect has, for each inquiry that has a result.
+type Results = Vec<(Option<Ipv4Addr>, Inquiry)>;
+
+/// The routers that may be MASTER without saying so.
+#[derive(Debug, Default)]
+pub(crate) struct SilentMasters {
+    cases: Vec<Case>,
+    /// The thread that asks.
+    asking: Option<Receiver<Results>>,
+    again: Option<Time>,
+}
+
+impl SilentMasters {
+    /// Goes on with the suspects of an earlier process.
+    pub(crate) fn resume(suspects: &[Suspect], now: Time) -> Self {
+        let mut resumed = Self::default();
+        suspects.iter().for_each(|it| resumed.suspect(it.clone(), now));
+        resumed
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        self.again
+    }
+
+    /// Those of a router that have answered the last question. One whose adverts are heard is told of as such.
+    pub(crate) fn of(&self, router: &RouterSnapshot) -> Vec<SilentMaster> {
+        let suspects = self.cases.iter().filter(|it| it.doubts == 0).map(|it| &it.suspect);
+        let shown = |it: &Suspect| {
+            let (holds, since) = it.holds?;
+            let (sign, hint) = (it.sign.clone(), it.hint.clone());
+            Some(SilentMaster {
+                address: it.address.into(),
+                holds: holds.into(),
+                sign,
+                hint,
+                since,
+            })
+        };
+        suspects
+            .filter(|it| it.instance == router.name && router.state == State::Master)
+            .filter(|it| !is_heard(router, it.address))
+            .filter_map(shown)
+            .collect()
+    }
+
+    fn case(&mut self, instance: &str, address: Ipv4Addr) -> Option<&mut Case> {
+        let is_it = |it: &Suspect| it.instance == instance && it.address == address;
+        self.cases.iter_mut().find(|it| is_it(&it.suspect))
+    }
+
+    fn suspect(&mut self, suspect: Suspect, now: Time) {
+        self.again.get_or_insert(now + AGAIN);
+        let until = now + SUSPICION;
+        if let Some(case) = self.case(&suspect.instance, suspect.address) {
+            case.suspect = Suspect { holds: case.suspect.holds, ..suspect };
+            case.until = until;
+            return;
+        }
+        if self.cases.len() >= SUSPECTS {
+            let unproven = self.cases.iter().position(|it| it.suspect.holds.is_none());
+            let Some(oldest) = unproven else { return };
+            self.cases.remove(oldest);
+        }
+        self.cases.push(Case { suspect, until, doubts: 0 });
+    }
+
+    /// Takes a result. Returns the suspect if the verdict on it has changed.
+    fn learn(&mut self, inquiry: &Inquiry, held: Option<Ipv4Addr>, now: Now) -> Option<Suspect> {
+        let case = self.case(&inquiry.instance, inquiry.suspect)?;
+        if held.is_some() {
+            case.until = now.mono + SUSPICION;
+        }
+        if held.is_some() == case.suspect.holds.is_some() {
+            case.suspect.holds = held.zip(case.suspect.holds.map(|(_, since)| since));
+            case.doubts = 0;
+            return None;
+        }
+        case.doubts += 1;
+        if case.doubts < AGREEING {
+            return None;
+        }
+        case.doubts = 0;
+        case.suspect.holds = held.map(|ip| (ip, timestamp(now.unix)));
+        Some(case.suspect.clone())
+    }
+}
+
+/// Whether the engine knows that this router is MASTER too.
+fn is_heard(router: &RouterSnapshot, address: Ipv4Addr) -> bool {
+    router.second_master.iter().any(|it| it.address == address)
+        || router.rejected.iter().any(|it| it.address == address)
+}
+
+fn v4(address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// Asks on one interface after the other. Where that fails there is no result.
+fn ask(mut inquiries: Vec<Inquiry>) -> Results {
+    let mut results = Vec::new();
+    while let Some(&Inquiry { ifindex, mac, .. }) = inquiries.first() {
+        let here: Vec<_> = inquiries.extract_if(.., |it| it.ifindex == ifindex).collect();
+        let questions: BTreeSet<_> = here.iter().flat_map(Inquiry::questions).collect();
+        match who_has(ifindex, mac, &Vec::from_iter(questions), PATIENCE) {
+            Ok(answers) => results.extend(here.into_iter().map(|it| (it.held(&answers), it))),
+            Err(error) => log::debug!("nobody is asked for the virtual IPs: {error}"),
+        }
+    }
+    results
+}
+
+impl Role {
+    /// Notes the sender of an advert that does not fit: it may reject ours.
+    pub(crate) fn suspect_sender(&mut self, event: &Event) {
+        let (EventKind::Rejected { from, .. }
+        | EventKind::AddressListDiffers { from, .. }
+        | EventKind::IntervalDiffers { from, .. }
+        | EventKind::SecondMaster { address: from, .. }) = event.kind
+        else {
+            return;
+        };
+        let Some(address) = v4(from).filter(|_| !self.kernel.has_address(from)) else { return };
+        let (instance, sign) = (event.name.clone(), event.kind.to_string());
+        let suspect = Suspect { instance, address, sign, hint: event.hint(), holds: None };
+        self.silent_masters.suspect(suspect, event.time.mono);
+    }
+
+    /// Asks for all suspects, if that is due.
+    pub(crate) fn ask_suspects(&mut self, now: Time) {
+        if self.silent_masters.again.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let mut cases = std::mem::take(&mut self.silent_masters.cases);
+        cases.retain(|it| it.until > now);
+        let mut inquiries = Vec::new();
+        for case in &mut cases {
+            let router = self.master_named(&case.suspect.instance);
+            match router.and_then(|it| self.inquiry(&it, case.suspect.address)) {
+                Some(inquiry) => inquiries.push(inquiry),
+                None => (case.suspect.holds, case.doubts) = (None, 0),
+            }
+        }
+        self.silent_masters.again = (!cases.is_empty()).then_some(now + AGAIN);
+        self.silent_masters.cases = cases;
+        self.keep_suspects();
+        if inquiries.is_empty() || self.silent_masters.asking.is_some() || self.frame.is_stopping()
+        {
+            return;
+        }
+        let (tell, results) = channel();
+        let waker = self.events.waker();
+        let work = move || {
+            let _ = tell.send(ask(inquiries));
+            waker.wake();
+        };
+        match std::thread::Builder::new().name("arp".into()).spawn(work) {
+            Ok(_) => self.silent_masters.asking = Some(results),
+            Err(error) => log::debug!("nobody is asked for the virtual IPs: {error}"),
+        }
+    }
+
+    fn master_named(&self, name: &str) -> Option<RouterSnapshot> {
+        let place = self.plan.routers.iter().position(|it| it.name == name)?;
+        self.engine.router(*self.routers.ids.get(place)?).filter(|it| it.state == State::Master)
+    }
+
+    /// `None` if there is no way to ask.
+    fn inquiry(&self, router: &RouterSnapshot, suspect: Ipv4Addr) -> Option<Inquiry> {
+        let kernel = &self.kernel;
+        let link = kernel.link(router.interface.as_ref()?)?;
+        let own = kernel.addresses_of(&link.name).map(|it| it.ip);
+        // Not those of a VMAC: each answer would turn the switch, and so our clients, to the other node.
+        let held = kernel.held_addresses(Owner::Router(router.id));
+        let held = held.filter(|it| it.ifindex == link.index).filter_map(|it| v4(it.ip));
+        let virtual_ips: Vec<_> = held.filter(|ip| *ip != suspect).take(ADDRESSES).collect();
+        if virtual_ips.is_empty() {
+            return None;
+        }
+        Some(Inquiry {
+            instance: router.name.clone(),
+            suspect,
+            ifindex: link.index,
+            mac: link.hw_address.as_slice().try_into().ok()?,
+            own: own.filter(|ip| !kernel.is_virtual(*ip)).find_map(v4)?,
+            virtual_mac: wire::vrrp::virtual_mac(Family::V4, router.vrid),
+            virtual_ips,
+        })
+    }
+
+    /// Takes the results of the thread, if there are any.
+    pub(crate) fn suspects_were_asked(&mut self) {
+        let Some(asking) = &self.silent_masters.asking else { return };
+        let results = match asking.try_recv() {
+            Ok(results) => results,
+            Err(TryRecvError::Empty) => return,
+            Err(TryRecvError::Disconnected) => Vec::new(),
+        };
+        self.silent_masters.asking = None;
+        let now = self.now();
+        for (held, inquiry) in results {
+            if self.master_named(&inquiry.instance).is_some()
+                && let Some(suspect) = self.silent_masters.learn(&inquiry, held, now)
+            {
+                self.tell_verdict(suspect);
+            }
+        }
+        self.keep_suspects();
+    }
+
+    fn tell_verdict(&mut self, Suspect { instance, address, sign, hint, holds }: Suspect) {
+        let subject = Some(instance.as_str());
+        if let Some((ip, _)) = holds {
+            let text = format!(
+                "({instance}) two nodes are MASTER: {address} answers for {ip} too; earlier: {sign}"
+            );
+            self.frame.note(Severity::Warning, subject, "address-shared", text, hint);
+        } else {
+            let text = format!("({instance}) {address} no longer answers for the virtual IP");
+            self.frame.note(Severity::Info, subject, "address-unshared", text, None);
+        }
+    }
+
+    fn keep_suspects(&mut self) {
+        let suspects = self.silent_masters.cases.iter().map(|it| it.suspect.clone()).collect();
+        self.store.update(|kept| kept.suspects = suspects);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
+    const OTHER: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
+    const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 100);
+
+    fn inquiry() -> Inquiry {
+        Inquiry {
+            instance: "A".into(),
+            suspect: OTHER,
+            ifindex: 2,
+            mac: [1; 6],
+            own: OWN,
+            virtual_mac: [0, 0, 0x5e, 0, 1, 51],
+            virtual_ips: vec![VIP],
+        }
+    }
+
+    fn suspect(address: Ipv4Addr) -> Suspect {
+        Suspect { instance: "A".into(), address, sign: String::new(), hint: None, holds: None }
+    }
+
+    /// Whether the verdict on the other node has changed.
+    fn learn(masters: &mut SilentMasters, held: Option<Ipv4Addr>) -> bool {
+        masters.learn(&inquiry(), held, Now::new(Time(0), Duration::ZERO)).is_some()
+    }
+
+    #[test]
+    fn only_an_answer_of_the_suspect_counts() {
+        let (it, theirs, third) = (inquiry(), [2; 6], [3; 6]);
+        assert_eq!(it.held(&[(OTHER, theirs), (VIP, theirs)]), Some(VIP));
+        assert_eq!(it.held(&[(VIP, it.virtual_mac)]), Some(VIP));
+        assert_eq!(it.held(&[(OTHER, theirs)]), None);
+        assert_eq!(it.held(&[(OTHER, theirs), (VIP, third)]), None);
+        assert_eq!(it.held(&[(OWN, third), (OTHER, third), (VIP, third)]), None);
+    }
+
+    #[test]
+    fn the_address_of_the_suspect_gets_no_probe() {
+        assert!(!inquiry().questions().contains(&Question::probe(OTHER)));
+    }
+
+    #[test]
+    fn one_result_changes_no_verdict() {
+        let mut masters = SilentMasters::resume(&[suspect(OTHER)], Time(0));
+        let results = [true, false, true, true, false, true, false, false];
+        let changes = results.map(|it| learn(&mut masters, it.then_some(VIP)));
+        assert_eq!(changes, [false, false, false, true, false, false, false, true]);
+    }
+
+    #[test]
+    fn forged_adverts_displace_no_master_that_was_found() {
+        let mut masters = SilentMasters::resume(&[suspect(OTHER)], Time(0));
+        assert!(!learn(&mut masters, Some(VIP)) && learn(&mut masters, Some(VIP)));
+        for host in 2..=255 {
+            masters.suspect(suspect(Ipv4Addr::new(198, 51, 100, host)), Time(0));
+        }
+        assert_eq!(masters.cases.len(), SUSPECTS);
+        assert!(masters.case("A", OTHER).is_some_and(|it| it.suspect.holds.is_some()));
+    }
+}
