@@ -41,8 +41,8 @@ tests:
     input_series:
       - series: 'standfast_vrrp_state{job="standfast", instance="lb1", vrrp_instance="web", state="MASTER"}'
         values: "0x60 1x60"
-      - series: 'standfast_vrrp_split{job="standfast", instance="lb1", vrrp_instance="web"}'
-        values: "1x120"
+      - series: 'standfast_vrrp_two_masters{job="standfast", instance="lb1", vrrp_instance="web"}'
+        values: "0x60 1x60"
     alert_rule_test:
       - { eval_time: 50s, alertname: VirtualIpWithTwoMasters, exp_alerts: [] }
       - eval_time: 110s

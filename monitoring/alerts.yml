@@ -28,7 +28,7 @@ groups:
       - alert: VirtualIpWithTwoMasters
         expr: >
           sum by (cluster, vrrp_instance) (standfast_vrrp_state{state="MASTER"}) > 1
-          or sum by (cluster, vrrp_instance) (standfast_vrrp_state{state="MASTER"} * ignoring (state) standfast_vrrp_split) > 0
+          or sum by (cluster, vrrp_instance) (standfast_vrrp_two_masters) > 0
         for: 30s
         labels: { severity: critical }
         annotations:

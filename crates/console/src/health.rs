@@ -29,7 +29,7 @@ pub(crate) fn of_node(status: &Status) -> Vec<String> {
         if instance.state == State::Fault {
             problems.push(format!("{} is in FAULT: {}", instance.name, instance.faults.join("; ")));
         }
-        let silent = instance.silent_masters.iter().map(|it| it.address);
+        let silent = instance.silent_masters().map(|it| it.address);
         for other in instance.second_master.iter().map(|it| it.address).chain(silent) {
             problems.push(format!("{}: {other} is MASTER as well", instance.name));
         }

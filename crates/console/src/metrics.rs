@@ -130,6 +130,9 @@ fn vrrp(text: &mut Text, instances: &[Instance]) {
         text.gauge("vrrp_split", "1 if two nodes are MASTER or reject each other's adverts"),
         &|i| f64::from(u8::from(i.is_split())),
     );
+    each(text.gauge("vrrp_two_masters", "1 if this MASTER knows of another one"), &|i| {
+        f64::from(u8::from(i.second_master.is_some() || !i.duplicates.is_empty()))
+    });
     each(text.gauge("vrrp_addresses_missing", "Addresses that a MASTER lacks"), &|i| {
         i.missing_addresses().count() as f64
     });

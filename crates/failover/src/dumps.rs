@@ -42,7 +42,7 @@ impl Role {
                 .concat(),
                 held: &held,
                 barriers: &self.barriers,
-                silent_masters: &self.silent_masters,
+                duplicates: &self.duplicates,
                 mishaps: self.mishaps(timestamp(self.now().unix)),
                 watchers: &|router| self.watchers(router),
             },

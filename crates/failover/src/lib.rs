@@ -19,7 +19,7 @@
 //! | BFD sessions | `sessions` |
 //! | interfaces, scripts, files, processes and proxies that count | `interfaces`, `linkbeat`, `trackers`, `facts` |
 //! | what explains that others are silent, or that we were | `barriers`, `mishaps` |
-//! | a second MASTER that sends no adverts | `silent_masters` |
+//! | a second MASTER that sends no adverts | `duplicates` |
 //! | masters are watched by BFD | `watch` decides, `watching` joins |
 //! | a proxy that stops waits for a handover | `departure` |
 //! | addresses of many nodes, announced to routers | `anycast` |
@@ -37,6 +37,7 @@ mod author;
 mod barriers;
 mod departure;
 mod dumps;
+mod duplicates;
 mod extra;
 mod facts;
 mod firewall;
@@ -63,7 +64,6 @@ mod routers;
 mod scripts;
 mod sessions;
 mod shutdown;
-mod silent_masters;
 mod sockets;
 mod startup;
 mod store;

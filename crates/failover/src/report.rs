@@ -13,8 +13,8 @@ use status::{Record, Records, SCHEMA};
 use vrrp::{Now, RouterSnapshot, Time, TrackKind, TrackerState};
 
 use crate::barriers::Barriers;
+use crate::duplicates::Duplicates;
 use crate::plan::{Plan, RouterPlan};
-use crate::silent_masters::SilentMasters;
 use crate::text;
 use crate::trackers::Trackers;
 
@@ -31,7 +31,7 @@ pub(crate) struct ReportSources<'a> {
     /// router and index.
     pub(crate) held: &'a dyn Fn(usize, What, usize) -> (bool, u32),
     pub(crate) barriers: &'a Barriers,
-    pub(crate) silent_masters: &'a SilentMasters,
+    pub(crate) duplicates: &'a Duplicates,
     pub(crate) mishaps: Vec<Record>,
     /// The routers that watch a MASTER by BFD.
     pub(crate) watchers: &'a dyn Fn(&RouterSnapshot) -> Vec<IpAddr>,
@@ -206,7 +206,7 @@ fn instance(
                 heard_ago: now.mono.since(rejected.last_heard).as_secs_f64(),
             })
             .collect(),
-        silent_masters: facts.silent_masters.of(router),
+        duplicates: facts.duplicates.of(router),
         barriers: facts.barriers.of(&router.name),
         handed_over: router.handed_over,
         yielding: router.yielding_until.is_some(),

@@ -26,6 +26,7 @@ use crate::announce::Announcements;
 use crate::anycast::Anycast;
 use crate::barriers::Barriers;
 use crate::departure::Departure;
+use crate::duplicates::Duplicates;
 use crate::firewall::Firewall;
 use crate::handover::Handovers;
 use crate::ids::Ids;
@@ -37,7 +38,6 @@ use crate::notifications::Notifications;
 use crate::plan::{self, Plan};
 use crate::routers::Routers;
 use crate::sessions::{self, Sessions};
-use crate::silent_masters::SilentMasters;
 use crate::sockets::FIRST_TOKEN;
 use crate::store::Store;
 use crate::sync_daemon::SyncDaemons;
@@ -83,7 +83,7 @@ pub struct Role {
     pub(crate) firewall: Firewall,
     /// Rules of others that drop adverts.
     pub(crate) barriers: Barriers,
-    pub(crate) silent_masters: SilentMasters,
+    pub(crate) duplicates: Duplicates,
     pub(crate) routers: Routers,
     pub(crate) adverts: Adverts,
     pub(crate) sessions: Sessions,
@@ -230,7 +230,7 @@ impl Role {
             devices,
             firewall: Firewall::default(),
             barriers: Barriers::default(),
-            silent_masters: SilentMasters::resume(&store.kept().suspects, now.mono),
+            duplicates: Duplicates::resume(&store.kept().suspects, now.mono),
             adverts: Adverts::new(),
             sessions: Sessions::new(found.sessions),
             announcements: Announcements::new(frames),
@@ -373,7 +373,7 @@ impl Role {
             self.anycast.poll_timeout(),
             self.sessions.poll_timeout(),
             self.barriers.poll_timeout(),
-            self.silent_masters.poll_timeout(),
+            self.duplicates.poll_timeout(),
         ]
         .into_iter()
         .flatten()

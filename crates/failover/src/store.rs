@@ -14,10 +14,10 @@ use status::{Record, Records};
 use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
 
 use crate::anycast::Standing;
+use crate::duplicates::Suspect;
 use crate::kernel::Ways;
 use crate::routers::Routers;
 use crate::sessions::SavedSession;
-use crate::silent_masters::Suspect;
 use crate::trackers::SavedTrackers;
 
 const KEPT: Section = 0;

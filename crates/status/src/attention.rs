@@ -2,7 +2,7 @@
 //! and what the page and `standfast doctor` say of it.
 
 use crate::overview::{Kind, Problem, Weight};
-use crate::snapshot::{Instance, MasterReason, Peer, SilentMaster, Snapshot, State, Tracker};
+use crate::snapshot::{Duplicate, Instance, MasterReason, Peer, Snapshot, State, Tracker};
 use crate::{Record, Timestamp, span};
 
 /// What is wrong when this node hears another MASTER.
@@ -93,7 +93,7 @@ fn splits(instance: &Instance, now: Timestamp, found: &mut Vec<Problem>) {
             ..problem(Weight::Outage, &instance.name, TWO_MASTERS)
         });
     }
-    for SilentMaster { address, holds, sign, hint, since } in &instance.silent_masters {
+    for Duplicate { address, holds, sign, hint, since } in instance.silent_masters() {
         found.push(Problem {
             kind: Some(Kind::TwoMasters),
             why: format!("{address} has {holds} too, and sends no adverts; earlier: {sign}"),

@@ -138,9 +138,9 @@ pub struct Instance {
     /// Routers with this VRID whose adverts are currently rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rejected: Vec<Rejected>,
-    /// While MASTER: routers that have its addresses too, and send no adverts.
+    /// While MASTER: routers whose adverts did not fit, and that answer ARP requests for its addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub silent_masters: Vec<SilentMaster>,
+    pub duplicates: Vec<Duplicate>,
     /// Firewall rules of this machine that drop its adverts, or those of the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub barriers: Vec<Barrier>,
@@ -165,9 +165,17 @@ pub struct Instance {
 impl Instance {
     /// The other routers that are MASTER, or would become so, because adverts are not received or accepted.
     pub fn rivals(&self) -> impl Iterator<Item = IpAddr> {
-        let heard = self.second_master.iter().map(|it| it.address);
-        let rejected = self.rejected.iter().map(|it| it.address);
-        heard.chain(rejected).chain(self.silent_masters.iter().map(|it| it.address))
+        self.heard_rivals().chain(self.silent_masters().map(|it| it.address))
+    }
+
+    fn heard_rivals(&self) -> impl Iterator<Item = IpAddr> {
+        let second = self.second_master.iter().map(|it| it.address);
+        second.chain(self.rejected.iter().map(|it| it.address))
+    }
+
+    /// Routers that have its addresses too, and send no adverts.
+    pub fn silent_masters(&self) -> impl Iterator<Item = &Duplicate> {
+        self.duplicates.iter().filter(|it| self.heard_rivals().all(|heard| heard != it.address))
     }
 
     /// Whether it has [rivals](Self::rivals).
@@ -229,9 +237,9 @@ pub struct Rejected {
     pub heard_ago: f64,
 }
 
-/// Another MASTER that sends no adverts, and is known by its answers to ARP.
+/// Another router that has a virtual IP, as its answers to ARP requests show.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SilentMaster {
+pub struct Duplicate {
     /// Its address.
     pub address: IpAddr,
     /// A virtual IP for which it answers.

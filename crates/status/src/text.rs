@@ -233,7 +233,7 @@ pub fn explain(
         );
     }
     if i.peers.is_empty() {
-        let text = if i.rejected.is_empty() {
+        let text = if !i.is_split() {
             "no other router has been heard for this VRID"
         } else {
             "heard, but no advert was accepted"

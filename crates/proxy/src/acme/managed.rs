@@ -62,6 +62,8 @@ pub(super) struct State {
     pub(super) unfetched: Option<(Order, i64)>,
     /// What could not be written to the disk.
     pub(super) unsaved: Option<String>,
+    /// What the disk has instead.
+    replaced: Arc<[u8]>,
     /// A reload has brought an older certificate back into service, which the disk still has.
     pub(super) is_displaced: bool,
     /// Records for `dns-01` that somebody has yet to say are there.
@@ -117,14 +119,27 @@ impl State {
             ordered: false,
             unfetched: None,
             unsaved: None,
+            replaced: Arc::default(),
             is_displaced: false,
             records: Vec::new(),
         }
     }
 
-    /// The authority has made a new one.
+    /// That for another wish. It keeps a certificate that the disk has not taken yet, unless the file has changed.
+    fn successor(&self, managed: Arc<Managed>, found: Arc<[u8]>, directory: &str) -> Self {
+        if self.unsaved.is_none() || found != self.replaced {
+            return Self::new(managed, found, directory);
+        }
+        let new = Self::new(managed, Arc::clone(&self.pem), directory);
+        Self { unsaved: self.unsaved.clone(), replaced: found, is_displaced: true, ..new }
+    }
+
+    /// The authority has made a new one, which has yet to be written.
     pub(super) fn renewed(&mut self, pem: &str) {
-        self.pem = pem.as_bytes().into();
+        let before = std::mem::replace(&mut self.pem, pem.as_bytes().into());
+        if self.unsaved.replace(pem.to_owned()).is_none() {
+            self.replaced = before;
+        }
         // Its own names count: an authority that leaves one out would be asked without end.
         self.dates = dates(pem.as_bytes(), &[]);
         let (from, until) = self.dates.unwrap_or_default();
@@ -134,7 +149,8 @@ impl State {
     /// A reload has found this one, because the disk has not taken the new one yet.
     fn is_newer_than(&self, pem: &[u8]) -> bool {
         let until = |dates: Option<(i64, i64)>| dates.map(|(_, until)| until);
-        self.unsaved.is_some() && until(self.dates) > until(dates(pem, &[]))
+        self.unsaved.is_some()
+            && (*pem == *self.replaced || until(self.dates) > until(dates(pem, &[])))
     }
 
     /// The certificate that is there.
@@ -158,9 +174,15 @@ impl ManagedCertificates {
             let Some(wish) = authority.map(|it| Wish::new(managed, it)) else { continue };
             let Some(known) = certificates.get(&managed.file).filter(|it| it.wish == wish) else {
                 let pem = used.unwrap_or_else(|| Arc::clone(&managed.pem));
+                let state = match certificates.get(&managed.file) {
+                    Some(old) => {
+                        lock(&old.state).successor(Arc::clone(managed), pem, &wish.directory)
+                    }
+                    None => State::new(Arc::clone(managed), pem, &wish.directory),
+                };
                 let certificate = ManagedCertificate {
                     file: managed.file.clone(),
-                    state: Mutex::new(State::new(Arc::clone(managed), pem, &wish.directory)),
+                    state: Mutex::new(state),
                     wish,
                     soon: Notify::new(),
                     told: Notify::new(),
@@ -321,7 +343,6 @@ mod tests {
         let certificate = certificates.arrange(&world).remove(0);
         let new = crate::acme::temporary(&world.config.managed[0]).unwrap();
         lock(&certificate.state).renewed(&new);
-        lock(&certificate.state).unsaved = Some(new.clone());
         certificates.arrange(&world);
         let state = || lock(&certificate.state);
         assert!(state().is_displaced && state().pem() == new.as_bytes());
@@ -329,6 +350,33 @@ mod tests {
         state().unsaved = None;
         certificates.arrange(&world);
         assert!(state().pem().is_empty());
+    }
+
+    #[test]
+    fn another_wish_keeps_what_the_disk_has_not_taken() {
+        let (world, certificates) = (world_with(""), ManagedCertificates::default());
+        let new = crate::acme::temporary(&world.config.managed[0]).unwrap();
+        lock(&certificates.arrange(&world)[0].state).renewed(&new);
+        let after = certificates.arrange(&world_with("contact a@example.com")).remove(0);
+        let state = lock(&after.state);
+        assert!(state.is_displaced && state.pem() == new.as_bytes());
+        assert_eq!(state.unsaved, Some(new));
+        // Somebody has put another one there.
+        let other = state.successor(Arc::clone(&state.managed), b"other"[..].into(), "");
+        assert!(other.unsaved.is_none() && other.pem() == b"other");
+    }
+
+    #[test]
+    fn a_placeholder_that_lasts_longer_is_not_newer() {
+        let managed = Arc::clone(&world_with("").config.managed[0]);
+        let key = acme::Key::generate(acme::KeyKind::Ecdsa(acme::Curve::P256)).unwrap();
+        let [new, placeholder] = [0, 86_400].map(|later| {
+            acme::certificate::temporary(&key, &managed.subjects, now().unsigned_abs() + later)
+                .unwrap()
+        });
+        let mut state = State::new(managed, placeholder.as_bytes().into(), "");
+        state.renewed(&new);
+        assert!(state.is_newer_than(placeholder.as_bytes()));
     }
 
     #[test]

@@ -2,17 +2,20 @@
 //! certificate: what a node does not know it asks the others. So each gets certificates with keys of its own,
 //! also before a failover, and no secret leaves a node.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::{Head, Version, h1};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use super::challenges::FOLDER;
 use crate::ask;
 use crate::flow::Side;
+use crate::state::lock;
 use crate::stream::{Socket, Stream};
 use crate::transaction::Transaction;
 
@@ -24,8 +27,16 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const LONGEST: usize = 512;
 /// Of an account's key: SHA-256 in base64.
 const THUMBPRINT: usize = 43;
-/// Anybody can ask for tokens that there are not: so many questions go on at a time.
-static PLACES: Semaphore = Semaphore::const_new(32);
+/// Anybody can ask for tokens that there are not: so many questions to one node go on at a time.
+const MOST: usize = 32;
+/// Each node has places of its own: a dead one keeps its questions until [`PATIENCE`] ends.
+static PLACES: Mutex<BTreeMap<SocketAddr, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
+
+fn place_at(node: SocketAddr) -> Option<OwnedSemaphorePermit> {
+    let mut places = lock(&PLACES);
+    let places = places.entry(node).or_insert_with(|| Arc::new(Semaphore::new(MOST)));
+    Arc::clone(places).try_acquire_owned().ok()
+}
 
 /// The token that others may know.
 fn token<'a>(request: &'a Head, nodes: &[SocketAddr]) -> Option<&'a [u8]> {
@@ -64,7 +75,6 @@ pub(crate) fn is_passed_on(txn: &Transaction) -> bool {
 pub(crate) async fn ask(txn: &Transaction) -> Option<Vec<u8>> {
     let nodes = &txn.world.config.nodes;
     let token = token(&txn.request, nodes)?;
-    let _place = PLACES.try_acquire().ok()?;
     let mut question = Head::request(b"GET", txn.request.path(), Version::Http11);
     question.add(b"host", txn.request.get(b"host").unwrap_or_default());
     question.add(MARK, b"1");
@@ -73,7 +83,9 @@ pub(crate) async fn ask(txn: &Transaction) -> Option<Vec<u8>> {
     h1::write_head(&question, &mut out);
     let mut asking = JoinSet::new();
     for node in nodes {
-        asking.spawn_local(one(*node, out.clone()));
+        if let Some(place) = place_at(*node) {
+            asking.spawn_local(one(*node, out.clone(), place));
+        }
     }
     let answered = async {
         while let Some(answer) = asking.join_next().await {
@@ -88,7 +100,11 @@ pub(crate) async fn ask(txn: &Transaction) -> Option<Vec<u8>> {
     tokio::time::timeout(PATIENCE, answered).await.ok().flatten()
 }
 
-async fn one(node: SocketAddr, question: Vec<u8>) -> io::Result<Vec<u8>> {
+async fn one(
+    node: SocketAddr,
+    question: Vec<u8>,
+    _place: OwnedSemaphorePermit,
+) -> io::Result<Vec<u8>> {
     let socket = Socket::from(sys::blocking::connect([node]).await?);
     let mut side = Side::new(Stream::Plain(socket));
     side.stream.send(&question).await?;
@@ -102,6 +118,16 @@ async fn one(node: SocketAddr, question: Vec<u8>) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dead_node_takes_no_place_of_another() {
+        let [dead, alive] = [1, 2].map(|host| SocketAddr::from(([198, 51, 100, host], 80)));
+        let waiting: Vec<_> = (0..=MOST).filter_map(|_| place_at(dead)).collect();
+        assert_eq!(waiting.len(), MOST);
+        assert!(place_at(alive).is_some());
+        drop(waiting);
+        assert!(place_at(dead).is_some());
+    }
 
     #[test]
     fn only_a_thumbprint_behind_the_token_is_an_answer() {

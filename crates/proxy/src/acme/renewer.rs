@@ -175,7 +175,6 @@ impl Renewer {
         let until = {
             let mut state = lock(&certificate.state);
             state.renewed(&pem);
-            state.unsaved = Some(pem.clone());
             state.schedule.next() - now()
         };
         // The file comes first: a reload between both finds the new one.

@@ -35,7 +35,7 @@ fn rank(moment: &Moment) -> Rank {
         "order" | "reloaded" | "reload-refused" | "died" | "cut-off" | "orphaned" | "stopping"
         | "upgraded" | "clock-set" | "stood-still" | "tracker-down" | "tracker-up"
         | "check-down" | "check-up" | "removed-by-others" | "firewall-drops" | "second-master"
-        | "address-shared" | "rejected" | "same-priority" | "ipvs-lost" | "ipvs-found"
+        | "duplicate-address" | "rejected" | "same-priority" | "ipvs-lost" | "ipvs-found"
         | "name-changed" | "server-maintained" | "server-released" | "server-drained"
         | "server-undrained" | "server-stopping" | "drain-began" | "disabled" | "enabled"
         | "ordered-weight" | "frontend-paused" | "frontend-resumed" | "frontend-shut-down" => {

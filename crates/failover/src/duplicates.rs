@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use role::timestamp;
 use serde::{Deserialize, Serialize};
-use status::snapshot::SilentMaster;
+use status::snapshot::Duplicate;
 use status::{Severity, Timestamp};
 use sys::queue::{Receiver, channel};
 use sys::who_has::{Answer, Question, who_has};
@@ -85,16 +85,16 @@ impl Inquiry {
 /// The virtual IP that a suspect has, for each inquiry that has a result.
 type Results = Vec<(Option<Ipv4Addr>, Inquiry)>;
 
-/// The routers that may be MASTER without saying so.
+/// The routers that have our virtual IPs, or may have them.
 #[derive(Debug, Default)]
-pub(crate) struct SilentMasters {
+pub(crate) struct Duplicates {
     cases: Vec<Case>,
     /// The thread that asks.
     asking: Option<Receiver<Results>>,
     again: Option<Time>,
 }
 
-impl SilentMasters {
+impl Duplicates {
     /// Goes on with the suspects of an earlier process.
     pub(crate) fn resume(suspects: &[Suspect], now: Time) -> Self {
         let mut resumed = Self::default();
@@ -106,23 +106,16 @@ impl SilentMasters {
         self.again
     }
 
-    /// Those of a router that have answered the last question. One whose adverts are heard is told of as such.
-    pub(crate) fn of(&self, router: &RouterSnapshot) -> Vec<SilentMaster> {
-        let suspects = self.cases.iter().filter(|it| it.doubts == 0).map(|it| &it.suspect);
+    /// Those of a router.
+    pub(crate) fn of(&self, router: &RouterSnapshot) -> Vec<Duplicate> {
+        let suspects = self.cases.iter().map(|it| &it.suspect);
         let shown = |it: &Suspect| {
             let (holds, since) = it.holds?;
             let (sign, hint) = (it.sign.clone(), it.hint.clone());
-            Some(SilentMaster {
-                address: it.address.into(),
-                holds: holds.into(),
-                sign,
-                hint,
-                since,
-            })
+            Some(Duplicate { address: it.address.into(), holds: holds.into(), sign, hint, since })
         };
         suspects
             .filter(|it| it.instance == router.name && router.state == State::Master)
-            .filter(|it| !is_heard(router, it.address))
             .filter_map(shown)
             .collect()
     }
@@ -169,12 +162,6 @@ impl SilentMasters {
     }
 }
 
-/// Whether the engine knows that this router is MASTER too.
-fn is_heard(router: &RouterSnapshot, address: Ipv4Addr) -> bool {
-    router.second_master.iter().any(|it| it.address == address)
-        || router.rejected.iter().any(|it| it.address == address)
-}
-
 fn v4(address: IpAddr) -> Option<Ipv4Addr> {
     match address {
         IpAddr::V4(address) => Some(address),
@@ -209,15 +196,15 @@ impl Role {
         let Some(address) = v4(from).filter(|_| !self.kernel.has_address(from)) else { return };
         let (instance, sign) = (event.name.clone(), event.kind.to_string());
         let suspect = Suspect { instance, address, sign, hint: event.hint(), holds: None };
-        self.silent_masters.suspect(suspect, event.time.mono);
+        self.duplicates.suspect(suspect, event.time.mono);
     }
 
     /// Asks for all suspects, if that is due.
     pub(crate) fn ask_suspects(&mut self, now: Time) {
-        if self.silent_masters.again.take_if(|at| *at <= now).is_none() {
+        if self.duplicates.again.take_if(|at| *at <= now).is_none() {
             return;
         }
-        let mut cases = std::mem::take(&mut self.silent_masters.cases);
+        let mut cases = std::mem::take(&mut self.duplicates.cases);
         cases.retain(|it| it.until > now);
         let mut inquiries = Vec::new();
         for case in &mut cases {
@@ -227,11 +214,10 @@ impl Role {
                 None => (case.suspect.holds, case.doubts) = (None, 0),
             }
         }
-        self.silent_masters.again = (!cases.is_empty()).then_some(now + AGAIN);
-        self.silent_masters.cases = cases;
+        self.duplicates.again = (!cases.is_empty()).then_some(now + AGAIN);
+        self.duplicates.cases = cases;
         self.keep_suspects();
-        if inquiries.is_empty() || self.silent_masters.asking.is_some() || self.frame.is_stopping()
-        {
+        if inquiries.is_empty() || self.duplicates.asking.is_some() || self.frame.is_stopping() {
             return;
         }
         let (tell, results) = channel();
@@ -241,7 +227,7 @@ impl Role {
             waker.wake();
         };
         match std::thread::Builder::new().name("arp".into()).spawn(work) {
-            Ok(_) => self.silent_masters.asking = Some(results),
+            Ok(_) => self.duplicates.asking = Some(results),
             Err(error) => log::debug!("nobody is asked for the virtual IPs: {error}"),
         }
     }
@@ -255,7 +241,9 @@ impl Role {
     fn inquiry(&self, router: &RouterSnapshot, suspect: Ipv4Addr) -> Option<Inquiry> {
         let kernel = &self.kernel;
         let link = kernel.link(router.interface.as_ref()?)?;
+        // The suspect has a route to the source of adverts.
         let own = kernel.addresses_of(&link.name).map(|it| it.ip);
+        let own = router.source.filter(|ip| own.clone().any(|it| it == *ip)).into_iter().chain(own);
         // Not those of a VMAC: each answer would turn the switch, and so our clients, to the other node.
         let held = kernel.held_addresses(Owner::Router(router.id));
         let held = held.filter(|it| it.ifindex == link.index).filter_map(|it| v4(it.ip));
@@ -276,17 +264,17 @@ impl Role {
 
     /// Takes the results of the thread, if there are any.
     pub(crate) fn suspects_were_asked(&mut self) {
-        let Some(asking) = &self.silent_masters.asking else { return };
+        let Some(asking) = &self.duplicates.asking else { return };
         let results = match asking.try_recv() {
             Ok(results) => results,
             Err(TryRecvError::Empty) => return,
             Err(TryRecvError::Disconnected) => Vec::new(),
         };
-        self.silent_masters.asking = None;
+        self.duplicates.asking = None;
         let now = self.now();
         for (held, inquiry) in results {
             if self.master_named(&inquiry.instance).is_some()
-                && let Some(suspect) = self.silent_masters.learn(&inquiry, held, now)
+                && let Some(suspect) = self.duplicates.learn(&inquiry, held, now)
             {
                 self.tell_verdict(suspect);
             }
@@ -300,15 +288,15 @@ impl Role {
             let text = format!(
                 "({instance}) two nodes are MASTER: {address} answers for {ip} too; earlier: {sign}"
             );
-            self.frame.note(Severity::Warning, subject, "address-shared", text, hint);
+            self.frame.note(Severity::Warning, subject, "duplicate-address", text, hint);
         } else {
             let text = format!("({instance}) {address} no longer answers for the virtual IP");
-            self.frame.note(Severity::Info, subject, "address-unshared", text, None);
+            self.frame.note(Severity::Info, subject, "duplicate-gone", text, None);
         }
     }
 
     fn keep_suspects(&mut self) {
-        let suspects = self.silent_masters.cases.iter().map(|it| it.suspect.clone()).collect();
+        let suspects = self.duplicates.cases.iter().map(|it| it.suspect.clone()).collect();
         self.store.update(|kept| kept.suspects = suspects);
     }
 }
@@ -338,8 +326,8 @@ mod tests {
     }
 
     /// Whether the verdict on the other node has changed.
-    fn learn(masters: &mut SilentMasters, held: Option<Ipv4Addr>) -> bool {
-        masters.learn(&inquiry(), held, Now::new(Time(0), Duration::ZERO)).is_some()
+    fn learn(duplicates: &mut Duplicates, held: Option<Ipv4Addr>) -> bool {
+        duplicates.learn(&inquiry(), held, Now::new(Time(0), Duration::ZERO)).is_some()
     }
 
     #[test]
@@ -359,20 +347,20 @@ mod tests {
 
     #[test]
     fn one_result_changes_no_verdict() {
-        let mut masters = SilentMasters::resume(&[suspect(OTHER)], Time(0));
+        let mut duplicates = Duplicates::resume(&[suspect(OTHER)], Time(0));
         let results = [true, false, true, true, false, true, false, false];
-        let changes = results.map(|it| learn(&mut masters, it.then_some(VIP)));
+        let changes = results.map(|it| learn(&mut duplicates, it.then_some(VIP)));
         assert_eq!(changes, [false, false, false, true, false, false, false, true]);
     }
 
     #[test]
     fn forged_adverts_displace_no_master_that_was_found() {
-        let mut masters = SilentMasters::resume(&[suspect(OTHER)], Time(0));
-        assert!(!learn(&mut masters, Some(VIP)) && learn(&mut masters, Some(VIP)));
+        let mut duplicates = Duplicates::resume(&[suspect(OTHER)], Time(0));
+        assert!(!learn(&mut duplicates, Some(VIP)) && learn(&mut duplicates, Some(VIP)));
         for host in 2..=255 {
-            masters.suspect(suspect(Ipv4Addr::new(198, 51, 100, host)), Time(0));
+            duplicates.suspect(suspect(Ipv4Addr::new(198, 51, 100, host)), Time(0));
         }
-        assert_eq!(masters.cases.len(), SUSPECTS);
-        assert!(masters.case("A", OTHER).is_some_and(|it| it.suspect.holds.is_some()));
+        assert_eq!(duplicates.cases.len(), SUSPECTS);
+        assert!(duplicates.case("A", OTHER).is_some_and(|it| it.suspect.holds.is_some()));
     }
 }
