@@ -1,5 +1,6 @@
 //! What is known of each certificate that an authority makes.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -62,8 +63,8 @@ pub(super) struct State {
     pub(super) unfetched: Option<(Order, i64)>,
     /// What could not be written to the disk.
     pub(super) unsaved: Option<String>,
-    /// What the disk has instead.
-    replaced: Arc<[u8]>,
+    /// Those that have served since the disk last took one. It has the first.
+    replaced: Vec<Arc<[u8]>>,
     /// A reload has brought an older certificate back into service, which the disk still has.
     pub(super) is_displaced: bool,
     /// Records for `dns-01` that somebody has yet to say are there.
@@ -103,6 +104,13 @@ impl Wish {
             key: authority.key,
         }
     }
+
+    /// How well a certificate serves this wish, to compare two: whether clients trust it, and whether it has all names.
+    fn rank(&self, pem: &[u8]) -> (bool, bool) {
+        let is_valid = dates(pem, &[]).is_some_and(|(_, until)| now() < until);
+        let is_trusted = is_valid && other_origin(pem, &self.directory).is_none();
+        (is_trusted, dates(pem, &self.subjects).is_some())
+    }
 }
 
 impl State {
@@ -119,38 +127,43 @@ impl State {
             ordered: false,
             unfetched: None,
             unsaved: None,
-            replaced: Arc::default(),
+            replaced: Vec::new(),
             is_displaced: false,
             records: Vec::new(),
         }
     }
 
-    /// That for another wish. It keeps a certificate that the disk has not taken yet, unless the file has changed.
-    fn successor(&self, managed: Arc<Managed>, found: Arc<[u8]>, directory: &str) -> Self {
-        if self.unsaved.is_none() || found != self.replaced {
-            return Self::new(managed, found, directory);
+    /// That for another wish. It may keep a certificate that the disk has not taken yet.
+    fn successor(&self, managed: Arc<Managed>, found: Arc<[u8]>, wish: &Wish) -> Self {
+        if !self.prevails_over(&found, wish) {
+            return Self::new(managed, found, &wish.directory);
         }
-        let new = Self::new(managed, Arc::clone(&self.pem), directory);
-        Self { unsaved: self.unsaved.clone(), replaced: found, is_displaced: true, ..new }
+        let new = Self::new(managed, Arc::clone(&self.pem), &wish.directory);
+        let (unsaved, replaced) = (self.unsaved.clone(), self.replaced.clone());
+        Self { unsaved, replaced, is_displaced: true, ..new }
     }
 
     /// The authority has made a new one, which has yet to be written.
     pub(super) fn renewed(&mut self, pem: &str) {
         let before = std::mem::replace(&mut self.pem, pem.as_bytes().into());
         if self.unsaved.replace(pem.to_owned()).is_none() {
-            self.replaced = before;
+            self.replaced.clear();
         }
+        self.replaced.push(before);
         // Its own names count: an authority that leaves one out would be asked without end.
         self.dates = dates(pem.as_bytes(), &[]);
         let (from, until) = self.dates.unwrap_or_default();
         self.schedule.succeeded(from, until, now());
     }
 
-    /// A reload has found this one, because the disk has not taken the new one yet.
-    fn is_newer_than(&self, pem: &[u8]) -> bool {
-        let until = |dates: Option<(i64, i64)>| dates.map(|(_, until)| until);
+    /// Whether a certificate that the disk has not taken yet is to serve instead of what a reload has found. The one
+    /// that fits better does. If both fit, one that we have not replaced is the administrator's choice.
+    fn prevails_over(&self, found: &[u8], wish: &Wish) -> bool {
         self.unsaved.is_some()
-            && (*pem == *self.replaced || until(self.dates) > until(dates(pem, &[])))
+            && match wish.rank(&self.pem).cmp(&wish.rank(found)) {
+                Ordering::Equal => self.replaced.iter().any(|it| **it == *found),
+                other => other.is_gt(),
+            }
     }
 
     /// The certificate that is there.
@@ -175,9 +188,7 @@ impl ManagedCertificates {
             let Some(known) = certificates.get(&managed.file).filter(|it| it.wish == wish) else {
                 let pem = used.unwrap_or_else(|| Arc::clone(&managed.pem));
                 let state = match certificates.get(&managed.file) {
-                    Some(old) => {
-                        lock(&old.state).successor(Arc::clone(managed), pem, &wish.directory)
-                    }
+                    Some(old) => lock(&old.state).successor(Arc::clone(managed), pem, &wish),
                     None => State::new(Arc::clone(managed), pem, &wish.directory),
                 };
                 let certificate = ManagedCertificate {
@@ -193,7 +204,7 @@ impl ManagedCertificates {
             // One of a `crt-store` that no line uses: the configuration does not learn of its renewals.
             let Some(pem) = used else { continue };
             let mut state = lock(&known.state);
-            if state.is_newer_than(&pem) {
+            if state.prevails_over(&pem, &wish) {
                 state.is_displaced = true;
                 known.soon.notify_one();
             } else if *state.pem != *pem {
@@ -361,22 +372,35 @@ mod tests {
         let state = lock(&after.state);
         assert!(state.is_displaced && state.pem() == new.as_bytes());
         assert_eq!(state.unsaved, Some(new));
-        // Somebody has put another one there.
-        let other = state.successor(Arc::clone(&state.managed), b"other"[..].into(), "");
-        assert!(other.unsaved.is_none() && other.pem() == b"other");
     }
 
     #[test]
-    fn a_placeholder_that_lasts_longer_is_not_newer() {
-        let managed = Arc::clone(&world_with("").config.managed[0]);
+    fn of_an_unwritten_certificate_and_a_found_one_the_one_that_fits_serves() {
+        const DAY: i64 = 86_400;
+        let config = Arc::clone(&world_with("").config);
+        let wish = Wish::new(&config.managed[0], &config.authorities[0]);
         let key = acme::Key::generate(acme::KeyKind::Ecdsa(acme::Curve::P256)).unwrap();
-        let [new, placeholder] = [0, 86_400].map(|later| {
-            acme::certificate::temporary(&key, &managed.subjects, now().unsigned_abs() + later)
-                .unwrap()
-        });
-        let mut state = State::new(managed, placeholder.as_bytes().into(), "");
-        state.renewed(&new);
-        assert!(state.is_newer_than(placeholder.as_bytes()));
+        let made = |name: &str, later: i64| {
+            let (subjects, at) = ([Subject::Host(name.to_owned())], now() + later);
+            acme::certificate::temporary(&key, &subjects, at.unsigned_abs()).unwrap()
+        };
+        let keeps = |before: &str, new: &str, found: &str| {
+            let managed = &config.managed[0];
+            let mut state = State::new(Arc::clone(managed), before.as_bytes().into(), "");
+            state.renewed(new);
+            let next = state.successor(Arc::clone(managed), found.as_bytes().into(), &wish);
+            assert_eq!(next.pem(), if next.unsaved.is_some() { new } else { found }.as_bytes());
+            next.unsaved.is_some()
+        };
+        let [expired, old, new, longer] =
+            [-4000 * DAY, -60, 0, DAY].map(|later| made("a.example", later));
+        assert!(keeps(&longer, &new, &longer), "a placeholder that lasts longer");
+        assert!(keeps(&old, &new, &expired), "the file behind `set ssl cert`");
+        assert!(keeps(&old, &new, ""), "no file");
+        assert!(!keeps(&expired, &new, &old), "the administrator's own");
+        assert!(!keeps(&old, &made("b.example", 0), &old), "`domains` rolled back");
+        let trial = format!("{ORIGIN}https://staging.example/dir\n{new}");
+        assert!(!keeps(&old, &trial, &old), "`directory` rolled back");
     }
 
     #[test]
