@@ -1,7 +1,6 @@
 //! Handles inputs other than packets: the supervisor's orders, netlink events, the worker's
 //! reports, clients' requests.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use netlink::MonitorEvent;
@@ -122,7 +121,7 @@ impl Role {
                 }
                 MonitorEvent::AddressAdded(address) => {
                     self.address_log(&address, "added to");
-                    addresses_changed |= self.may_be_source(address.ip);
+                    addresses_changed |= self.may_be_source(&address);
                     let link =
                         self.kernel.link_at(address.ifindex).filter(|_| address.ip.is_ipv6());
                     if link.is_some_and(|it| self.devices.awaits_ipv6_of(&it.name)) {
@@ -132,7 +131,7 @@ impl Role {
                 }
                 MonitorEvent::AddressRemoved(address) => {
                     self.address_log(&address, "removed from");
-                    addresses_changed |= self.may_be_source(address.ip);
+                    addresses_changed |= self.may_be_source(&address);
                     self.kernel.address_removed(&address, by, now);
                     if address.ip.is_ipv6() {
                         self.check_ipv6_soon();
@@ -180,9 +179,11 @@ impl Role {
         }
     }
 
-    /// Whether a router may speak from this address.
-    fn may_be_source(&self, ip: IpAddr) -> bool {
-        !self.kernel.is_virtual(ip) || self.plan.sources.contains(&ip)
+    /// Whether a router may speak from this address. The virtual IP of one VRF may be the machine's own in another.
+    fn may_be_source(&self, address: &netlink::Address) -> bool {
+        !self.kernel.is_virtual(address.ip)
+            || self.plan.sources.contains(&address.ip)
+            || !self.kernel.is_our_change(address)
     }
 
     fn address_log(&self, address: &netlink::Address, what: &str) {

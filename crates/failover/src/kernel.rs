@@ -232,9 +232,27 @@ impl KernelState {
         self.addresses.has(ip)
     }
 
-    /// Whether an interface has this address, and the kernel takes packets for it.
-    pub(crate) fn receives_at(&self, ip: IpAddr) -> bool {
-        self.addresses.receives_at(ip)
+    /// Whether the kernel takes packets for this address that arrive on `interface`. It does not before duplicate address
+    /// detection has succeeded, nor for an address of another VRF.
+    pub(crate) fn receives_at(&self, ip: IpAddr, interface: Option<&str>) -> bool {
+        use netlink::AddressFlags;
+        let vrf = interface.and_then(|name| self.table_of(self.index_of(name)?));
+        let is_ready = |it: &netlink::Address| {
+            !it.flags.contains(AddressFlags::TENTATIVE)
+                || it.flags.contains(AddressFlags::OPTIMISTIC)
+        };
+        // With the kernel's usual rules, an address outside all VRFs is reached from each.
+        let is_reached =
+            |it: &netlink::Address| vrf.zip(self.table_of(it.ifindex)).is_none_or(|(a, b)| a == b);
+        self.has_address(ip)
+            && (ip.is_ipv4() && vrf.is_none()
+                || self.addresses.anywhere(ip).any(|it| is_ready(it) && is_reached(it)))
+    }
+
+    /// The table of the VRF that an interface is, or belongs to.
+    fn table_of(&self, index: u32) -> Option<u32> {
+        let link = self.link_at(index)?;
+        link.vrf_table().or_else(|| self.link_at(link.master?)?.vrf_table())
     }
 
     /// Whether duplicate address detection for this address is under way. Without a carrier it does not begin.

@@ -151,8 +151,8 @@ pub(crate) trait Machine {
     fn vrf_table(&self, interface: &str) -> Option<u32>;
     /// Whether the machine has a configured source address.
     fn has_address(&self, address: IpAddr) -> bool;
-    /// Whether it also takes packets for it.
-    fn receives_at(&self, address: IpAddr) -> bool;
+    /// Whether it also takes packets for it that arrive on `interface`.
+    fn receives_at(&self, address: IpAddr, interface: Option<&str>) -> bool;
 }
 
 /// Makes the plan.
@@ -362,7 +362,8 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
                 && instance.interface.as_deref().is_some_and(|name| !machine.is_running(name));
             let must_hear = is_unicast && !is_cut_off && !instance.brings(address);
             if must_hear {
-                return machine.receives_at(address).then_some(address);
+                let interface = instance.interface.as_deref().or(instance.vrf.as_deref());
+                return machine.receives_at(address, interface).then_some(address);
             }
             (!instance.track_source || machine.has_address(address)).then_some(address)
         }

@@ -51,8 +51,8 @@ impl Machine for KernelState {
             })
     }
 
-    fn receives_at(&self, address: IpAddr) -> bool {
-        self.receives_at(address)
+    fn receives_at(&self, address: IpAddr, interface: Option<&str>) -> bool {
+        self.receives_at(address, interface)
     }
 
     fn has_address(&self, address: IpAddr) -> bool {

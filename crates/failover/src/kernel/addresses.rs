@@ -92,14 +92,9 @@ impl Addresses {
         self.count.contains_key(&ip)
     }
 
-    /// Whether the kernel takes packets for an address. It does not before duplicate address detection has succeeded.
-    pub(super) fn receives_at(&self, ip: IpAddr) -> bool {
-        let is_ready = |it: &netlink::Address| {
-            !it.flags.contains(AddressFlags::TENTATIVE)
-                || it.flags.contains(AddressFlags::OPTIMISTIC)
-        };
-        let mut found = self.links.keys().flat_map(|&index| self.with_any_prefix(index, ip));
-        self.has(ip) && (ip.is_ipv4() || found.any(is_ready))
+    /// Those of all interfaces that have this IP address.
+    pub(super) fn anywhere(&self, ip: IpAddr) -> impl Iterator<Item = &netlink::Address> {
+        self.links.keys().flat_map(move |&index| self.with_any_prefix(index, ip))
     }
 
     pub(super) fn of(&self, ifindex: u32) -> impl Iterator<Item = &netlink::Address> + Clone {

@@ -127,6 +127,13 @@ impl KernelState {
         self.is_first(address) && !self.is_ours(&Form::Address(address.clone()))
     }
 
+    /// Whether the event of an address is about one that we have added or removed.
+    pub(crate) fn is_our_change(&self, address: &netlink::Address) -> bool {
+        address.is_ours()
+            || self.own_removals.contains_key(&Key::of_address(address))
+            || self.is_ours(&Form::Address(address.clone()))
+    }
+
     /// An object of ours was removed.
     pub(super) fn disown(&mut self, form: &Form) {
         if let Some(inherited) = self.inherited.as_mut().filter(|it| !it.is_empty()) {

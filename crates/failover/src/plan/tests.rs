@@ -35,7 +35,7 @@ impl Machine for Bench {
         self.sources.iter().find(of).map(|(_, ip)| *ip)
     }
 
-    fn receives_at(&self, address: IpAddr) -> bool {
+    fn receives_at(&self, address: IpAddr, _: Option<&str>) -> bool {
         self.has_address(address)
     }
 

@@ -4,9 +4,15 @@ use crate::Scenario;
 use crate::play::Play;
 
 const VIP: &str = "198.51.100.111";
+/// The director's address on `front`.
+const OWN: &str = "198.51.100.1";
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("with_an_interface", with_an_interface)]
+    vec![
+        Scenario::new("with_an_interface", with_an_interface),
+        Scenario::new("own_address_is_virtual_elsewhere", own_address_is_virtual_elsewhere),
+        Scenario::new("unicast_source_is_elsewhere", unicast_source_is_elsewhere).standfast_only(),
+    ]
 }
 
 /// A farm whose director has its front interface in the VRF `blue`.
@@ -45,4 +51,43 @@ fn with_an_interface(play: &mut Play) {
     play.stop();
     let left = table(play);
     play.note_all("table after the end", left);
+}
+
+/// Puts `back` into a second VRF, and takes the director's address from `front`.
+fn build_two(play: &mut Play) {
+    build(play);
+    play.run("ip link add red type vrf table 78");
+    play.run("ip link set red up");
+    play.run("ip link set back master red");
+    play.run("ip -4 address flush dev front");
+}
+
+/// The instance has waited for its source address, and takes it when it comes.
+fn starts_with_its_address(play: &Play) {
+    play.run(&format!("ip address add {OWN}/24 dev front"));
+    play.log("(V) Entering MASTER STATE");
+    play.stop();
+}
+
+fn own_address_is_virtual_elsewhere(play: &mut Play) {
+    build_two(play);
+    let other = format!(
+        "vrrp_instance W {{\n  interface back\n  virtual_router_id 52\n  virtual_ipaddress {{\n    {OWN}\n  }}\n}}\n"
+    );
+    play.start_with(&(instance(150, "interface front") + &other), &["-D"]);
+    // By then no interface changes any more.
+    play.log("(W) Entering MASTER STATE");
+    starts_with_its_address(play);
+}
+
+/// Keepalived hears nothing then, and becomes a second MASTER.
+fn unicast_source_is_elsewhere(play: &mut Play) {
+    build_two(play);
+    play.run(&format!("ip address add {OWN}/24 dev back"));
+    let unicast = format!(
+        "interface front\n  unicast_src_ip {OWN}\n  unicast_peer {{\n    198.51.100.9\n  }}"
+    );
+    play.start_with(&instance(150, &unicast), &["-D"]);
+    play.log("(V) Entering FAULT STATE");
+    starts_with_its_address(play);
 }
