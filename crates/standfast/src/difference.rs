@@ -1,10 +1,11 @@
 //! What differs between two configurations, without secrets: for who asks for a reload, and for the journal.
 
+use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::time::Duration;
 
 use findings::Language;
-use findings::render::whole;
+use findings::render::shown;
 
 /// Maximum number of lines in a difference.
 const MOST_LINES: usize = 500;
@@ -48,25 +49,26 @@ pub(crate) fn difference<L: Language>(before: &str, after: &str) -> String {
 struct Text<'a, L> {
     /// With their ends.
     lines: Vec<&'a str>,
-    /// The same without secrets, where what a line tells can depend on others.
-    masked: Option<Vec<String>>,
+    /// All of it without secrets, where what a line tells can depend on others. Masking keeps the length.
+    masked: Option<Cow<'a, str>>,
     language: PhantomData<L>,
 }
 
 impl<'a, L: Language> Text<'a, L> {
     fn new(text: &'a str) -> Self {
-        let all = || whole::<L>(text, &[]).lines().map(str::to_owned).collect();
-        let masked = (!L::MASKS_BY_LINE).then(all);
+        let masked = (!L::MASKS_BY_LINE).then(|| shown::<L>(text, &[]));
         Self { lines: text.split_inclusive('\n').collect(), masked, language: PhantomData }
     }
 
     /// A line without its secrets and its end.
     fn shown(&self, at: usize) -> String {
         let written = self.lines[at];
-        match &self.masked {
-            Some(masked) => without_lengths(masked.get(at).map_or("", String::as_str), written),
-            None => without_lengths(whole::<L>(written, &[]).trim_end_matches('\n'), written),
-        }
+        let start = written.as_ptr().addr() - self.lines[0].as_ptr().addr();
+        let masked = match &self.masked {
+            Some(all) => all.get(start..start + written.len()).unwrap_or_default().into(),
+            None => shown::<L>(written, &[]),
+        };
+        without_lengths(masked.lines().next().unwrap_or_default(), written)
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
     if !signs.any(|sign| text.contains(sign))
         && !text.lines().any(|line| arguments::is_bare_secret(line.trim()))
         && text
-            .split(|c: char| c.is_ascii_whitespace() || "#!={)".contains(c))
+            .split(|c: char| c.is_ascii_whitespace() || matches!(c, '#' | '!' | '=' | '{' | ')'))
             .all(|word| meant(word).is_none())
     {
         return Cow::Borrowed(text);
@@ -255,6 +255,10 @@ fn secret_of_setting(text: &str) -> Option<usize> {
 
 /// The one of [`BEFORE_SECRETS`] that a word is, or may have been meant as: who finds a misspelt word shows the line.
 fn meant(word: &str) -> Option<&'static str> {
+    // Most words of a large file are numbers, addresses and braces.
+    if !word.contains(char::is_alphabetic) {
+        return None;
+    }
     if !blocks_with(word).is_empty() {
         return BEFORE_SECRETS.into_iter().find(|it| *it == word);
     }
