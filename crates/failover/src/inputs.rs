@@ -183,7 +183,15 @@ impl Role {
     fn may_be_source(&self, address: &netlink::Address) -> bool {
         !self.kernel.is_virtual(address.ip)
             || self.plan.sources.contains(&address.ip)
-            || !self.kernel.is_our_change(address)
+            || !self.kernel.is_our_change(address) && !self.is_virtual_in_its_vrf(address)
+    }
+
+    /// All interfaces outside VRFs count as one VRF.
+    fn is_virtual_in_its_vrf(&self, address: &netlink::Address) -> bool {
+        let table = self.kernel.table_of(address.ifindex);
+        let table_of = |name| self.kernel.table_of(self.kernel.index_of(name)?);
+        let mut all = self.model.virtual_addresses();
+        all.any(|it| it.ip() == address.ip && it.device().and_then(table_of) == table)
     }
 
     fn address_log(&self, address: &netlink::Address, what: &str) {

@@ -250,7 +250,7 @@ impl KernelState {
     }
 
     /// The table of the VRF that an interface is, or belongs to.
-    fn table_of(&self, index: u32) -> Option<u32> {
+    pub(crate) fn table_of(&self, index: u32) -> Option<u32> {
         let link = self.link_at(index)?;
         link.vrf_table().or_else(|| self.link_at(link.master?)?.vrf_table())
     }

@@ -157,11 +157,15 @@ impl State {
     }
 
     /// Whether a certificate that the disk has not taken yet is to serve instead of what a reload has found. The one
-    /// that fits better does. If both fit, one that we have not replaced is the administrator's choice.
+    /// that fits better does. If both fit, one that we have not replaced is the administrator's choice, unless it is due.
     fn prevails_over(&self, found: &[u8], wish: &Wish) -> bool {
+        let is_due = |pem| Schedule::new(dates(pem, &[])).next() <= now();
         self.unsaved.is_some()
             && match wish.rank(&self.pem).cmp(&wish.rank(found)) {
-                Ordering::Equal => self.replaced.iter().any(|it| **it == *found),
+                Ordering::Equal => {
+                    self.replaced.iter().any(|it| **it == *found)
+                        || is_due(found) && !is_due(&self.pem)
+                }
                 other => other.is_gt(),
             }
     }
@@ -396,6 +400,8 @@ mod tests {
             [-4000 * DAY, -60, 0, DAY].map(|later| made("a.example", later));
         assert!(keeps(&longer, &new, &longer), "a placeholder that lasts longer");
         assert!(keeps(&old, &new, &expired), "the file behind `set ssl cert`");
+        let (_, until) = dates(new.as_bytes(), &[]).unwrap();
+        assert!(keeps(&old, &new, &made("a.example", now() - until + 600)), "one that ends soon");
         assert!(keeps(&old, &new, ""), "no file");
         assert!(!keeps(&expired, &new, &old), "the administrator's own");
         assert!(!keeps(&old, &made("b.example", 0), &old), "`domains` rolled back");
