@@ -51,6 +51,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("address_deleted_while_backup_is_away", address_deleted_alone),
     Scenario::new("own_address_removed_and_back", own_address).alone(),
     Scenario::new("unicast_source_is_away_for_a_moment", source_away).standfast_only(),
+    Scenario::new("vip_set_by_hand_is_no_source", vip_by_hand),
     Scenario::new("direct_cable_dies_with_the_master", direct_cable).links(2).alone(),
     Scenario::new("interface_set_down_and_up", interface_down),
     Scenario::new("client_sees_planned_stop", planned_stop),
@@ -178,6 +179,21 @@ fn source_away(stage: &mut Stage) {
     stage.lab.node(1).command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
     stage.pass(1, 1, high.interval());
     stage.quiet(2, VIP, removed);
+}
+
+/// The master loses its own address, and an administrator sets the VIP there before that is back. The other node has the
+/// VIP by then, so its kernel would drop adverts from it.
+fn vip_by_hand(stage: &mut Stage) {
+    let (high, low) = pair(stage, &Conf::v3(), VIP);
+    let removed = stage.lab.now();
+    stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
+    stage.gets(2, VIP, removed, low.down());
+    stage.loses(1, VIP, removed, s(0.0));
+    let back = stage.lab.now();
+    for address in [&format!("{VIP}/32"), "198.51.100.1/24"] {
+        stage.lab.node(1).command(&format!("ip address add {address} dev eth0")).expect("ip");
+    }
+    stage.loses(2, VIP, back, high.down());
 }
 
 /// As udev does with each new interface, where `sysctl.d` says so.
