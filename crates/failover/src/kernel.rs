@@ -101,8 +101,6 @@ pub(crate) struct KernelState {
     overtaken: BTreeSet<u32>,
     /// The machine's own addresses that are the first of their subnets, or were so before they went.
     first: HashMap<Subnet, IpAddr>,
-    /// For each interface, the last IPv4 address that was its first and not virtual.
-    primary: HashMap<u32, IpAddr>,
     /// Addresses that we are about to remove, and that are the first of their subnets.
     first_leaving: HashMap<Subnet, IpAddr>,
     /// Subnets that have lost their first address while a VMAC of the interface kept one.
@@ -153,7 +151,6 @@ impl KernelState {
             disrupted: BTreeSet::new(),
             overtaken: BTreeSet::new(),
             first: HashMap::new(),
-            primary: HashMap::new(),
             first_leaving: HashMap::new(),
             left_to_vmacs: HashSet::new(),
             retry_now: false,
@@ -280,10 +277,6 @@ impl KernelState {
 
     /// Clears the virtual addresses before a new configuration registers its own.
     pub(crate) fn clear_virtual(&mut self) {
-        // The kernel does not tell when an address becomes the first because another one goes.
-        for index in self.links.keys().copied().collect::<Vec<_>>() {
-            self.note_primary(index);
-        }
         self.virtuals.clear();
     }
 
@@ -317,7 +310,6 @@ impl KernelState {
         self.disrupted.insert(Disrupted::link(index, &self.addresses));
         self.addresses.remove_link(index);
         self.first.retain(|(ifindex, ..), _| *ifindex != index);
-        self.primary.remove(&index);
         self.left_to_vmacs.retain(|(ifindex, ..)| *ifindex != index);
         self.own_removals.retain(|key, _| !matches!(key, Key::Address(i, ..) if *i == index));
         for slot in self.slots.values_mut() {
@@ -341,9 +333,6 @@ impl KernelState {
         self.mark_seen(&address);
         self.addresses.insert(address.clone());
         self.note_order(&address);
-        if address.ip.is_ipv4() {
-            self.note_primary(address.ifindex);
-        }
         self.let_the_parent_first(&address, now);
     }
 

@@ -2,6 +2,7 @@
 //! rest.
 
 use std::collections::HashSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use role::log_record;
@@ -103,6 +104,7 @@ impl Role {
         self.announcements.send_due(self.now().mono);
         for event in &events {
             self.tell(event);
+            self.follow_virtual_sources(event);
         }
         if !events.is_empty() {
             self.follow_sync_daemon();
@@ -126,6 +128,38 @@ impl Role {
         self.store.put_backlog(&mut self.frame.backlog);
         for router in removed {
             self.kernel.forget(Owner::Router(router));
+        }
+    }
+
+    /// An owner with one address sends its adverts from the virtual IP. The kernel of a node that holds that address drops
+    /// them as forged, unless it has `accept_local`: the owner's return would leave two masters.
+    fn follow_virtual_sources(&mut self, event: &Event) {
+        let is_virtual = |ip: &IpAddr| ip.is_ipv4() && self.kernel.is_virtual(*ip);
+        let Some(router) = event.router else { return };
+        match &event.kind {
+            EventKind::PeerSeen { address, .. } | EventKind::MasterChanged { to: address, .. }
+                if is_virtual(address) =>
+            {
+                let Some(plan) = self.routers.plan(&self.plan, router) else { return };
+                if let Some(name) = plan.transmit.as_deref().or(plan.model.interface.as_deref())
+                    && self.devices.accept_local(name)
+                {
+                    log::info!(
+                        "({}) adverts come from the virtual IP {address}: {name} gets accept_local, to hear them also as MASTER",
+                        event.name
+                    );
+                    self.keep_devices();
+                }
+            }
+            EventKind::SecondMaster { address, .. } => {
+                if let Some(source) = self.engine.source(router).filter(is_virtual) {
+                    log::warn!(
+                        "({}) adverts leave from the virtual IP {source}; if {address} holds it, it drops them: set the sysctl net.ipv4.conf.INTERFACE.accept_local=1 there",
+                        event.name
+                    );
+                }
+            }
+            _ => {}
         }
     }
 

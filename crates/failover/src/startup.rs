@@ -40,8 +40,14 @@ impl Machine for KernelState {
 
     fn source(&self, interface: &str, family: vrrp::Family) -> Option<IpAddr> {
         use netlink::AddressFlags;
-        self.addresses_of(interface)
-            .filter(|a| !self.is_virtual(a.ip) || self.is_the_machines(a))
+        let all = self.addresses_of(interface);
+        // A node that holds a virtual address drops adverts from it, so that is the source only for want of another.
+        let is_plain =
+            |a: &netlink::Address| a.ip.is_ipv4() && a.scope == 0 && !self.is_virtual(a.ip);
+        all.clone()
+            .filter(|a| {
+                !self.is_virtual(a.ip) || self.is_the_machines(a) && !all.clone().any(is_plain)
+            })
             .filter(|a| !a.flags.contains(AddressFlags::DADFAILED))
             .map(|a| a.ip)
             .find(|ip| match (family, ip) {

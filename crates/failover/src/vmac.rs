@@ -417,6 +417,12 @@ impl Devices {
         self.set(&format!("net/ipv4/conf/{interface}/promote_secondaries"), "1", true)
     }
 
+    /// Sets `accept_local` on an interface; `false` if it was set, or the kernel refuses.
+    pub(crate) fn accept_local(&mut self, interface: &str) -> bool {
+        let key = format!("net/ipv4/conf/{interface}/accept_local");
+        !sys::sysctl::read(&key).is_ok_and(|it| it == "1") && self.set(&key, "1", true)
+    }
+
     /// The VMACs that have addresses of a router.
     pub(crate) fn vmacs_of(&self, router: RouterId, kernel: &KernelState) -> BTreeSet<String> {
         let held = kernel.held_addresses(Owner::Router(router));

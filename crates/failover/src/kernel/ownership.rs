@@ -93,7 +93,7 @@ impl KernelState {
             !there.is_ours()
                 && (!holding.of_the_machine || is_additional())
                 && !self.held.contains_key(&Key::of_address(there))
-                && (!self.is_by_mistake(there, holding) || self.has_replaced_primary(there))
+                && !self.is_by_mistake(there, holding)
         };
         let answers = |link: &&Link| !link.flags.intersects(LinkFlags::NOARP | LinkFlags::LOOPBACK);
         let mut found = Vec::new();
@@ -117,39 +117,14 @@ impl KernelState {
     }
 
     fn is_first(&self, address: &netlink::Address) -> bool {
-        address.ip.is_ipv4()
-            && self.first_ipv4(address.ifindex).is_some_and(|first| first.ip == address.ip)
+        let mut there = self.addresses.of(address.ifindex).map(|there| there.ip);
+        address.ip.is_ipv4() && there.find(IpAddr::is_ipv4) == Some(address.ip)
     }
 
-    fn first_ipv4(&self, ifindex: u32) -> Option<&netlink::Address> {
-        self.addresses.of(ifindex).find(|it| it.ip.is_ipv4())
-    }
-
-    /// Remembers the first IPv4 address of an interface, if that is the machine's own.
-    pub(super) fn note_primary(&mut self, ifindex: u32) {
-        let own = self.first_ipv4(ifindex).filter(|it| !it.is_ours() && !self.is_virtual(it.ip));
-        self.primary.extend(own.map(|it| (ifindex, it.ip)));
-    }
-
-    /// Whether a virtual address of an interface is its first only because the machine's own address was removed.
-    fn has_replaced_primary(&self, address: &netlink::Address) -> bool {
-        let is_here =
-            |name: Option<&str>| name.and_then(|it| self.index_of(it)) == Some(address.ifindex);
-        // The virtual address of one VRF may be the machine's own in another.
-        let lists_it = |holding: &Holding| {
-            let mut same = holding.addresses.iter().filter(|it| it.ip() == address.ip);
-            same.any(|it| is_here(it.device()) || is_here(holding.interface.as_deref()))
-        };
-        self.primary.get(&address.ifindex).is_some_and(|own| *own != address.ip)
-            && self.slots.values().any(|it| !it.holding.of_the_machine && lists_it(&it.holding))
-    }
-
-    /// Whether a virtual address is listed by mistake, and the source of adverts for all that: the first IPv4 address
-    /// of an interface, if we have not added it and it has not replaced the machine's own.
+    /// Whether a virtual address is the machine's own, and may be the source of adverts: the first IPv4 address of an
+    /// interface, if we have not added it.
     pub(crate) fn is_the_machines(&self, address: &netlink::Address) -> bool {
-        self.is_first(address)
-            && !self.is_ours(&Form::Address(address.clone()))
-            && !self.has_replaced_primary(address)
+        self.is_first(address) && !self.is_ours(&Form::Address(address.clone()))
     }
 
     /// Whether the event of an address is about one that we have added or removed.

@@ -33,6 +33,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("nopreempt_waits", nopreempt),
     Scenario::new("preempt_delay", preempt_delay),
     Scenario::new("owner_is_master_at_once", owner),
+    Scenario::new("owner_with_a_second_address_returns", |stage| {
+        stage.lab.node(1).command("ip address add 198.51.100.11/24 dev eth0").expect("ip");
+        owner_returns(stage, |conf, _| conf);
+    }),
+    Scenario::new("owner_with_one_address_returns", |stage| owner_returns(stage, |conf, _| conf))
+        .standfast_only(),
+    Scenario::new("owner_with_one_address_returns_unicast", |stage| {
+        owner_returns(stage, |conf, node| conf.unicast(node, &[1, 2]))
+    })
+    .standfast_only(),
     Scenario::new("three_nodes_in_order", three_nodes).nodes(3),
     Scenario::new("split_brain_heals", split_brain),
     Scenario::new("two_instances_share_the_load", active_active),
@@ -194,6 +204,27 @@ fn owner(stage: &mut Stage) {
     took(stage.gets(1, VIP, late, s(0.0)) - late, s(0.0));
     stage.advert(1, late, s(0.0), "priority 255", |it| it.priority == 255);
     stage.loses(2, VIP, late, s(0.0));
+}
+
+/// The virtual IP is the owner's real address. The backup must hear the owner while it holds that address itself.
+fn owner_returns(stage: &mut Stage, on_node: fn(Conf, usize) -> Conf) {
+    const OWNED: &str = "198.51.100.1";
+    stage
+        .lab
+        .node(1)
+        .feed(&["tee", "/proc/sys/net/ipv4/conf/eth0/promote_secondaries"], "1\n")
+        .expect("the setting");
+    let conf = Conf::v3().vips(&["198.51.100.1/24"]);
+    let (owner, backup) = (on_node(conf.clone().priority(255), 1), on_node(conf, 2));
+    let started = stage.start(1, &owner);
+    stage.advert(1, started, owner.down(), "priority 255", |it| it.priority == 255);
+    let listening = stage.start(2, &backup);
+    stage.ready(2, listening);
+    stage.pass(1, 2, owner.interval());
+    let pulled = stage.lab.pull(1, 0).expect("pull");
+    stage.gets(2, OWNED, pulled, backup.down());
+    let back = stage.lab.plug(1, 0).expect("plug");
+    stage.loses(2, OWNED, back, backup.down());
 }
 
 fn three_nodes(stage: &mut Stage) {

@@ -25,31 +25,6 @@ fn an_address_set_by_hand_is_told_with_any_prefix() {
 }
 
 #[test]
-fn a_vip_is_no_source_for_having_replaced_the_machines_address() {
-    let [own, vip] =
-        [1, 7].map(|host| Address { proto: 0, ..Address::new(1, [198, 51, 100, host].into(), 32) });
-    let add = |address: &Address| Request::AddAddress {
-        address: address.clone(),
-        mode: AddMode::Exclusive,
-    };
-    for is_set_before in [false, true] {
-        let mut bench = Bench::new();
-        bench.state.note_virtual(std::iter::once(vip.ip));
-        bench.state.define(A, vips(&["198.51.100.7/32"]));
-        let mut steps = [add(&own), Request::DelAddress(own.clone()), add(&vip)];
-        if is_set_before {
-            steps.swap(1, 2);
-        }
-        for step in steps {
-            bench.other_hand(step);
-        }
-        bench.settle(at(1));
-        assert!(!bench.state.is_the_machines(&vip));
-        assert_eq!(bench.state.strays(A), [(vip.ip, "eth0")]);
-    }
-}
-
-#[test]
 fn an_address_of_ours_is_no_stray() {
     let mut bench = Bench::with(FakeKernel::with_links(2).without_marks());
     for owner in [A, B] {

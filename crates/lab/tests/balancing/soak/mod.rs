@@ -151,14 +151,23 @@ impl<'a> Run<'a> {
 
     fn kill_balancer(&self) {
         let deaths = || self.play.log_of(&["the balancer role died"]).len();
-        let (before, victim) = (deaths(), self.play.balancer());
+        let (before, victim) = (deaths(), self.await_balancer());
         kill(Pid::from_raw(victim), Signal::SIGKILL).expect("kill");
         self.play.until("the daemon sees it", || (deaths() > before).then_some(()));
         // One that dies again and again is started after a pause of up to a minute, or at a reload.
         if before > 2 {
             self.play.farm().daemon().reload();
         }
-        self.play.until("a successor", || self.play.farm().daemon().roles().pop());
+        self.await_balancer();
+    }
+
+    /// The balancer's process. During a reload the daemon has another child, which looks users up.
+    fn await_balancer(&self) -> i32 {
+        let is_it = |pid: &i32| {
+            let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            line.contains("\0role\0balancer\0")
+        };
+        self.play.until("a balancer", || self.play.farm().daemon().roles().into_iter().find(is_it))
     }
 
     /// Waits until the last file is in force.
