@@ -136,25 +136,28 @@ impl Role {
     fn follow_virtual_sources(&mut self, event: &Event) {
         let is_virtual = |ip: &IpAddr| ip.is_ipv4() && self.kernel.is_virtual(*ip);
         let Some(router) = event.router else { return };
+        let source = self.engine.source(router);
         match &event.kind {
-            EventKind::PeerSeen { address, .. } | EventKind::MasterChanged { to: address, .. }
-                if is_virtual(address) =>
-            {
-                let Some(plan) = self.routers.plan(&self.plan, router) else { return };
-                if let Some(name) = plan.transmit.as_deref().or(plan.model.interface.as_deref())
+            EventKind::Transition { to: State::Master, .. } => {
+                let owner =
+                    self.engine.peers(router).find(|ip| is_virtual(ip) && Some(*ip) != source);
+                if let Some(owner) = owner
+                    && let Some(plan) = self.routers.plan(&self.plan, router)
+                    && let Some(name) = plan.transmit.as_deref().or(plan.model.interface.as_deref())
                     && self.devices.accept_local(name)
                 {
                     log::info!(
-                        "({}) adverts come from the virtual IP {address}: {name} gets accept_local, to hear them also as MASTER",
+                        "({}) {name} gets accept_local: the other node sends its adverts from the virtual IP {owner}",
                         event.name
                     );
                     self.keep_devices();
                 }
             }
             EventKind::SecondMaster { address, .. } => {
-                if let Some(source) = self.engine.source(router).filter(is_virtual) {
+                if let Some(source) = source.filter(is_virtual) {
                     log::warn!(
-                        "({}) adverts leave from the virtual IP {source}; if {address} holds it, it drops them: set the sysctl net.ipv4.conf.INTERFACE.accept_local=1 there",
+                        "({}) adverts leave from the virtual IP {source}, and {address} drops them while it holds that: \
+                         set the sysctl net.ipv4.conf.INTERFACE.accept_local=1 there",
                         event.name
                     );
                 }

@@ -41,13 +41,17 @@ impl Machine for KernelState {
     fn source(&self, interface: &str, family: vrrp::Family) -> Option<IpAddr> {
         use netlink::AddressFlags;
         let all = self.addresses_of(interface);
-        // A node that holds a virtual address drops adverts from it, so that is the source only for want of another.
-        let is_plain =
-            |a: &netlink::Address| a.ip.is_ipv4() && a.scope == 0 && !self.is_virtual(a.ip);
-        all.clone()
-            .filter(|a| {
-                !self.is_virtual(a.ip) || self.is_the_machines(a) && !all.clone().any(is_plain)
-            })
+        // A node that holds a virtual address drops adverts from it, so another address of its subnet is better. One
+        // of another subnet is not: `rp_filter` may drop it, and BFD may have no route to it.
+        let first = all.clone().find(|a| a.ip.is_ipv4());
+        let listed = first.filter(|a| self.is_virtual(a.ip) && self.is_the_machines(a));
+        let better = listed.and_then(|listed| {
+            let mut plain = all.clone().filter(|a| !self.is_virtual(a.ip));
+            plain.find(|a| netlink::Network::new(a.ip, a.prefix_len).contains(&listed.ip))
+        });
+        better
+            .into_iter()
+            .chain(all.filter(|a| !self.is_virtual(a.ip) || self.is_the_machines(a)))
             .filter(|a| !a.flags.contains(AddressFlags::DADFAILED))
             .map(|a| a.ip)
             .find(|ip| match (family, ip) {

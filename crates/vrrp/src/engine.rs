@@ -166,6 +166,11 @@ impl Engine {
         self.routers.get(router)?.source
     }
 
+    /// The addresses of the routers that this one has heard, and of its unicast peers.
+    pub fn peers(&self, router: RouterId) -> impl Iterator<Item = IpAddr> {
+        self.routers.get(router).into_iter().flat_map(|it| it.peers.iter()).map(|it| it.address)
+    }
+
     /// The name of a router's sync group.
     pub fn group_name(&self, router: RouterId) -> Option<&str> {
         Some(&self.groups.get(self.routers.get(router)?.group?)?.config.name)

@@ -37,6 +37,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         stage.lab.node(1).command("ip address add 198.51.100.11/24 dev eth0").expect("ip");
         owner_returns(stage, |conf, _| conf);
     }),
+    Scenario::new("owner_with_a_second_subnet_returns", |stage| {
+        stage.lab.node(1).command("ip address add 203.0.113.1/24 dev eth0").expect("ip");
+        stage
+            .lab
+            .node(2)
+            .feed(&["tee", "/proc/sys/net/ipv4/conf/eth0/rp_filter"], "1\n")
+            .expect("the setting");
+        owner_returns(stage, |conf, _| conf);
+    })
+    .standfast_only(),
     Scenario::new("owner_with_one_address_returns", |stage| owner_returns(stage, |conf, _| conf))
         .standfast_only(),
     Scenario::new("owner_with_one_address_returns_unicast", |stage| {
