@@ -50,15 +50,15 @@ pub enum ScriptFailure {
     /// It could not be started: the system's error and a hint.
     #[error("not started: {0}")]
     NotStarted(String),
-    /// It could not be started: no descriptors, processes or memory left.
+    /// It could not be started for now: no descriptors, processes or memory left, or its file is being written.
     #[error("not started: {0}")]
-    Shortage(String),
+    NotNow(String),
 }
 
 impl From<ScriptFailure> for Cause {
     fn from(failure: ScriptFailure) -> Self {
         match failure {
-            ScriptFailure::Shortage(_) => Self::ours(&failure, false),
+            ScriptFailure::NotNow(_) => Self::ours(&failure, false),
             ScriptFailure::NotStarted(_) => Self::ours(&failure, true),
             _ => Self::answer(&failure),
         }
@@ -86,8 +86,10 @@ pub async fn run(
     }
     let script = match reaper.start(script, owner, Kind::MiscCheck) {
         Ok(script) => script,
-        Err(not_started) if not_started.obstacle == Obstacle::Shortage => {
-            return end(ScriptFailure::Shortage(not_started.reason));
+        Err(not_started)
+            if matches!(not_started.obstacle, Obstacle::Shortage | Obstacle::BeingWritten) =>
+        {
+            return end(ScriptFailure::NotNow(not_started.reason));
         }
         Err(not_started) => return fail(ScriptFailure::NotStarted(not_started.reason)),
     };
@@ -467,6 +469,23 @@ mod tests {
             assert_eq!(failure.to_string(), failure.cause.to_string(), "no time");
             nix::sys::signal::killpg(group, nix::sys::signal::Signal::SIGKILL).unwrap();
             wait_for(async || reaper.living.unkillable.borrow().is_empty().then_some(())).await;
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
+    }
+
+    /// A check that cannot ever start leaves its server up, also a dead one.
+    #[tokio::test]
+    async fn a_script_that_is_being_written_has_no_result() {
+        use std::os::unix::fs::OpenOptionsExt as _;
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("check");
+        let mut options = std::fs::File::options();
+        let _open = options.create_new(true).write(true).mode(0o755).open(&path).unwrap();
+        let test = async {
+            let (script, reaper) = (ScriptCommand::new(&path), ChildReaper::spawn());
+            let failure =
+                run(&script, Duration::from_secs(60), false, ID, &reaper).await.unwrap_err();
+            assert!(matches!(failure.cause, Cause::Ours { lasting: false, .. }), "{failure:?}");
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }

@@ -4,19 +4,20 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use balance::select::Algorithm;
+use balance::select::{Algorithm, Usable};
 use haproxy_cfg::model::proxy::ServerChoice;
 use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::{Config, Proxy};
 
 use crate::build::{first_address, goes_on};
 use crate::choose::address_in;
-use crate::state::{ProxyState, ServerState, World};
+use crate::state::{ProxyState, ServerState, World, lock};
 
 /// What entries call these servers, by the name of the table.
 pub(crate) type Demoted<'a> = HashMap<&'a str, HashSet<Arc<str>>>;
 
-/// Those whose entries would lead to a server that is only in reserve by `config`, unless that machine was so `before`.
+/// Those whose entries would lead to a server that is only in reserve by `config`, unless that machine was so `before`
+/// and the others served: a reload during an outage may be its repair. Also those that have become `non-stick`.
 pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
     let mut demoted = Demoted::new();
     for proxy in config.proxies.iter().filter(|proxy| !proxy.stick_rules.is_empty()) {
@@ -28,11 +29,18 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
         let numbered: HashMap<_, _> = proxy.servers.iter().map(|it| (it.id, it)).collect();
         let placed: HashMap<_, _> =
             proxy.servers.iter().rev().filter_map(|it| Some((first_address(it)?, it))).collect();
+        let serves = |old: &Arc<ServerState>| {
+            let line = named.get(&*old.config.name).filter(|it| are.contains(&*it.name));
+            line.is_some_and(|it| is_same_machine(old, it))
+                && lock(&old.health).usable() == Usable::Yes
+        };
+        let is_outage = !old.servers.iter().any(serves);
         let tables = proxy.stick_rules.iter().filter_map(|rule| {
             let used = rule.table.as_deref().unwrap_or(&proxy.name);
             Some((used, before.tables.get(used)?))
         });
         for (used, table) in tables {
+            let fails_back = is_outage && !is_no_purge(config, used);
             for server in &old.servers {
                 let name = &*server.config.name;
                 let address = address_in(table, server);
@@ -45,15 +53,23 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
                 };
                 // The clients of a server that is removed go to the one that has its number.
                 let heir = found.or_else(|| numbered.get(&server.config.id).copied());
-                let Some(heir) = heir.filter(|it| !are.contains(&*it.name)) else { continue };
+                let Some(heir) = heir else { continue };
                 // Two lines may have swapped their addresses: `standby` means the former primary then.
-                if were.contains(name) || !is_same_machine(server, heir) {
+                let is_demoted = !are.contains(&*heir.name)
+                    && (were.contains(name) || !is_same_machine(server, heir) || fails_back);
+                if is_demoted || heir.non_stick && !server.config.non_stick {
                     demoted.entry(used).or_default().insert(address.unwrap_or_else(|| name.into()));
                 }
             }
         }
     }
     demoted
+}
+
+/// `size 1 nopurge` is how a file says that clients are to stay with the standby.
+fn is_no_purge(config: &Config, table: &str) -> bool {
+    let owner = config.proxies.iter().filter(|it| &*it.name == table);
+    owner.filter_map(|it| it.stick_table.as_ref()).any(|it| it.settings.no_purge)
 }
 
 /// See [`ProxyState::active_numbers`]. A backup that gets one of them does not get the clients that go with it.

@@ -39,7 +39,7 @@ fn print_all(
     api.follow(&format!("/v1/events?after=0&{name}"), |data| {
         print(&serde_json::from_str(data)?, json, out)
     })?;
-    Err(Error::InVain("the daemon has stopped".to_owned()))
+    Err(Error::InVain("the daemon has stopped, or was upgraded".to_owned()))
 }
 
 fn print(event: &Event, json: bool, out: &mut dyn io::Write) -> Result<(), Error> {

@@ -48,7 +48,7 @@ pub(crate) fn tail(
     let followed = api.follow(&target, |data| print(serde_json::from_str(data)?));
     let followed = match followed {
         Err(error) if error.nobody_listens() => proxies::follow(choice, print),
-        Ok(()) => Err(Error::InVain("the daemon has stopped".to_owned())),
+        Ok(()) => Err(Error::InVain("the daemon has stopped, or was upgraded".to_owned())),
         other => other,
     };
     match followed {
