@@ -233,6 +233,15 @@ impl Role {
                 KernelNotice::Set { owner, text } => {
                     (owner, Severity::Info, "kernel-accepted", format!("{text} is there now"), None)
                 }
+                KernelNotice::Duplicate { owner, ip } => (
+                    owner,
+                    Severity::Info,
+                    "kernel-accepted",
+                    format!(
+                        "{ip} had failed duplicate address detection, and was set anew without it"
+                    ),
+                    None,
+                ),
                 KernelNotice::Stays { owner, text, error } => (
                     owner,
                     Severity::Error,

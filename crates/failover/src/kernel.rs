@@ -10,10 +10,12 @@
 //! | what others take away, and what the kernel drops | `repair` |
 //! | whose something is | `ownership` |
 //! | which address of a subnet is the first | `order` |
+//! | IPv6 addresses that the kernel takes for duplicates | `dad` |
 //! | which hops of a route can be used | `hops` |
 //! | when two things are the same | `form` |
 
 mod addresses;
+mod dad;
 mod form;
 mod goals;
 mod holdings;
@@ -59,6 +61,8 @@ pub(crate) enum KernelNotice {
     Refused { owner: Owner, text: String, error: String },
     /// A request that was refused before has succeeded.
     Set { owner: Owner, text: String },
+    /// A held IPv6 address had failed duplicate address detection, and was set anew.
+    Duplicate { owner: Owner, ip: IpAddr },
     /// A removal failed; it is retried.
     Stays { owner: Owner, text: String, error: String },
     /// Another program removed something of ours; it is restored at once, or later if rate-limited
@@ -105,6 +109,10 @@ pub(crate) struct KernelState {
     first_leaving: HashMap<Subnet, IpAddr>,
     /// Subnets that have lost their first address while a VMAC of the interface kept one.
     left_to_vmacs: HashSet<Subnet>,
+    /// IPv6 addresses that have failed duplicate address detection. Some may be gone since.
+    duplicates: HashMap<Key, netlink::Address>,
+    /// A router may hold one of these now.
+    check_duplicates: bool,
     /// A change that may allow failed requests to succeed.
     retry_now: bool,
     /// Our own removals whose netlink notification is still expected: number and time.
@@ -153,6 +161,8 @@ impl KernelState {
             first: HashMap::new(),
             first_leaving: HashMap::new(),
             left_to_vmacs: HashSet::new(),
+            duplicates: HashMap::new(),
+            check_duplicates: false,
             retry_now: false,
             own_removals: HashMap::new(),
             told: Vec::new(),
@@ -333,6 +343,7 @@ impl KernelState {
         self.mark_seen(&address);
         self.addresses.insert(address.clone());
         self.note_order(&address);
+        self.note_dad(&address);
         self.let_the_parent_first(&address, now);
     }
 

@@ -141,16 +141,8 @@ impl Role {
             EventKind::Transition { to: State::Master, .. } => {
                 let owner =
                     self.engine.peers(router).find(|ip| is_virtual(ip) && Some(*ip) != source);
-                if let Some(owner) = owner
-                    && let Some(plan) = self.routers.plan(&self.plan, router)
-                    && let Some(name) = plan.transmit.as_deref().or(plan.model.interface.as_deref())
-                    && self.devices.accept_local(name)
-                {
-                    log::info!(
-                        "({}) {name} gets accept_local: the other node sends its adverts from the virtual IP {owner}",
-                        event.name
-                    );
-                    self.keep_devices();
+                if let Some(owner) = owner {
+                    self.go_on_hearing(owner);
                 }
             }
             EventKind::SecondMaster { address, .. } => {
@@ -164,6 +156,22 @@ impl Role {
             }
             _ => {}
         }
+    }
+
+    /// Sets `accept_local` for all instances that hear this address.
+    fn go_on_hearing(&mut self, owner: IpAddr) {
+        for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
+            if self.engine.peers(router).any(|it| it == owner)
+                && let Some(name) = plan.transmit.as_deref().or(plan.model.interface.as_deref())
+                && self.devices.accept_local(name)
+            {
+                log::info!(
+                    "({}) {name} gets accept_local: the other node sends its adverts from the virtual IP {owner}",
+                    plan.name
+                );
+            }
+        }
+        self.keep_devices();
     }
 
     /// Removes a router's addresses, routes and rules. `false`: this is delayed.

@@ -391,6 +391,7 @@ impl KernelState {
                 self.held.entry(form.key()).or_default().push((owner, index));
             }
         }
+        self.check_duplicates |= !self.duplicates.is_empty();
     }
 
     fn unlist(&mut self, owner: Owner) {

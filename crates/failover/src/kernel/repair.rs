@@ -432,6 +432,9 @@ impl KernelState {
 
     /// Applies the consequences of monitored events.
     pub(super) fn catch_up(&mut self, now: Time) {
+        if std::mem::take(&mut self.check_duplicates) {
+            self.repair_duplicates(now);
+        }
         let hops_may_differ = std::mem::take(&mut self.hops_changed) || !self.disrupted.is_empty();
         if std::mem::take(&mut self.renamed) {
             self.look_up_interfaces(|_| true);

@@ -129,6 +129,7 @@ impl KernelState {
         !self.queue.is_empty()
             || self.renamed
             || self.hops_changed
+            || self.check_duplicates
             || !self.disrupted.is_empty()
             || (self.retry_now && !self.goals.is_empty())
     }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use standfast_lab::journal::wait_until;
+
 use crate::Scenario;
 use crate::conf::{Conf, VIP, VIP6, VIP6_LOCAL};
 use crate::stage::{Stage, s, took};
@@ -53,6 +55,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         owner_returns(stage, |conf, node| conf.unicast(node, &[1, 2]))
     })
     .standfast_only(),
+    Scenario::new("ipv6_owner_boots_while_its_address_is_held", ipv6_owner_boots),
     Scenario::new("three_nodes_in_order", three_nodes).nodes(3),
     Scenario::new("split_brain_heals", split_brain),
     Scenario::new("two_instances_share_the_load", active_active),
@@ -235,6 +238,28 @@ fn owner_returns(stage: &mut Stage, on_node: fn(Conf, usize) -> Conf) {
     stage.gets(2, OWNED, pulled, backup.down());
     let back = stage.lab.plug(1, 0).expect("plug");
     stage.loses(2, OWNED, back, backup.down());
+}
+
+/// The owner's network configuration sets the address before the daemon starts, and finds it taken.
+fn ipv6_owner_boots(stage: &mut Stage) {
+    let conf = Conf::v3_ipv6().vips(&[VIP6_LOCAL, &format!("{VIP6}/64")]);
+    let started = stage.start(2, &conf);
+    stage.gets(2, VIP6, started, conf.down());
+    let shown = |stage: &Stage| {
+        stage.lab.node(1).command(&format!("ip -6 address show dev eth0 to {VIP6}")).expect("ip")
+    };
+    let node = stage.lab.node(1);
+    for key in ["accept_dad", "dad_transmits"] {
+        node.feed(&["tee", &format!("/proc/sys/net/ipv6/conf/eth0/{key}")], "1\n")
+            .expect("the setting");
+    }
+    node.command(&format!("ip address add {VIP6}/64 dev eth0")).expect("ip");
+    let failed = wait_until(s(10.0), || shown(stage).contains("dadfailed").then_some(()));
+    assert!(failed.is_some(), "{}", shown(stage));
+    let late = stage.start(1, &conf.priority(255));
+    stage.loses(2, VIP6, late, s(1.0));
+    let works = |text: String| (text.contains(VIP6) && !text.contains("tentative")).then_some(());
+    assert!(wait_until(s(10.0), || works(shown(stage))).is_some(), "{}", shown(stage));
 }
 
 fn three_nodes(stage: &mut Stage) {
