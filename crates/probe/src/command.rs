@@ -65,6 +65,14 @@ impl From<ScriptFailure> for Cause {
     }
 }
 
+/// A file that is open for writing and does not change any more may stay so: its servers must not wait for ever.
+fn will_pass(obstacle: Obstacle, script: &ScriptCommand) -> bool {
+    const STALLED: Duration = Duration::from_secs(10);
+    let age = || std::fs::metadata(&script.program).ok()?.modified().ok()?.elapsed().ok();
+    obstacle == Obstacle::Shortage
+        || obstacle == Obstacle::BeingWritten && age().is_some_and(|age| age < STALLED)
+}
+
 /// Runs the script until it exits or times out. `dynamic`: exit statuses 2..=255 are weights 0..=253.
 /// `owner` identifies the check: its processes that cannot be killed delay its next run.
 ///
@@ -86,9 +94,7 @@ pub async fn run(
     }
     let script = match reaper.start(script, owner, Kind::MiscCheck) {
         Ok(script) => script,
-        Err(not_started)
-            if matches!(not_started.obstacle, Obstacle::Shortage | Obstacle::BeingWritten) =>
-        {
+        Err(not_started) if will_pass(not_started.obstacle, script) => {
             return end(ScriptFailure::NotNow(not_started.reason));
         }
         Err(not_started) => return fail(ScriptFailure::NotStarted(not_started.reason)),
@@ -475,17 +481,23 @@ mod tests {
 
     /// A check that cannot ever start leaves its server up, also a dead one.
     #[tokio::test]
-    async fn a_script_that_is_being_written_has_no_result() {
+    async fn a_script_that_is_being_written_has_no_result_for_a_while() {
         use std::os::unix::fs::OpenOptionsExt as _;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("check");
         let mut options = std::fs::File::options();
-        let _open = options.create_new(true).write(true).mode(0o755).open(&path).unwrap();
+        let file = options.create_new(true).write(true).mode(0o755).open(&path).unwrap();
         let test = async {
             let (script, reaper) = (ScriptCommand::new(&path), ChildReaper::spawn());
-            let failure =
-                run(&script, Duration::from_secs(60), false, ID, &reaper).await.unwrap_err();
-            assert!(matches!(failure.cause, Cause::Ours { lasting: false, .. }), "{failure:?}");
+            for (age, is_lasting) in [(1, false), (60, true)] {
+                file.set_modified(std::time::SystemTime::now() - Duration::from_secs(age)).unwrap();
+                let failure = run(&script, Duration::from_secs(60), false, ID, &reaper).await;
+                let cause = failure.unwrap_err().cause;
+                assert!(
+                    matches!(cause, Cause::Ours { lasting, .. } if lasting == is_lasting),
+                    "{cause:?}"
+                );
+            }
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }

@@ -52,7 +52,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("owner_with_one_address_returns", |stage| owner_returns(stage, |conf, _| conf))
         .standfast_only(),
     Scenario::new("owner_with_one_address_returns_unicast", |stage| {
-        owner_returns(stage, |conf, node| conf.unicast(node, &[1, 2]))
+        owner_returns(stage, |conf, node| conf.unicast(node, &[1, 2]));
     })
     .standfast_only(),
     Scenario::new("ipv6_owner_boots_while_its_address_is_held", ipv6_owner_boots),

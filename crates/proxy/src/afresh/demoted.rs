@@ -20,6 +20,7 @@ pub(crate) type Demoted<'a> = HashMap<&'a str, HashSet<Arc<str>>>;
 /// and the others served: a reload during an outage may be its repair. Also those that have become `non-stick`.
 pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
     let mut demoted = Demoted::new();
+    let wanted = wanted_by_table(config);
     for proxy in config.proxies.iter().filter(|proxy| !proxy.stick_rules.is_empty()) {
         let Some(old) = before.backend(&proxy.name) else { continue };
         let (mut were, are) = (preferred(&old.config), preferred(proxy));
@@ -55,6 +56,7 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
                 let heir = found.or_else(|| numbered.get(&server.config.id).copied());
                 let Some(heir) = heir else { continue };
                 // Two lines may have swapped their addresses: `standby` means the former primary then.
+                let fails_back = fails_back && !wanted.contains(&(used, name));
                 let is_demoted = !are.contains(&*heir.name)
                     && (were.contains(name) || !is_same_machine(server, heir) || fails_back);
                 if is_demoted || heir.non_stick && !server.config.non_stick {
@@ -64,6 +66,18 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
         }
     }
     demoted
+}
+
+/// The preferred servers of all backends, each with the tables of its backend: one's backup may be active in another.
+fn wanted_by_table(config: &Config) -> HashSet<(&str, &str)> {
+    let mut wanted = HashSet::new();
+    for proxy in &config.proxies {
+        for rule in &proxy.stick_rules {
+            let table = rule.table.as_deref().unwrap_or(&proxy.name);
+            wanted.extend(preferred(proxy).into_iter().map(|server| (table, server)));
+        }
+    }
+    wanted
 }
 
 /// `size 1 nopurge` is how a file says that clients are to stay with the standby.
