@@ -9,11 +9,12 @@ use std::time::Duration;
 use balance::select::{Algorithm, Usable, Wish};
 use haproxy_cfg::model::When;
 use haproxy_cfg::model::proxy::{Mode, ServerChoice};
-use haproxy_cfg::model::stick::{StickKind, StickRule};
+use haproxy_cfg::model::stick::StickKind;
 use http::h1::Framing;
 use sample::Found;
 use sample::inputs::Connection;
 
+use crate::afresh::demoted;
 use crate::answer;
 use crate::clock::{self, Millis};
 use crate::connect_spec::{ConnectSpec, Protocol};
@@ -22,6 +23,7 @@ use crate::h2::upstream;
 use crate::health;
 use crate::link::{self, Failure, Held, NoLink};
 use crate::own;
+use crate::remember::{StickKey, address_in, stick_key};
 use crate::rules::{Received, applies, text};
 use crate::script;
 use crate::session::{End, Session};
@@ -444,62 +446,6 @@ impl Session {
         }
         Some(link)
     }
-
-    /// `stick store-response`: by which keys the client is to be remembered.
-    pub(crate) fn stick_keys(&self, back: &ProxyState, received: Received<'_>) -> Vec<StickKey> {
-        let mut keys: Vec<StickKey> = Vec::new();
-        for rule in &back.config.stick_rules {
-            // Of the rules for one table the first with a key counts: the others are for clients without that key.
-            if rule.kind == StickKind::StoreResponse
-                && applies(&rule.when, &self.txn, received)
-                && let Some((table, key)) = stick_key(&self.txn, back, rule, received)
-                && !keys.iter().any(|(known, _)| Arc::ptr_eq(known, &table))
-            {
-                keys.push((table, key));
-            }
-        }
-        keys
-    }
-
-    /// Remembers that the client with these keys belongs to its server.
-    pub(crate) fn remember(&self, keys: Vec<StickKey>) {
-        let Some(server) = self.txn.server.as_ref().filter(|server| !server.config.non_stick)
-        else {
-            return;
-        };
-        for (table, key) in keys {
-            let address = address_in(&table, server);
-            let name = address.as_ref().unwrap_or(&server.config.name);
-            table.set_server(&key, name, server.config.id, time());
-        }
-    }
-}
-
-/// A key, and the table that it is for.
-type StickKey = (Arc<balance::stick::Table>, balance::stick::Key);
-
-/// What a table with `srvkey addr` knows a server by, if that has an address.
-pub(crate) fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc<str>> {
-    let address = || server.address();
-    let address = table.settings().by_address.then(address).flatten()?;
-    let sign = if address.port() == 0 && server.port_or_offset() >= 0 { "+" } else { "" };
-    Some(format!("{}:{sign}{}", address.ip(), server.port_or_offset()).into())
-}
-
-fn stick_key(
-    txn: &Transaction,
-    back: &ProxyState,
-    rule: &StickRule,
-    received: Received<'_>,
-) -> Option<StickKey> {
-    let table = match &rule.table {
-        Some(name) => txn.world.tables.get(&**name),
-        None => back.table.as_ref(),
-    }?;
-    match rule.key.eval(&received.inputs(txn)) {
-        Found::Value(value) => Some((Arc::clone(table), value.key(table.settings().kind)?)),
-        _ => None,
-    }
 }
 
 /// Why a client belongs to a server.
@@ -538,6 +484,8 @@ pub(crate) struct Affinity {
     pub rule: Option<PersistRule>,
     /// The server and why, until another one is asked.
     pub server: Option<(usize, AffinityReason)>,
+    /// The server that it gets is not to be remembered: see [`demoted::awaits_repair`].
+    pub is_provisional: bool,
 }
 
 impl Affinity {
@@ -545,7 +493,7 @@ impl Affinity {
     pub(crate) fn by_rule(txn: &Transaction, back: &ProxyState, rule: Option<PersistRule>) -> Self {
         let config = &back.config;
         let counts = |when: &When| applies(when, txn, Received::default());
-        let mut affinity = Self { rule, server: None };
+        let mut affinity = Self { rule, ..Self::default() };
         let named = config.use_server.iter().find_map(|(choice, when)| {
             let place = match choice {
                 _ if !counts(when) => return None,
@@ -564,6 +512,7 @@ impl Affinity {
 
     /// What cookies of remote desktops and stick tables say, if nobody else knows.
     fn complete(&mut self, txn: &Transaction, back: &ProxyState, keys: &mut Vec<StickKey>) {
+        self.is_provisional = demoted::awaits_repair(&txn.world, back);
         let stuck = self.stuck(txn, back, keys);
         if self.server.is_none() {
             let desktop = desktop_server(txn, back).filter(|&place| self.can_be(back, place));

@@ -6,7 +6,7 @@
 //! | threads and listeners | `run`, `worker`, `accept`, `listen`, `guarded`, `background` |
 //! | a client's connection | `session`, then `tcp` or `request`: read these first; `phase` leads from one to the next, `waiting` is between requests, `streams` for HTTP/2 |
 //! | what helps them | `rules`, `transaction`, `answer`, `headers`, `cookie`, `service`, `pages` |
-//! | servers | `choose`, `slot`, `connect_spec`, `link`, `idle` |
+//! | servers | `choose`, `remember`, `slot`, `connect_spec`, `link`, `idle` |
 //! | the cache, and agents that are asked | `cache`, `spoe` |
 //! | bytes | `flow`, `compress`, `stream`, `outbox`, `h2`, `buffer`, `timer`, `tls`, `proxy_protocol`, `socks` |
 //! | certificates by ACME | `acme` |
@@ -74,6 +74,7 @@ mod profile;
 pub mod proxy_protocol;
 #[cfg(feature = "http3")]
 mod quic;
+mod remember;
 mod request;
 mod request_body;
 mod reserve;

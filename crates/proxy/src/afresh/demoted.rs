@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use balance::select::{Algorithm, Usable};
 use haproxy_cfg::model::proxy::ServerChoice;
@@ -10,7 +11,8 @@ use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::{Config, Proxy};
 
 use crate::build::{first_address, goes_on};
-use crate::choose::address_in;
+use crate::health::with_tracked;
+use crate::remember::address_in;
 use crate::state::{ProxyState, ServerState, World, lock};
 
 /// What entries call these servers, by the name of the table.
@@ -21,6 +23,9 @@ pub(crate) type Demoted<'a> = HashMap<&'a str, HashSet<Arc<str>>>;
 pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
     let mut demoted = Demoted::new();
     let wanted = wanted_by_table(config);
+    // Backends that share a table lead each other's clients to their backups by the server's number.
+    let with_outage = config.proxies.iter().filter(|it| has_outage(before, it));
+    let with_outage: HashSet<_> = with_outage.flat_map(|it| tables_of(it)).collect();
     for proxy in config.proxies.iter().filter(|proxy| !proxy.stick_rules.is_empty()) {
         let Some(old) = before.backend(&proxy.name) else { continue };
         let (mut were, are) = (preferred(&old.config), preferred(proxy));
@@ -30,18 +35,9 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
         let numbered: HashMap<_, _> = proxy.servers.iter().map(|it| (it.id, it)).collect();
         let placed: HashMap<_, _> =
             proxy.servers.iter().rev().filter_map(|it| Some((first_address(it)?, it))).collect();
-        let serves = |old: &Arc<ServerState>| {
-            let line = named.get(&*old.config.name).filter(|it| are.contains(&*it.name));
-            line.is_some_and(|it| is_same_machine(old, it))
-                && lock(&old.health).usable() == Usable::Yes
-        };
-        let is_outage = !old.servers.iter().any(serves);
-        let tables = proxy.stick_rules.iter().filter_map(|rule| {
-            let used = rule.table.as_deref().unwrap_or(&proxy.name);
-            Some((used, before.tables.get(used)?))
-        });
+        let tables = tables_of(proxy).filter_map(|used| Some((used, before.tables.get(used)?)));
         for (used, table) in tables {
-            let fails_back = is_outage && !is_no_purge(config, used);
+            let fails_back = with_outage.contains(used) && !is_no_purge(config, used);
             for server in &old.servers {
                 let name = &*server.config.name;
                 let address = address_in(table, server);
@@ -68,12 +64,52 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
     demoted
 }
 
+/// Whether none of the preferred servers serves, but the first check or agent's answer after a reload may bring one back.
+/// Who is remembered with a backup meanwhile would stay there. HAProxy takes all servers for up in that time.
+pub(crate) fn awaits_repair(world: &World, back: &ProxyState) -> bool {
+    if !back.may_be_repaired.load(Ordering::Relaxed) {
+        return false;
+    }
+    let is_awaited = |server: &ServerState| {
+        let health = lock(&server.health);
+        health.has_chance() && health.is_checked() || health.awaits_agent() && health.is_asked()
+    };
+    let names = preferred(&back.config);
+    let mut servers = back.servers.iter().filter(|it| names.contains(&*it.config.name));
+    let awaits = servers.clone().any(|it| with_tracked(world, it).any(is_awaited))
+        && !servers.any(|it| {
+            super::member(back, it).is_some_and(|it| it.usable == Usable::Yes && it.weight > 0)
+        });
+    if !awaits {
+        back.may_be_repaired.store(false, Ordering::Relaxed);
+    }
+    awaits
+}
+
+/// Whether it has `stick` rules, and none of the servers that it prefers has served `before`.
+fn has_outage(before: &World, proxy: &Proxy) -> bool {
+    let Some(old) = before.backend(&proxy.name).filter(|_| !proxy.stick_rules.is_empty()) else {
+        return false;
+    };
+    let are = preferred(proxy);
+    let lines = proxy.servers.iter().filter(|it| are.contains(&*it.name));
+    let lines: HashMap<_, _> = lines.map(|it| (&*it.name, it)).collect();
+    !old.servers.iter().any(|old| {
+        lines.get(&*old.config.name).is_some_and(|it| is_same_machine(old, it))
+            && lock(&old.health).usable() == Usable::Yes
+    })
+}
+
+/// The names of the tables that its `stick` rules use.
+fn tables_of(proxy: &Proxy) -> impl Iterator<Item = &str> {
+    proxy.stick_rules.iter().map(|rule| rule.table.as_deref().unwrap_or(&proxy.name))
+}
+
 /// The preferred servers of all backends, each with the tables of its backend: one's backup may be active in another.
 fn wanted_by_table(config: &Config) -> HashSet<(&str, &str)> {
     let mut wanted = HashSet::new();
     for proxy in &config.proxies {
-        for rule in &proxy.stick_rules {
-            let table = rule.table.as_deref().unwrap_or(&proxy.name);
+        for table in tables_of(proxy) {
             wanted.extend(preferred(proxy).into_iter().map(|server| (table, server)));
         }
     }

@@ -604,8 +604,8 @@ pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &s
     }
 }
 
-/// The addresses of a host. After `chroot` the system finds no names any more; the name servers of the configuration do.
-/// Where it does, its `/etc/hosts` goes first. A section that was chosen for this is asked alone.
+/// The addresses of a host. The system's `/etc/hosts` goes first. The section is asked alone if it was chosen for this,
+/// or if `chroot` has taken the system's files away.
 /// Without `ipv4_first` the system has its own order, and name servers are asked for IPv4 first.
 pub(crate) async fn look_up_anywhere(
     asker: system::Asker,
@@ -614,15 +614,17 @@ pub(crate) async fn look_up_anywhere(
     host: &str,
     port: u16,
 ) -> Vec<SocketAddr> {
-    let is_chosen =
-        section.is_some_and(|it| it.name != "default") && host.parse::<IpAddr>().is_err();
+    let is_alone = match section.filter(|_| host.parse::<IpAddr>().is_err()) {
+        Some(section) => section.name != "default" || system::lacks_files().await,
+        None => false,
+    };
     let of_system = system::look_up(asker, host, port);
     let of_section = async {
         let Some(section) = section else { return Vec::new() };
         let found = look_up_host(section, ipv4_first.unwrap_or(true), host).await;
         found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
     };
-    let mut addresses: Vec<SocketAddr> = match is_chosen {
+    let mut addresses: Vec<SocketAddr> = match is_alone {
         true => of_section.await,
         false => either(of_system, of_section).await,
     };

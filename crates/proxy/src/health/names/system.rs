@@ -2,6 +2,7 @@
 //! server is silent must leave threads for other names, or `/etc/hosts` would answer too late.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::path::Path;
 use std::sync::Mutex;
 
 use tokio::sync::{Semaphore, watch};
@@ -38,6 +39,12 @@ pub(crate) async fn look_up(asker: Asker, host: &str, port: u16) -> Vec<SocketAd
         name.to_socket_addrs().into_iter().flatten().collect()
     })
     .await
+}
+
+/// Whether no file tells the system where to look. It would ask 127.0.0.1 then, which may have another view of names.
+pub(crate) async fn lacks_files() -> bool {
+    let look = || Ok(!["/etc/resolv.conf", "/etc/hosts"].iter().any(|it| Path::new(it).exists()));
+    sys::blocking::call(look).await.unwrap_or(false)
 }
 
 /// The look-up to wait for, if enough of them run for this name.
