@@ -25,7 +25,10 @@ const MOST_PARTS: usize = 16;
 /// Where the passwords of a command line are.
 #[must_use]
 pub fn secrets(line: &str) -> Vec<Range<usize>> {
+    // Python prints a command as a list: `['redis-cli', '-a', 'password']`.
+    let is_comma = |word: &str| word == "," && line[end(line, word)..].starts_with(' ');
     let words = line.split(is_border).filter(|word| !word.is_empty());
+    let words = words.filter(|word| !is_comma(word) || !follows_element(line, word));
     let words: Vec<&str> = words.collect();
     let mut found = Vec::new();
     let mut program = "";
@@ -101,6 +104,12 @@ fn parts_of<'l>(line: &'l str, words: &[&'l str], first: &'l str) -> Vec<&'l str
     };
     let rest = following(line, words, first).into_iter().take_while(|(gap, _)| goes_on(gap));
     std::iter::once(first).chain(rest.map(|(_, word)| word)).collect()
+}
+
+/// Whether a quote that closes stands before this part of the line.
+fn follows_element(line: &str, part: &str) -> bool {
+    let before = line[..end(line, part) - part.len()].strip_suffix(['"', '\'']);
+    before.is_some_and(|it| !it.ends_with(char::is_whitespace))
 }
 
 fn is_border(c: char) -> bool {

@@ -78,6 +78,8 @@ mod tests {
             "snmpget -v2c -c XX host sysUpTime.0",
             "curl -H 'Authorization: Bearer XX' -H \"X-Api-Key: XX\" -H 'Host: a'",
             "/bin/mkdir -p /run/mysql",
+            "Command '['redis-cli', '-a', 'XX', 'ping']' returned non-zero exit status 1.",
+            "Command '['curl', '-u', 'me:XX', '--password', 'XX']' timed out",
         ] {
             assert_eq!(masked(&line.replace("XX", "sé1")), line.replace("XX", "****"));
         }

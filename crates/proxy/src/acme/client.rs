@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use crate::ask;
 use crate::flow::Side;
 use crate::health::names;
+use crate::health::names::system::{self, Asker};
 use crate::stream::{Socket, Stream};
 use crate::tls;
 
@@ -100,7 +101,12 @@ impl Client {
         let section = &self.authority.resolvers;
         let (mut tried, mut failure) = (BTreeSet::new(), None);
         for ipv4_first in [true, false] {
-            let found = names::look_up_host(section, ipv4_first, host).await;
+            let mut found = names::look_up_host(section, ipv4_first, host).await;
+            // The section may be what `/etc/resolv.conf` said at the last reload, months ago or before DHCP.
+            if found.is_empty() && tried.is_empty() && !ipv4_first && section.name == "default" {
+                let of_system = system::look_up(Asker::Service, host, port).await;
+                found.extend(of_system.iter().map(SocketAddr::ip));
+            }
             for address in found.into_iter().filter(|it| tried.insert(*it)) {
                 let connected =
                     timeout(CONNECTING, sys::blocking::connect([SocketAddr::new(address, port)]))
