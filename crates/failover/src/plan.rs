@@ -151,6 +151,8 @@ pub(crate) trait Machine {
     fn vrf_table(&self, interface: &str) -> Option<u32>;
     /// Whether the machine has a configured source address.
     fn has_address(&self, address: IpAddr) -> bool;
+    /// Whether a virtual address was there before a router held it, or is a static one too.
+    fn counts_as_own(&self, address: IpAddr) -> bool;
     /// Whether it also takes packets for it that arrive on `interface`.
     fn receives_at(&self, address: IpAddr, interface: Option<&str>) -> bool;
 }
@@ -370,10 +372,12 @@ pub(crate) fn source(instance: &Instance, machine: &dyn Machine) -> Option<IpAdd
         None => {
             let interface = instance.interface.as_deref();
             let own = interface.and_then(|name| machine.source(name, instance.family));
-            // The owner's virtual address belongs to the interface, and may be its only one.
+            // An owner's virtual address may be the interface's only one, and is put back. But many write 255 for an
+            // address that floats: their machine has lost its routes with its own address.
             let owned = || {
                 let first = instance.vips.iter().map(Address::ip).find(IpAddr::is_ipv4);
-                first.filter(|_| instance.is_owner() && instance.family == Family::V4)
+                let is_owner = instance.is_owner() && instance.family == Family::V4;
+                first.filter(|&ip| is_owner && machine.counts_as_own(ip))
             };
             own.or_else(owned).or_else(|| made_of_mac(instance, machine))
         }

@@ -68,6 +68,10 @@ impl Machine for KernelState {
     fn has_address(&self, address: IpAddr) -> bool {
         self.has_address(address)
     }
+
+    fn counts_as_own(&self, address: IpAddr) -> bool {
+        self.counts_as_own(address)
+    }
 }
 
 impl Role {

@@ -135,6 +135,7 @@ impl Session {
         if carrier.streams() > 0 {
             return clock::NEVER;
         }
+        let quiet = carrier.last_discard().map_or(quiet, |last| last.max(quiet));
         let own = if self.txn.first { None } else { times.keep_alive }.or(times.request);
         // Who was asked to go cannot stay for ever by `PING`.
         let heard = carrier.last().min(asked.unwrap_or(clock::NEVER));

@@ -339,12 +339,14 @@ fn openssl_name(suite: &str) -> String {
 // ---- towards servers --------------------------------------------------------------------------------
 
 /// What a `server` line with `ssl` does.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Connector {
     config: Arc<ClientConfig>,
     /// Those that `config` goes on with: the library does not let us at them.
     sessions: Arc<ClientSessionMemoryCache>,
     verifier: Arc<Verifier>,
+    /// What [`Self::offering`] has made: a connection is used again only for the same connector.
+    variants: Mutex<Vec<Arc<Self>>>,
 }
 
 impl Connector {
@@ -355,9 +357,20 @@ impl Connector {
 
     /// The same with other protocols (ALPN).
     pub(crate) fn offering(&self, alpn: Vec<Vec<u8>>) -> Arc<Self> {
+        let mut variants = lock(&self.variants);
+        if let Some(known) = variants.iter().find(|it| it.config.alpn_protocols == alpn) {
+            return Arc::clone(known);
+        }
         let mut config = ClientConfig::clone(&self.config);
         config.alpn_protocols = alpn;
-        Arc::new(Self { config: Arc::new(config), ..self.clone() })
+        let variant = Arc::new(Self {
+            config: Arc::new(config),
+            sessions: Arc::clone(&self.sessions),
+            verifier: Arc::clone(&self.verifier),
+            variants: Mutex::default(),
+        });
+        variants.push(Arc::clone(&variant));
+        variant
     }
 
     /// A handshake has failed, so the next one is a whole one. Some servers break off where they cannot go on with
@@ -397,7 +410,12 @@ pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
         (false, true) => usual.tls12_resumption(Tls12Resumption::SessionIdOnly),
         (false, false) => usual,
     };
-    Ok(Arc::new(Connector { config: Arc::new(config), sessions, verifier }))
+    Ok(Arc::new(Connector {
+        config: Arc::new(config),
+        sessions,
+        verifier,
+        variants: Mutex::default(),
+    }))
 }
 
 /// Our certificate, whatever the server says it wants.
@@ -596,6 +614,15 @@ mod tests {
     use haproxy_cfg::model::bind::PemFile;
 
     use super::*;
+
+    /// A login by NTLM for a WebSocket needs its connection again.
+    #[test]
+    fn the_same_offer_has_the_same_connector() {
+        let connector = connecting(&ClientTls::default()).unwrap();
+        let offering = |name: &str| connector.offering(vec![name.into()]);
+        assert!(Arc::ptr_eq(&offering("http/1.1"), &offering("http/1.1")));
+        assert!(!Arc::ptr_eq(&offering("http/1.1"), &offering("h2")));
+    }
 
     #[test]
     fn servers_share_the_authorities_that_they_trust() {

@@ -127,6 +127,16 @@ impl KernelState {
         self.is_first(address) && !self.is_ours(&Form::Address(address.clone()))
     }
 
+    /// Whether an address stood there before an owner held it, or is a static one. It may be away at the moment.
+    pub(crate) fn counts_as_own(&self, ip: IpAddr) -> bool {
+        self.slots.iter().any(|(owner, slot)| {
+            slot.pieces.iter().any(|piece| {
+                (piece.stood_before || *owner == Owner::Static)
+                    && matches!(&piece.form, Some(Form::Address(it)) if it.ip == ip)
+            })
+        })
+    }
+
     /// Whether the event of an address is about one that we have added or removed.
     pub(crate) fn is_our_change(&self, address: &netlink::Address) -> bool {
         address.is_ours()

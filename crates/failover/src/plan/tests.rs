@@ -35,6 +35,10 @@ impl Machine for Bench {
         self.sources.iter().find(of).map(|(_, ip)| *ip)
     }
 
+    fn counts_as_own(&self, address: IpAddr) -> bool {
+        address == IpAddr::from([203, 0, 113, 1])
+    }
+
     fn receives_at(&self, address: IpAddr, _: Option<&str>) -> bool {
         self.has_address(address)
     }

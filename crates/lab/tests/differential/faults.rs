@@ -51,6 +51,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("address_deleted_while_backup_is_away", address_deleted_alone),
     Scenario::new("own_address_removed_and_back", own_address).alone(),
     Scenario::new("unicast_source_is_away_for_a_moment", source_away).standfast_only(),
+    Scenario::new("priority_255_loses_its_address", priority_255_loses_its_address),
     Scenario::new("vip_set_by_hand_is_no_source", vip_by_hand),
     Scenario::new("direct_cable_dies_with_the_master", direct_cable).links(2).alone(),
     Scenario::new("interface_set_down_and_up", interface_down),
@@ -194,6 +195,25 @@ fn vip_by_hand(stage: &mut Stage) {
         stage.lab.node(1).command(&format!("ip address add {address} dev eth0")).expect("ip");
     }
     stage.loses(2, VIP, back, high.down());
+}
+
+/// Many write 255 for the preferred node, whose VIP floats like any other. Its routes go with its own address.
+fn priority_255_loses_its_address(stage: &mut Stage) {
+    let backup = Conf::v3();
+    // Else the VIP would go with that address.
+    let preferred = backup.clone().vips(&[&format!("{VIP}/32")]).priority(255);
+    let started = stage.start(1, &preferred);
+    stage.gets(1, VIP, started, preferred.down());
+    let listening = stage.start(2, &backup);
+    stage.ready(2, listening);
+    stage.pass(1, 2, preferred.interval());
+    let removed = stage.lab.now();
+    stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
+    stage.gets(2, VIP, removed, backup.down());
+    stage.loses(1, VIP, removed, s(0.0));
+    let back = stage.lab.now();
+    stage.lab.node(1).command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
+    stage.loses(2, VIP, back, preferred.down());
 }
 
 /// As udev does with each new interface, where `sysctl.d` says so.

@@ -349,6 +349,15 @@ impl Carrier {
         }
     }
 
+    /// When a client of HTTP/3 last sent data of a request that has its answer. Its connection was not idle then.
+    pub(crate) fn last_discard(&self) -> Option<Millis> {
+        match &lock(&self.shared).connection {
+            Codec::Http2(_) | Codec::FastCgi(..) => None,
+            #[cfg(feature = "http3")]
+            Codec::Http3(client) => Some(client.last_discard()),
+        }
+    }
+
     /// Ends it once what is to be said is said.
     pub(crate) fn end(&self, reason: Reason) {
         let mut shared = lock(&self.shared);

@@ -258,6 +258,11 @@ impl Client {
         self.parting.map(|since| since + NOTICE)
     }
 
+    /// When data of a request that has its answer last came.
+    pub(crate) fn last_discard(&self) -> Millis {
+        self.unwanted.heard
+    }
+
     /// Names the last stream to a client that was asked to go and still opens new ones. quic-go does so up to the number
     /// in `GOAWAY`: while it is busy it would keep a former configuration.
     fn set_limit(&mut self) {

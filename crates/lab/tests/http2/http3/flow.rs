@@ -177,7 +177,8 @@ fn an_upload_is_not_stopped_by_an_early_answer() {
     if is_other() {
         return;
     }
-    let subject = super::start("http3-early", super::NOWHERE);
+    let times = "timeout client 10s\n  timeout http-keep-alive 1s";
+    let subject = start_with("http3-early", &CONFIG.replace("timeout client 10s", times), NOWHERE);
     run(async {
         let endpoint = endpoint();
         let connection = connect(&endpoint, subject.port).await;
@@ -187,7 +188,11 @@ fn an_upload_is_not_stopped_by_an_early_answer() {
         assert!(hearing.read_to_end(1000).await.expect("an answer").ends_with(b"hello"));
         // More than the windows hold.
         let data = super::frame(0, &[0; 10_000]).repeat(200);
-        sending.write_all(&data).await.expect("it reads");
+        // Its connection is not idle, however long that takes.
+        for piece in data.chunks(50_000) {
+            sending.write_all(piece).await.expect("it reads");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
     });
 }
 
