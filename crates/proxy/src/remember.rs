@@ -33,12 +33,7 @@ impl Session {
         else {
             return;
         };
-        let is_provisional = self.affinity.is_some_and(|it| it.is_provisional);
         for (table, key) in keys {
-            // `nopurge` says that clients are to stay with the standby.
-            if is_provisional && !table.settings().no_purge {
-                continue;
-            }
             let address = address_in(&table, server);
             let name = address.as_ref().unwrap_or(&server.config.name);
             table.set_server(&key, name, server.config.id, time());

@@ -103,7 +103,8 @@ impl Client {
         for ipv4_first in [true, false] {
             let mut found = names::look_up_host(section, ipv4_first, host).await;
             // The section may be what `/etc/resolv.conf` said at the last reload, months ago or before DHCP.
-            if found.is_empty() && tried.is_empty() && !ipv4_first && section.name == "default" {
+            let is_unknown = found.is_empty() && tried.is_empty() && !ipv4_first;
+            if is_unknown && section.name == "default" && !system::lacks_files().await {
                 let of_system = system::look_up(Asker::Service, host, port).await;
                 found.extend(of_system.iter().map(SocketAddr::ip));
             }
@@ -120,7 +121,7 @@ impl Client {
         Err(failure.unwrap_or_else(|| {
             io::Error::other(match section.servers.is_empty() {
                 true => "no address: there is no name server in 'resolvers default'",
-                false => "the name servers have no address for it",
+                false => "the name servers have no address for it (a reload reads their list anew)",
             })
         }))
     }
