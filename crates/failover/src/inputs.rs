@@ -179,11 +179,14 @@ impl Role {
         }
     }
 
-    /// Whether a router may speak from this address. The virtual IP of one VRF may be the machine's own in another.
+    /// Whether a router may speak from this address. The virtual IP of one VRF may be the machine's own in another,
+    /// and that of an owner may be its only address.
     fn may_be_source(&self, address: &netlink::Address) -> bool {
         !self.kernel.is_virtual(address.ip)
             || self.plan.sources.contains(&address.ip)
-            || !self.kernel.is_our_change(address) && !self.is_virtual_in_its_vrf(address)
+            || !self.kernel.is_our_change(address)
+                && (self.model.vrrp.iter().any(|it| it.brings(address.ip))
+                    || !self.is_virtual_in_its_vrf(address))
     }
 
     /// All interfaces outside VRFs count as one VRF.

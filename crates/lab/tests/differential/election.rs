@@ -51,6 +51,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     .standfast_only(),
     Scenario::new("owner_with_one_address_returns", |stage| owner_returns(stage, |conf, _| conf))
         .standfast_only(),
+    Scenario::new("owner_awaits_its_only_address", owner_awaits_its_address).standfast_only(),
     Scenario::new("owner_with_one_address_returns_unicast", |stage| {
         owner_returns(stage, |conf, node| conf.unicast(node, &[1, 2]));
     })
@@ -238,6 +239,20 @@ fn owner_returns(stage: &mut Stage, on_node: fn(Conf, usize) -> Conf) {
     stage.gets(2, OWNED, pulled, backup.down());
     let back = stage.lab.plug(1, 0).expect("plug");
     stage.loses(2, OWNED, back, backup.down());
+}
+
+/// As with DHCP: the daemon is there before the owner's only address.
+fn owner_awaits_its_address(stage: &mut Stage) {
+    const OWNED: &str = "198.51.100.1";
+    let conf = Conf::v3().vips(&["198.51.100.1/24"]);
+    stage.lab.node(1).command("ip address del 198.51.100.1/24 dev eth0").expect("ip");
+    let waiting = stage.start(1, &conf.clone().priority(255));
+    stage.log(1, "FAULT", waiting, s(2.0));
+    let started = stage.start(2, &conf);
+    stage.gets(2, OWNED, started, conf.down());
+    let come = stage.lab.now();
+    stage.lab.node(1).command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
+    stage.advert(1, come, s(1.0), "priority 255", |it| it.priority == 255);
 }
 
 /// The owner's network configuration sets the address before the daemon starts, and finds it taken.
