@@ -331,7 +331,7 @@ fn state(
         servers,
         names: OnceLock::new(),
         active_numbers: demoted::active_numbers(old.map(Arc::as_ref), proxy),
-        stand_ins: OnceLock::new(),
+        may_be_repaired: (!proxy.stick_rules.is_empty()).into(),
         config: Arc::clone(proxy),
     });
     *building = Arc::downgrade(&built);

@@ -484,6 +484,8 @@ pub(crate) struct Affinity {
     pub rule: Option<PersistRule>,
     /// The server and why, until another one is asked.
     pub server: Option<(usize, AffinityReason)>,
+    /// The server that it gets is not to be remembered: see [`demoted::awaits_repair`].
+    pub is_provisional: bool,
 }
 
 impl Affinity {
@@ -491,7 +493,7 @@ impl Affinity {
     pub(crate) fn by_rule(txn: &Transaction, back: &ProxyState, rule: Option<PersistRule>) -> Self {
         let config = &back.config;
         let counts = |when: &When| applies(when, txn, Received::default());
-        let mut affinity = Self { rule, server: None };
+        let mut affinity = Self { rule, ..Self::default() };
         let named = config.use_server.iter().find_map(|(choice, when)| {
             let place = match choice {
                 _ if !counts(when) => return None,
@@ -510,6 +512,7 @@ impl Affinity {
 
     /// What cookies of remote desktops and stick tables say, if nobody else knows.
     fn complete(&mut self, txn: &Transaction, back: &ProxyState, keys: &mut Vec<StickKey>) {
+        self.is_provisional = demoted::awaits_repair(&txn.world, back);
         let stuck = self.stuck(txn, back, keys);
         if self.server.is_none() {
             let desktop = desktop_server(txn, back).filter(|&place| self.can_be(back, place));
@@ -556,9 +559,8 @@ impl Affinity {
                 let is_heir = || server.config.backup && back.active_numbers.contains(&id);
                 server.config.id == id && (name.is_none() || !is_heir())
             };
-            let place = named.or_else(|| servers.position(numbered))?;
-            (self.can_be(back, place) && !demoted::is_relieved(&txn.world, back, place))
-                .then_some(place)
+            let place = named.or_else(|| servers.position(numbered));
+            place.filter(|&place| self.can_be(back, place))
         });
         places.reduce(|first, _| first)
     }

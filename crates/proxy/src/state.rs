@@ -366,8 +366,8 @@ pub struct ProxyState {
     pub(crate) names: OnceLock<HashMap<Arc<str>, usize>>,
     /// With `stick` rules: the numbers that servers other than backups have had, also before reloads.
     pub(crate) active_numbers: HashSet<u32>,
-    /// The places of backups that lose their clients when a reload has ended an outage, found when somebody asks first.
-    pub(crate) stand_ins: OnceLock<HashSet<usize>>,
+    /// With `stick` rules: it is not known yet whether the last reload has ended an outage.
+    pub(crate) may_be_repaired: AtomicBool,
     /// `filter spoe`, in their order.
     pub engines: Vec<Arc<EngineState>>,
     /// The state of this backend that was built last, in force or not. Locked while the next one is built.

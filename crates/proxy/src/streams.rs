@@ -135,7 +135,9 @@ impl Session {
         if carrier.streams() > 0 {
             return clock::NEVER;
         }
-        let quiet = carrier.last_discard().map_or(quiet, |last| last.max(quiet));
+        // An upload that was refused keeps the connection, but not once the client was asked to go.
+        let discarded = carrier.last_discard().unwrap_or(0).min(asked.unwrap_or(clock::NEVER));
+        let quiet = quiet.max(discarded);
         let own = if self.txn.first { None } else { times.keep_alive }.or(times.request);
         // Who was asked to go cannot stay for ever by `PING`.
         let heard = carrier.last().min(asked.unwrap_or(clock::NEVER));

@@ -15,7 +15,7 @@ pub use types::{
 pub use verdict::{Status, Verdict};
 
 use crate::Time;
-use crate::select::{Usable, takes_weight};
+use crate::select::takes_weight;
 
 /// Why a server is out of service or gets no new clients: the bits of `show servers state`.
 mod admin {
@@ -49,8 +49,6 @@ pub struct Health {
     /// See [`Self::give_chance`].
     has_chance: bool,
     hearing: Hearing,
-    /// See [`Self::note_reload`].
-    may_be_repaired: bool,
     /// The last weight that the agent has told, and the pool has taken.
     agent_weight: Option<u32>,
     /// Its pool takes only the weight of the file, and 0.
@@ -94,7 +92,6 @@ impl Health {
             agent: Counter::new(settings.agent.is_some() && !settings.added, 1, 1),
             has_chance: false,
             hearing: Hearing::Over,
-            may_be_repaired: false,
             agent_weight: None,
             is_static: false,
             is_limited_by_agent: false,
@@ -179,21 +176,6 @@ impl Health {
         self.has_chance = !is_strict && is_out && !self.is_maintained();
     }
 
-    /// If checks or an agent keep clients away, this reload counts as the repair until they say so again.
-    pub fn note_reload(&mut self) {
-        self.may_be_repaired = !self.serves() && (self.admin == 0 || self.by_agent);
-    }
-
-    /// It was out of service at the last reload, and nothing has found it so since.
-    pub fn may_be_repaired(&self) -> bool {
-        self.may_be_repaired
-    }
-
-    /// It gets new clients, unless the file or an operator has given it the weight 0.
-    pub fn serves(&self) -> bool {
-        self.usable() == Usable::Yes && !self.is_emptied_by_agent()
-    }
-
     /// The check of [`Self::give_chance`] may have gone to another machine: the next one decides, whatever came of that.
     pub fn repeat_chance(&mut self) {
         self.has_chance = self.is_checked();
@@ -218,12 +200,9 @@ impl Health {
 
     /// Its agent has kept clients away before a reload, and has not been asked since.
     pub fn awaits_agent(&self) -> bool {
-        self.hearing == Hearing::Due && self.is_barred_by_agent()
-    }
-
-    fn is_barred_by_agent(&self) -> bool {
         let is_ordered = self.by_agent && self.admin & (admin::MAINTAINED | admin::DRAINED) != 0;
-        is_ordered || !self.agent.allows() || self.is_emptied_by_agent()
+        self.hearing == Hearing::Due
+            && (is_ordered || !self.agent.allows() || self.is_emptied_by_agent())
     }
 
     /// The agent has not answered. If it brings the server back later, its machine may have just started.
@@ -304,9 +283,6 @@ impl Health {
     /// [`Self::throttle`] are for the pool.
     pub fn handle(&mut self, event: Event, now: Time) -> Vec<Change> {
         let mut changes = Vec::new();
-        let (has_served, has_failed) =
-            (self.serves(), matches!(event, Event::Check(Outcome::Failed)));
-        let is_told = matches!(event, Event::Agent(_));
         match event {
             Event::Check(_) if !self.check.enabled || self.is_maintained() => {}
             Event::Check(outcome) => self.checked(outcome, now, &mut changes),
@@ -343,9 +319,6 @@ impl Health {
                     self.state = State::Running;
                 }
             }
-        }
-        if (has_served || has_failed) && !self.serves() || is_told && self.is_barred_by_agent() {
-            self.may_be_repaired = false;
         }
         changes
     }
@@ -583,7 +556,7 @@ impl Health {
 
     /// What HAProxy's columns do not tell: 1 it tracks another server, 2 the last order came from its agent, 16 that has
     /// said `down`, 32 `0%`; and what is left of a reload: 4 [`Self::give_chance`], 8 [`Self::hear_agent_afresh`],
-    /// 64 [`Self::miss_agent`], 128 [`Self::note_reload`].
+    /// 64 [`Self::miss_agent`].
     pub fn own_bits(&self) -> u32 {
         u32::from(self.settings.track.is_some())
             | u32::from(self.by_agent) << 1
@@ -592,7 +565,6 @@ impl Health {
             | u32::from(self.settings.agent.is_some() && !self.agent.is_up()) << 4
             | u32::from(self.agent_weight == Some(0)) << 5
             | u32::from(self.hearing == Hearing::Late) << 6
-            | u32::from(self.may_be_repaired) << 7
     }
 
     /// After [`Self::restore`]: `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and [`Self::own_bits`]. What
@@ -603,7 +575,6 @@ impl Health {
         self.agent.enabled &= !is_off(agent);
         self.by_agent = own & 2 != 0;
         self.has_chance = own & 4 != 0;
-        self.may_be_repaired = own & 128 != 0;
         self.hearing = match (own & 8 != 0, own & 64 != 0) {
             (false, _) => Hearing::Over,
             (true, false) => Hearing::Due,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::select::Usable;
 
 const START: Time = Time::from_millis(0);
 
@@ -416,27 +417,6 @@ fn only_the_first_check_after_a_reload_brings_a_server_up_alone() {
             health.handle(Event::Check(*outcome), START);
         }
         assert_eq!(health.state(), expected);
-    }
-}
-
-#[test]
-fn a_reload_counts_as_a_repair_until_the_server_is_found_down() {
-    let (passed, failed) = (Outcome::Passed, Outcome::Failed);
-    for (outcomes, expected) in [
-        (&[passed, passed, failed][..], true),
-        (&[failed, passed, passed], false),
-        (&[passed, passed, failed, failed, failed, passed, passed], false),
-    ] {
-        let mut health = Health::new(checked(), START);
-        health.note_reload();
-        assert!(!health.may_be_repaired());
-        health.handle(Event::Check(failed), START);
-        health.note_reload();
-        for outcome in outcomes {
-            health.handle(Event::Check(*outcome), START);
-        }
-        assert!(health.serves());
-        assert_eq!(health.may_be_repaired(), expected, "{outcomes:?}");
     }
 }
 

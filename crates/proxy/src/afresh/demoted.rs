@@ -3,8 +3,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use balance::select::Algorithm;
+use balance::select::{Algorithm, Usable};
 use haproxy_cfg::model::proxy::ServerChoice;
 use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::{Config, Proxy};
@@ -64,43 +65,31 @@ pub(crate) fn find<'a>(before: &World, config: &'a Config) -> Demoted<'a> {
     demoted
 }
 
-/// Whether the server at this place is a backup whose entries count no more, since the last reload has ended the outage.
-/// They were made before the checks had shown that: HAProxy takes all servers for up in that time.
-pub(crate) fn is_relieved(world: &World, back: &ProxyState, place: usize) -> bool {
-    if !back.servers.get(place).is_some_and(|it| it.config.backup)
-        || lock(&back.pool).usable().0 == 0
-    {
+/// Whether none of the preferred servers serves, but the first check or agent's answer after a reload may bring one back.
+/// Who is remembered with a backup meanwhile would stay there. HAProxy takes all servers for up in that time.
+///
+/// Not where clients need their entries: among several backups, or in a table that is to outlast reloads.
+pub(crate) fn awaits_repair(world: &World, back: &ProxyState) -> bool {
+    if !back.may_be_repaired.load(Ordering::Relaxed) {
         return false;
     }
-    let is_repaired = |server: &Arc<ServerState>| {
-        with_tracked(world, server).all(|it| lock(&it.health).may_be_repaired())
+    let is_awaited = |server: &ServerState| {
+        let health = lock(&server.health);
+        health.has_chance() && health.is_checked() || health.awaits_agent() && health.is_asked()
     };
-    let serves = |it: &&Arc<ServerState>| it.config.weight > 0 && lock(&it.health).serves();
-    let mut active = back.servers.iter().filter(|it| !it.config.backup).filter(serves).peekable();
-    active.peek().is_some()
-        && active.all(is_repaired)
-        && back.stand_ins.get_or_init(|| stand_ins(&world.config, &back.config)).contains(&place)
-}
-
-/// The places of servers that get clients only during an outage, unless a table is to keep these there.
-fn stand_ins(config: &Config, proxy: &Proxy) -> HashSet<usize> {
-    if tables_of(proxy).any(|table| is_no_purge(config, table) || has_peers(config, table)) {
-        return HashSet::new();
+    let names = preferred(&back.config);
+    let mut servers = back.servers.iter().filter(|it| names.contains(&*it.config.name));
+    let awaits = servers.clone().any(|it| with_tracked(world, it).any(is_awaited))
+        && !servers.any(|it| {
+            super::member(back, it).is_some_and(|it| it.usable == Usable::Yes && it.weight > 0)
+        })
+        && lock(&back.pool).in_use().len() <= 1
+        && !tables_of(&back.config)
+            .any(|it| is_no_purge(&world.config, it) || has_peers(&world.config, it));
+    if !awaits {
+        back.may_be_repaired.store(false, Ordering::Relaxed);
     }
-    let (wanted, ruled) = (wanted_by_table(config), ruled(proxy));
-    let is_sought = |name: &str| {
-        tables_of(proxy).any(|table| wanted.contains(&(table, name)))
-            || ruled.iter().any(|(it, _)| *it == name)
-    };
-    let servers = proxy.servers.iter().enumerate();
-    servers.filter(|(_, it)| !is_sought(&it.name)).map(|(place, _)| place).collect()
-}
-
-fn has_peers(config: &Config, table: &str) -> bool {
-    match table.split_once('/') {
-        Some((section, _)) => config.peers.iter().any(|it| it.name == section && it.is_active()),
-        None => config.proxies.iter().any(|it| &*it.name == table && shares_table(config, it)),
-    }
+    awaits
 }
 
 /// Whether it has `stick` rules, and none of the servers that it prefers has served `before`.
@@ -112,8 +101,10 @@ fn has_outage(before: &World, proxy: &Proxy) -> bool {
     let lines = proxy.servers.iter().filter(|it| are.contains(&*it.name));
     let lines: HashMap<_, _> = lines.map(|it| (&*it.name, it)).collect();
     !old.servers.iter().any(|old| {
-        lines.get(&*old.config.name).is_some_and(|it| is_same_machine(old, it))
-            && lock(&old.health).serves()
+        lines.get(&*old.config.name).is_some_and(|it| is_same_machine(old, it)) && {
+            let health = lock(&old.health);
+            health.usable() == Usable::Yes && !health.is_emptied_by_agent()
+        }
     })
 }
 
@@ -131,6 +122,13 @@ fn wanted_by_table(config: &Config) -> HashSet<(&str, &str)> {
         }
     }
     wanted
+}
+
+fn has_peers(config: &Config, table: &str) -> bool {
+    match table.split_once('/') {
+        Some((section, _)) => config.peers.iter().any(|it| it.name == section && it.is_active()),
+        None => config.proxies.iter().any(|it| &*it.name == table && shares_table(config, it)),
+    }
 }
 
 /// `size 1 nopurge` is how a file says that clients are to stay with the standby.

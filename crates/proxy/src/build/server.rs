@@ -79,9 +79,6 @@ pub(super) fn server_state(
         Some(old) => {
             let mut health = lock(&old.health);
             health.reconfigure(settings, time());
-            if is_reload {
-                health.note_reload();
-            }
             if is_reload && !lasts {
                 health.give_chance();
                 old.checks.awaits_name.store(health.has_chance(), Ordering::Relaxed);
